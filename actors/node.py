@@ -119,7 +119,6 @@ async def _prepare(spec: NodeSpec, files: tuple[Path, ...], settings: Settings) 
     """Write the configuration and open the store before any actor is started, so that errors show at once."""
     from services.store.backend import backend_of
     from services.store.errors import StoreError
-    from services.store.orchestrator_import import import_from_orchestrator
     from services.store.store import Store
 
     if holders := await asyncio.to_thread(await_predecessor, spec.folder):
@@ -137,9 +136,7 @@ async def _prepare(spec: NodeSpec, files: tuple[Path, ...], settings: Settings) 
     try:
         store = await Store.open(backend_of(settings))
         try:
-            return await import_from_orchestrator(
-                store, rules_last_seconds=60.0 * settings.CandidateInstanceExpireMinutes
-            )
+            return await store.imports.on_first_start(settings)
         finally:
             await store.close()
     except StoreError as error:

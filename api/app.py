@@ -31,8 +31,10 @@ from api.routes import (
     events,
     health,
     hostnames,
+    importing,
     instances,
     key_values,
+    login,
     metrics,
     node,
     openapi,
@@ -43,6 +45,7 @@ from api.routes import (
     pools,
     progress,
     prometheus,
+    proxysql,
     raft,
     recovery,
     refused,
@@ -145,6 +148,7 @@ def _add_routes(app: FastAPI, settings: Settings) -> None:
         node,
         raft,
         metrics,
+        proxysql,
         events,
         openapi,
     ):
@@ -162,6 +166,7 @@ def _add_routes(app: FastAPI, settings: Settings) -> None:
         hostnames,
         node,
         key_values,
+        importing,
         raft,
         refused,
     ):
@@ -169,7 +174,7 @@ def _add_routes(app: FastAPI, settings: Settings) -> None:
     for module in (instances, registrations, pools, rules, hostnames, node, raft):
         served.append((f"{prefix}/api", module.here))
     app.include_router(stream.reads, prefix=f"{prefix}/api")
-    served.append((prefix, web.reads))
+    served += [(prefix, login.reads), (prefix, web.reads)]
     for before in _outside_api(settings):
         served += [(before, health.reads), (before, prometheus.reads)]
     for before, router in served:

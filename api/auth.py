@@ -20,18 +20,22 @@ import grp
 import hmac
 import ipaddress
 import pwd
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from os import getgrouplist
 from urllib.parse import urlsplit
 
 from starlette.datastructures import Headers
+from starlette.requests import cookie_parser
 from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from api.access_tokens import COOKIE, token_in
 from services.config import Settings
 from services.node.interface import Node
-from services.topology.addresses import is_loopback
+from services.requests.errors import NodeError
+from services.topology.addresses import is_address, is_loopback
 
 __all__ = [
     "AuthenticationMiddleware",
@@ -60,14 +64,15 @@ class Caller:
     """The node of this setup that authenticated the caller and forwarded the request."""
     front_host: str = ""
     peer: str = ""
-    """The caller's address, as that node saw it."""
+    """The caller's address, as that node saw it, or a proxy that is believed."""
 
 
-async def authenticate(
-    settings: Settings, headers: Mapping[str, str], peer: str | None = None
-) -> Caller | None:
+async def authenticate(node: Node, headers: Mapping[str, str], peer: str | None = None) -> Caller | None:
     """The caller; None if the method rejects the request (401). ``peer``: as in `why_not_change`."""
+    settings = node.settings
     method = settings.AuthenticationMethod
+    if method == "token":
+        return await _token_holder(node, headers)
     if method == "basic":
         user = _basic_user(settings, headers)
         return None if user is None else Caller(user)
@@ -77,10 +82,7 @@ async def authenticate(
             return Caller(user)
         return Caller(_READONLY_USER, may_change=False) if _is_readonly(settings, headers) else None
     if method == "proxy":
-        if not _is_proxy(settings, peer):
-            return Caller(may_change=False)
-        user = headers.get(settings.AuthUserHeader, "")
-        return Caller(user, may_change=await _has_power(settings, user))
+        return await _proxied(settings, headers, peer)
     # After a reload the method may be one that is not supported: it permits no changes.
     return Caller(may_change=method == "")
 
@@ -158,7 +160,37 @@ def _is_readonly(settings: Settings, headers: Mapping[str, str]) -> bool:
     return user == _READONLY_USER and (not wanted or hmac.compare_digest(_octets(password), _octets(wanted)))
 
 
+# token
+
+
+async def _token_holder(node: Node, headers: Mapping[str, str]) -> Caller:
+    """Without a good cookie a caller may read."""
+    cookie = cookie_parser(headers.get("cookie", "")).get(COOKIE)
+    try:
+        token = token_in(await node.forwarding_secret(), cookie) if cookie else None
+    except NodeError:
+        token = None
+    if token is None or time.time() - token.made_at > 60 * node.settings.AccessTokenExpiryMinutes:
+        return Caller(may_change=False)
+    return Caller(token.owner)
+
+
 # proxy
+
+
+async def _proxied(settings: Settings, headers: Mapping[str, str], peer: str | None) -> Caller:
+    if not _is_proxy(settings, peer):
+        return Caller(may_change=False)
+    user = headers.get(settings.AuthUserHeader, "")
+    behind = _forwarded_for(headers) if settings.AuthProxies else ""
+    return Caller(user, may_change=await _has_power(settings, user), peer=behind)
+
+
+def _forwarded_for(headers: Mapping[str, str]) -> str:
+    """The last entry is the proxy's own; the caller may have written those before."""
+    entries = ",".join(value for name, value in headers.items() if name == "x-forwarded-for")
+    last = entries.rpartition(",")[2].strip()
+    return last if is_address(last) else ""
 
 
 def _is_proxy(settings: Settings, peer: str | None) -> bool:
@@ -264,7 +296,7 @@ class AuthenticationMiddleware:
             await self._app(scope, receive, send)
             return
         client = scope.get("client")
-        caller = await authenticate(self._node.settings, Headers(scope=scope), client[0] if client else None)
+        caller = await authenticate(self._node, Headers(scope=scope), client[0] if client else None)
         if caller is None:
             rejected = PlainTextResponse(
                 "Not Authorized",

@@ -64,8 +64,8 @@ _FORMER: Mapping[str, Callable[[_Rest], str]] = {
     "discover": lambda _rest: _asking("clusters", discover=""),
     "status": lambda _rest: "nodes",
     **dict.fromkeys(
-        ("clusters-analysis", "about", "home", "faq", "keep-calm", "agents", "agent", "seeds", "seed-details",
-         "access-token"),
+        ("clusters-analysis", "about", "home", "faq", "keep-calm", "agents", "agent", "seeds",
+         "seed-details"),
         lambda _rest: "clusters",
     ),
 }  # fmt: skip

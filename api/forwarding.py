@@ -36,6 +36,7 @@ __all__ = [
     "acting_node_is_reached",
     "forward_change",
     "have_acting_node_resign",
+    "read_body",
     "wins_election",
 ]
 
@@ -87,7 +88,7 @@ async def forward_change(request: Request, node: Node, prefix: str) -> Response:
             f"was done; as far as {acting.me} knows, {acting.node or 'no node'} acts"
         )
     target = _target(node, acting, prefix)
-    body = await _read_body(request.receive, request.headers)
+    body = await read_body(request.receive, request.headers)
     content_type = request.headers.get("content-type", "")
     change = _change(request, node, _raw_path(request.scope), body=body, content_type=content_type)
     reply = await _forward(node, target, change)
@@ -115,7 +116,7 @@ def _change(request: Request, node: Node, path: str, *, body: bytes = b"", conte
         body=body,
         content_type=content_type,
         user=caller.user,
-        peer=request.client.host if request.client else "",
+        peer=caller.peer or (request.client.host if request.client else ""),
         front=node.acting().me,
         front_host=node.status().hostname,
         term=node.acting().term,
@@ -174,7 +175,7 @@ class ForwardedRequestMiddleware:
     async def _admit(self, scope: Scope, receive: Receive, signed: str) -> Receive:
         """Set the caller that the other node authenticated. Raises InvalidSignatureError, NodeError."""
         claims = verify(await self.node.forwarding_secret(), signed)
-        body = await _read_body(receive, Headers(scope=scope))
+        body = await read_body(receive, Headers(scope=scope))
         me = self.node.acting()
         if claims.request != digest_of(scope["method"], _raw_path(scope), body):
             raise InvalidSignatureError("it differs from the one that was signed")
@@ -202,7 +203,7 @@ def _raw_path(scope: Scope) -> str:
     return (path + b"?" + query if query else path).decode("latin-1")
 
 
-async def _read_body(receive: Receive, headers: Headers) -> bytes:
+async def read_body(receive: Receive, headers: Headers) -> bytes:
     """The body. Raises UnavailableError if it is too long."""
     if headers.get("content-length", "0") == "0" and "transfer-encoding" not in headers:
         return b""

@@ -1,7 +1,8 @@
-"""Real etcd and ZooKeeper servers on loopback, where Debian's packages are installed."""
+"""Real Consul, etcd and ZooKeeper servers on loopback, where they are installed."""
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import socket
@@ -12,10 +13,12 @@ from pathlib import Path
 import pytest
 
 from services.host.ports import free_port
+from services.sandbox.binaries import cache_directory
 from services.sandbox.processes import spawn
+from tests.node import ask
 from tests.servers import wait_until
 
-__all__ = ["etcd", "zookeeper"]
+__all__ = ["consul", "etcd", "zookeeper"]
 
 
 @contextmanager
@@ -42,6 +45,23 @@ def _needs(program: str, package: str) -> str:
     if found is None:
         pytest.skip(f"{program} is not here: install {package}")
     return found
+
+
+@contextmanager
+def consul(folder: Path) -> Iterator[str]:
+    """Its address."""
+    program = shutil.which("consul", path=f"{os.environ['PATH']}:{cache_directory() / 'consul' / 'bin'}")
+    if program is None:
+        pytest.skip("Consul is not here: scripts/install-test-packages installs it where micromamba is")
+    ports = {name: free_port() for name in ("http", "server", "serf_lan", "serf_wan")}
+    configuration = folder / "consul.json"
+    configuration.write_text(
+        json.dumps({"ports": {**ports, "dns": -1, "grpc": -1}, "disable_update_check": True})
+    )
+    address = f"127.0.0.1:{ports['http']}"
+    with _served(folder, ports["http"], [program, "agent", "-dev", f"-config-file={configuration}"]):
+        wait_until(lambda: ask(f"http://{address}/v1/status/leader")[1], 30)
+        yield address
 
 
 @contextmanager

@@ -30,14 +30,22 @@ _TABLES = (
     """CREATE TABLE cluster_alias_override (cluster_name varchar(128) NOT NULL, alias varchar(128) NOT NULL,
     PRIMARY KEY (cluster_name))""",
     """CREATE TABLE topology_recovery (recovery_id integer NOT NULL, hostname varchar(128) NOT NULL,
-    port smallint NOT NULL, PRIMARY KEY (recovery_id))""",
+    port smallint NOT NULL, uid varchar(128), analysis varchar(128), cluster_name varchar(128),
+    cluster_alias varchar(128), in_active_period tinyint, start_active_period timestamp NULL,
+    end_recovery timestamp NULL, is_successful tinyint, successor_hostname varchar(128),
+    successor_port smallint, slave_hosts text, acknowledged tinyint, PRIMARY KEY (recovery_id))""",
+    """CREATE TABLE database_instance_maintenance (hostname varchar(128) NOT NULL, port smallint NOT NULL,
+    maintenance_active tinyint NULL, begin_timestamp timestamp NULL, end_timestamp timestamp NULL,
+    owner varchar(128) NOT NULL, reason text NOT NULL)""",
+    "CREATE TABLE database_instance_pool (hostname varchar(128), port smallint, pool varchar(128))",
+    "CREATE TABLE audit (audit_id integer NOT NULL PRIMARY KEY)",
 )
 
 
 def make_tables(
     connection: Connection, master: tuple[str, int] = MASTER, replica: tuple[str, int] = REPLICA
 ) -> None:
-    """Recoveries are disabled; the replica has a rule, a tag and a downtime; two downtimes have ended."""
+    """Recoveries are disabled; the replica has one registration of each kind; the master was promoted."""
     now = datetime.now(timezone.utc)
 
     def at(hours: float) -> str:
@@ -49,6 +57,11 @@ def make_tables(
     cluster = f"{host}:{port}"
     known = "INSERT INTO database_instance VALUES"
     downtime = "INSERT INTO database_instance_downtime VALUES"
+    maintenance = "INSERT INTO database_instance_maintenance VALUES"
+    recovered = (
+        f"'DeadMaster', 'db0.example:3306', 'shop', 1, '{at(-0.5)}', '{at(-0.5)}', 1, '{host}', {port}, "
+        f"'{cluster},{other}:{other_port}'"
+    )
     for statement in (
         f"{known} ('{host}', {port}, '{at(0)}', '{at(0)}', 1, '8.4.6', '', 0, '{cluster}')",
         f"{known} ('{other}', {other_port}, '{at(0)}', '{at(0)}', 2, '8.4.6', '{host}', {port}, '{cluster}')",
@@ -59,7 +72,13 @@ def make_tables(
         f"{downtime} ('db3.example', 3306, NULL, '{at(-2)}', '{at(5)}', 'ann', 'ended')",
         f"INSERT INTO database_instance_tags VALUES ('{other}', {other_port}, 'role', 'backup', '{at(-9)}')",
         f"INSERT INTO cluster_alias_override VALUES ('{cluster}', 'shop')",
-        f"INSERT INTO topology_recovery VALUES (1, '{host}', {port})",
+        "INSERT INTO cluster_alias_override VALUES ('db0.example:3306', 'shop')",
+        f"INSERT INTO topology_recovery VALUES (1, 'db0.example', 3306, '1:a', {recovered}, 1)",
+        f"INSERT INTO topology_recovery VALUES (2, 'db0.example', 3306, '2:b', {recovered}, 0)",
+        f"{maintenance} ('{other}', {other_port}, 1, '{at(-1)}', '{at(2)}', 'bob', 'a/b')",
+        f"{maintenance} ('{other}', {other_port}, NULL, '{at(-3)}', '{at(3)}', 'bob', 'ended')",
+        f"INSERT INTO database_instance_pool VALUES ('{other}', {other_port}, 'reads')",
+        "INSERT INTO audit VALUES (1)",
         "INSERT INTO global_recovery_disable VALUES (1)",
     ):
         connection.exec_driver_sql(statement)

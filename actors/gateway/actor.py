@@ -24,7 +24,6 @@ from actors.clients import TopologyClient
 from actors.gateway.api_node import ApiNode
 from actors.gateway.on_worker import follow_leader, listen_endpoint, reads_of_the_head
 from actors.gateway.push import Push
-from actors.gateway.tls import tls_options
 from actors.leadership import Lead, LeaderClock
 from actors.logs import configure_logging
 from actors.ray_nodes import end_abandoned_raylet, ray_nodes
@@ -32,8 +31,10 @@ from actors.spec import Configuration, NodeSpec
 from actors.supervision import ORPHAN_SECONDS
 from actors.tasks import Periodic, until_started
 from services.config import Settings
+from services.config.addresses import parse_listen_address
 from services.host.process_lock import ProcessLock
 from services.host.processor_time import hangs
+from services.node.haproxy_agent import HAProxyAgent
 from services.node.interface import Node
 from services.requests.errors import NodeError, UnavailableError
 from services.store.backend import backend_of
@@ -77,6 +78,8 @@ class Gateway:
     async def _serve(self) -> None:
         import uvicorn
 
+        from actors.gateway.listener import listener_options
+
         if self._name == GATEWAY:
             await self._lock.acquire(patience=ORPHAN_SECONDS)
             settings = Configuration(self._spec).settings
@@ -98,17 +101,28 @@ class Gateway:
                 log_config=None,
                 access_log=False,
                 timeout_graceful_shutdown=1,
-                **tls_options(settings),
+                proxy_headers=False,  # else any caller on this host could choose the address that it has
+                **listener_options(settings),
             )
             self._server = uvicorn.Server(config)
             self._server.capture_signals = contextlib.nullcontext  # signals belong to Ray's worker
             self._server.main_loop = partial(_until_stopped, self._server, self._stopping)
+            agent = await self._start_agent(node, settings)
             listening.listen(_BACKLOG)
             self._state = ""
             try:
                 await self._server.serve(sockets=[listening])
             finally:
+                if agent is not None:
+                    agent.close()
                 await node.close()
+
+    async def _start_agent(self, node: Node, settings: Settings) -> asyncio.Server | None:
+        """For HAProxy; on the head alone."""
+        if self._name != GATEWAY or not settings.HAProxyAgentAddress:
+            return None
+        host, port = parse_listen_address(settings.HAProxyAgentAddress)
+        return await HAProxyAgent(node).start(await self._bind(host, port, "HAProxyAgentAddress"))
 
     async def _made(self, snapshot: Push, settings: Settings) -> ApiNode:
         clock = LeaderClock()
@@ -136,13 +150,13 @@ class Gateway:
             else:
                 return snapshot
 
-    async def _bind(self, host: str, port: int) -> socket.socket:
+    async def _bind(self, host: str, port: int, key: str = "ListenAddress") -> socket.socket:
         """The listening address, as soon as it is free. Connections are accepted only when we can answer."""
         while True:
             try:
                 return listen(host, port)
             except OSError as error:
-                self._state = f"cannot listen on {host}:{port}: {error.strerror} (ListenAddress)"
+                self._state = f"cannot listen on {host}:{port}: {error.strerror} ({key})"
                 await asyncio.sleep(_BIND_RETRY_SECONDS)
 
     async def ping(self) -> str:

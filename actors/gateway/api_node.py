@@ -30,6 +30,7 @@ from services.node.status import ActingNode, NodeStatus
 from services.node.store_reads import StoreReads
 from services.planning.operation import OperationResult
 from services.planning.request import OperationRequest
+from services.publish.masters import masters_of
 from services.registrations import Request
 from services.requests.errors import NodeError, NotLeaderError, OutcomeUnknownError, UnavailableError
 from services.store.errors import StoreError
@@ -295,7 +296,9 @@ class ApiNode:
         return await self._leader.raft_change_member(address, is_member)
 
     async def submit_masters(self, cluster_ids: tuple[str, ...]) -> Mapping[str, str]:
-        return await self._leader.submit_masters(cluster_ids)
+        wanted = set(cluster_ids)
+        masters = tuple(one for one in masters_of(self.topology) if one.cluster_id in wanted)
+        return await self._leader.submit_masters(masters)
 
     async def raft_snapshot(self) -> None:
         await self._leader.raft_snapshot()

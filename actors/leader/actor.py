@@ -103,6 +103,8 @@ class LeaderActor:
         """Take over what Topology has put in force. While this is starting it may have been read already."""
         if self._configuration is not None:
             self._configuration.adopt()
+        if self._started is not None:
+            self._started.publishing.masters.wake()
 
     def _running(self) -> RunningLeader:
         if self._started is None:
@@ -205,17 +207,18 @@ class LeaderActor:
         running.coordinator.acknowledged()
         return number
 
-    # key-value stores
+    # key-value stores and proxies
 
-    async def masters(self, verified: tuple[PublishedMaster, ...]) -> None:
-        """What Topology sees now: for the key-value stores."""
-        if self._started is not None:
-            self._started.publisher.verified(verified)
+    async def masters(
+        self, version: str, masters: tuple[PublishedMaster, ...] | None
+    ) -> tuple[str, ...] | None:
+        """As `Publishing.reported`."""
+        return self._running().publishing.reported(version, masters)
 
-    async def submit_masters(self, cluster_ids: tuple[str, ...]) -> Mapping[str, str]:
-        """Write the masters of these clusters to the key-value stores. Raises RefusedError."""
+    async def submit_masters(self, masters: tuple[PublishedMaster, ...]) -> Mapping[str, str]:
+        """Write these to the key-value stores. Raises RefusedError."""
         try:
-            return await self._acting().publisher.submit(cluster_ids)
+            return await self._acting().publishing.key_values.submit(masters)
         except KeyValueError as error:
             raise RefusedError(str(error)) from None
 

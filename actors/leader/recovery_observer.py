@@ -15,7 +15,7 @@ __all__ = ["RecoveryObserver"]
 class RecoveryObserver:
     """The `Observer` of the coordinator.
 
-    ``consider`` gets new views of clusters; ``promoted`` a cluster's id, its dead master, and the new one.
+    ``consider`` gets new views of clusters; ``promoted`` a cluster's id and its new master.
     """
 
     def __init__(
@@ -23,7 +23,7 @@ class RecoveryObserver:
         links: LeaderLinks,
         settings: Callable[[], Settings],
         consider: Callable[[ClusterView], object],
-        promoted: Callable[[str, InstanceKey, InstanceKey], None],
+        promoted: Callable[[str, InstanceKey], None],
     ) -> None:
         self.event = links.events.report
         self._topology = links.topology
@@ -33,7 +33,7 @@ class RecoveryObserver:
         self._promoted = promoted
 
     def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:
-        self._promoted(cluster_id, failed, successor)
+        self._promoted(cluster_id, successor)
         self._send(self._topology.promoted(cluster_id, failed, successor))
 
     def changed(self, keys: tuple[InstanceKey, ...]) -> None:

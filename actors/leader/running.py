@@ -20,11 +20,11 @@ from services.election.election import Election, Leadership
 from services.election.raft_election import RaftElection
 from services.host.clock import boottime
 from services.node.incidents import IncidentReporter
+from services.node.publishing import Publishing
 from services.operations.deposed_masters import DeposedMasters
 from services.operations.operator import Operator
-from services.policies.key_values import key_value_stores, publishes_masters
+from services.policies.key_values import publishes_masters
 from services.policies.webhooks import webhook_policy
-from services.publish.master_publisher import MasterPublisher
 from services.recovery.cluster_view import ClusterView
 from services.recovery.coordinator import Coordinator
 from services.store.backend import backend_of
@@ -71,13 +71,13 @@ class RunningLeader:
         self.election_loop = ElectionLoop(
             spec.node_id, election, self._heartbeat, links, settings=settings, elected=self._elected
         )
-        self.publisher = MasterPublisher(
-            lambda: key_value_stores(settings()),
-            lambda: settings().KVClusterMasterPrefix,
+        self.publishing = Publishing(
+            store,
+            settings,
             acts=lambda: self._acts,
             report=lambda text: links.events.report("masters", text, NO_KEY, ""),
         )
-        self.observer = RecoveryObserver(links, settings, self._consider, self.publisher.promoted)
+        self.observer = RecoveryObserver(links, settings, self._consider, self.publishing.proxysql.promoted)
         self._member_views = member_views_of(election, settings, self.observer.disputed)
         self.coordinator = Coordinator(
             store,
@@ -86,6 +86,7 @@ class RunningLeader:
             self.observer,
             (spec.hostname, spec.token),
             member_views=self._member_views,
+            clients=self.publishing.proxysql,
         )
         self.operator = Operator(
             store, settings, self.observer, (spec.hostname, spec.token), self.coordinator
@@ -126,7 +127,8 @@ class RunningLeader:
         if isinstance(self.election, RaftElection):
             every(poll_seconds, partial(self._learn_found, self.election))
         if publishes_masters(self._settings()):
-            self._periodic.run(self.publisher.run)
+            self._periodic.run(self.publishing.key_values.run)
+        self._periodic.run(self.publishing.proxysql.run)
         every(1.0, self._resume)
         every(1.0, self._watch_topology)
         every(1.0, self._incidents.step)
@@ -155,6 +157,7 @@ class RunningLeader:
 
     def _elected(self, held: Leadership) -> None:
         self.coordinator.elected(earlier_for=held.earlier_until - boottime())
+        self.publishing.masters.wake()
         self._periodic.spawn(self._resume())
         self._periodic.spawn(self._note_term(held.term))
 

@@ -1,33 +1,39 @@
-"""Tells the Leader which masters are verified, for the key-value stores."""
+"""Tells the Leader the master of each cluster, for key-value stores and proxies."""
 
 from __future__ import annotations
 
-import time
+import contextlib
+import secrets
 
 from actors.clients import LeaderClient
-from actors.handles import best_effort
 from services.config import Settings
 from services.policies.key_values import publishes_masters
-from services.publish.masters import PublishedMaster, verified_masters
+from services.proxies.proxysql_settings import uses_proxysql
+from services.publish.masters import PublishedMaster, masters_of
+from services.requests.errors import NodeError
 from services.topology.tree import Topology
 
 __all__ = ["MasterReports"]
 
-_REPEAT_SECONDS = 30.0
-
 
 class MasterReports:
-    """``send`` does nothing while nothing has changed."""
+    """While nothing changes only a version is sent, by which a Leader that has restarted is noticed."""
 
     def __init__(self) -> None:
+        self.problems: tuple[str, ...] = ()
+        """Where the Leader cannot publish masters."""
         self._leader = LeaderClient()
-        self._sent: tuple[PublishedMaster, ...] = ()
-        self._sent_at = float("-inf")
+        self._masters: tuple[PublishedMaster, ...] = ()
+        self._version = ""
 
     async def send(self, topology: Topology, settings: Settings) -> None:
-        if not publishes_masters(settings):
+        if not publishes_masters(settings) and not uses_proxysql(settings):
+            self.problems = ()
             return
-        masters, now = verified_masters(topology), time.monotonic()
-        if masters != self._sent or now - self._sent_at > _REPEAT_SECONDS:
-            self._sent, self._sent_at = masters, now
-            await best_effort(self._leader.masters(masters))
+        masters = masters_of(topology, with_servers=uses_proxysql(settings))
+        with contextlib.suppress(NodeError):
+            problems = await self._leader.masters(self._version, None) if masters == self._masters else None
+            if problems is None:
+                self._masters, self._version = masters, secrets.token_hex(8)
+                problems = await self._leader.masters(self._version, masters)
+            self.problems = problems or ()

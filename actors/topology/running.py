@@ -92,6 +92,7 @@ class RunningTopology:
         self.gateways.changed()
         self._periodic.spawn(servers.polling.adopt())
         every(1.0, self._tick)
+        every(1.0, self._report_masters)
         every(0.5, servers.keep_names)
         every(60.0, servers.forget_unseen)
         every(60.0, partial(servers.take_snapshots, RegularSnapshots(time.monotonic())))
@@ -122,7 +123,9 @@ class RunningTopology:
         self._periodic.spawn(self._poll_undecided())
         self._periodic.spawn(servers.store_sync.identify(servers.now()))
         self._periodic.spawn(servers.follow_deposed())
-        await self._masters.send(servers.inventory.topology(time.monotonic()), self.settings)
+
+    async def _report_masters(self) -> None:
+        await self._masters.send(self.servers.inventory.topology(time.monotonic()), self.settings)
 
     async def _poll_undecided(self) -> None:
         undecided = self._undecided.at(self.servers.inventory, time.monotonic())
@@ -158,7 +161,8 @@ class RunningTopology:
         )
 
     def _warn(self) -> None:
-        self._warnings = warnings_of(self.servers.inventory, self.settings, time.monotonic())
+        own = warnings_of(self.servers.inventory, self.settings, time.monotonic())
+        self._warnings = (*own, *self._masters.problems)
 
     async def reload(self, extra: str) -> tuple[str, ...]:
         """As `TopologyActor.reload`."""

@@ -5,6 +5,8 @@ orchestray up|down|status|reload …      the same node inside a running Ray clu
 orchestray sandbox up|down|status       a real MySQL or MariaDB topology on this machine
 orchestray analyze FILE                 what is wrong in a topology that is in a file
 orchestray compare --with URL           where this node and a running orchestrator differ
+orchestray import --from FILE           take over what people have registered in orchestrator
+orchestray access-token                 a token for one login, with AuthenticationMethod "token"
 orchestray rehearse CLUSTER             what would happen if its master died now
 orchestray explain|replay UID           what a recovery decided and did; decide on the same servers again
 orchestray -c COMMAND …                 client of a running node
@@ -22,6 +24,8 @@ __all__ = ["main"]
 
 
 _COMMANDS = {
+    "access-token": "api.cli.access_token",
+    "import": "api.cli.importing",
     "analyze": "api.cli.analyze",
     "compare": "api.cli.compare",
     "rehearse": "api.cli.explain",

@@ -64,6 +64,11 @@ def _run(line: _Line) -> int:
         from api.cli import serve
 
         return serve.run(["--config", line.configuration] if line.configuration else [])
+    options = dict(zip(line.client[::2], line.client[1::2], strict=True))
+    if options.get("-c") == "access-token":
+        from api.cli import access_token
+
+        return access_token.run([f"--config={line.configuration}", f"--owner={options.get('-o', '')}"])
     if line.client:
         return _client(line)
     raise _UsageError("says neither http nor -c COMMAND")
@@ -79,6 +84,10 @@ def _client(line: _Line) -> int:
     if not os.environ.get("ORCHESTRATOR_API"):
         try:
             settings = load([Path(line.configuration)] if line.configuration else None).settings
+            if settings.AuthenticationMethod == "token":
+                from api.cli.access_token import cookie_header
+
+                os.environ["ORCHESTRATOR_AUTH_USER_HEADER"] = cookie_header(settings)
         except ConfigurationError as error:
             print(f"orchestrator: {error}", file=sys.stderr)
             return 1

@@ -6,12 +6,13 @@ import fcntl
 import os
 import socket
 import threading
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from types import TracebackType
 
 from actors.predecessor import await_predecessor
 from services.config import Settings
+from services.config.addresses import parse_listen_address
 from services.node.startup_checks import refuse_moved_member, refuse_unsupported
 
 __all__ = ["NodeLock", "PreflightError", "check_place", "check_settings"]
@@ -28,17 +29,23 @@ def check_settings(settings: Settings) -> None:
 
 
 def check_place(settings: Settings, stop: threading.Event) -> None:
-    """Wait for the actors of a predecessor, and check that the port is free. Raises PreflightError."""
+    """Wait for the actors of a predecessor, and check that the ports are free. Raises PreflightError."""
     await_predecessor(settings.node_directory(), stop.is_set)
-    host, port = settings.listen_endpoint
-    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((host, port))
-            probe.listen()
-        except OSError as error:
-            text = f"ListenAddress: cannot listen on {settings.ListenAddress}: {error.strerror or error}"
-            raise PreflightError(text) from None
+    addresses = {"ListenAddress": settings.ListenAddress, "HAProxyAgentAddress": settings.HAProxyAgentAddress}
+    with ExitStack() as probes:
+        for key, address in addresses.items():
+            if not address:
+                continue
+            host, port = parse_listen_address(address)
+            probe = probes.enter_context(socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET))
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            try:
+                probe.bind((host, port))
+                probe.listen()
+            except OSError as error:
+                raise PreflightError(
+                    f"{key}: cannot listen on {address}: {error.strerror or error}"
+                ) from None
 
 
 class NodeLock:

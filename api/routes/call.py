@@ -112,7 +112,7 @@ class Call:
 
     @property
     def address(self) -> str:
-        """Of the caller; of the last proxy, if there is one."""
+        """Of the caller; of the last proxy, unless that is one of ``AuthProxies``."""
         client = self.request.client
         return self.caller.peer or (client.host if client else "")
 

@@ -108,6 +108,7 @@ _PATH_PARAMETERS: Mapping[str, Parameter] = {
     "reason": Parameter("the reason"),
     "duration": Parameter("number and unit: 30s, 10m, 2h, 1d, 1w"),
     "maintenance_key": Parameter("number of the maintenance", {"type": "integer", "minimum": 1}),
+    "hostgroup": Parameter("a hostgroup of ProxySQL", {"type": "integer", "minimum": 0}),
     "pool": Parameter("name of a pool"),
     "tag_name": Parameter("name of a tag"),
     "tag_value": Parameter("value of a tag"),

@@ -30,7 +30,7 @@ __all__ = ["changes", "here", "reads"]
 
 reads = reading_router()
 changes = changing_router()
-here = changing_router(here=True)
+here = changing_router(here=True, audits=False)
 
 _WAIT_SECONDS, _PAUSE_SECONDS = 60.0, 0.2
 """For a replica that is to execute up to a position."""

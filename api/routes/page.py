@@ -30,6 +30,8 @@ async def session(call: ToCall) -> Response:
     why_not = call.why_not_change().removeprefix("Unauthorized: ")
     if why_not == "Unauthorized":
         why_not = f"{call.caller.user or 'this user'} may look, and not change anything"
+        if call.settings.AuthenticationMethod == "token":
+            why_not += ": log in with a link from `orchestray access-token`"
     found: sessions.Session = {
         "User": call.caller.user,
         "MayChange": not why_not,

@@ -22,8 +22,8 @@ from services.topology.tree import Cluster
 __all__ = ["changes", "here", "reads"]
 
 reads = reading_router()
-changes = changing_router()
-here = changing_router(here=True)
+changes = changing_router(audits=False)
+here = changing_router(here=True, audits=False)
 
 
 @route(

@@ -15,7 +15,7 @@ from api.routes.routing import changing_router, route
 
 __all__ = ["REFUSED", "changes"]
 
-changes = changing_router(here=True)
+changes = changing_router(here=True, audits=False)
 
 _PAIR = ":host/:port/:below_host/:below_port"
 _ONE = ":host/:port"

@@ -39,8 +39,8 @@ from services.topology.keys import InstanceKey
 __all__ = ["changes", "here", "reads"]
 
 reads = reading_router()
-changes = changing_router()
-here = changing_router(here=True)
+changes = changing_router(audits=False)
+here = changing_router(here=True, audits=False)
 
 _WHO = {"owner": Parameter("who does it; else the caller"), "reason": Parameter("why")}
 """Texts that may contain what no part of a path can: / # and ?."""

@@ -5,9 +5,12 @@ Path parameters are written ``:name`` and passed to the handler as texts.
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import re
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import Any, TypeVar
+from urllib.parse import quote, urlencode
 
 from fastapi import APIRouter, Depends, Request
 from fastapi.routing import APIRoute
@@ -17,10 +20,16 @@ from starlette.responses import Response
 from api.forwarding import forward_change, wins_election
 from api.routes.call import Call, ToCall, TooManyChangesError, UnauthorizedError
 from api.routes.descriptions import DESCRIPTIONS, Description, Parameter, Reply
+from services.registrations.callers import AuditRequest
+from services.requests.errors import NodeError
+from services.store.errors import StoreError
+from services.store.times import utc_now
 
 __all__ = ["changing_router", "reading_router", "route"]
 
 _PARAMETER = re.compile(r":([a-z_]+)")
+_AUDIT_SECONDS = 1.0
+_AUDITED_CHARACTERS = 1000
 
 
 class _SegmentConvertor(StringConvertor):
@@ -53,6 +62,22 @@ async def _may_change(call: ToCall) -> None:
         )
 
 
+async def _audit(call: ToCall) -> None:
+    """Before the change, after which this node may not act any more. A store that fails holds up nothing."""
+    request, description = call.request, DESCRIPTIONS.get(call.request.scope["endpoint"])
+    declared = description.query if description is not None else {}
+    query = {name: value for name, value in request.query_params.items() if name in declared}
+    if query.get("dry-run") == "true":
+        return
+    address = f"{quote(request.scope['path'], safe='/:')}?{urlencode(query, safe='/:')}".removesuffix("?")
+    line = f"{request.method} {address[:_AUDITED_CHARACTERS]}"
+    if call.node.status().is_leader:
+        with contextlib.suppress(NodeError, StoreError, asyncio.TimeoutError):
+            await asyncio.wait_for(call.node.register(AuditRequest(line=line, by=call.by)), _AUDIT_SECONDS)
+            return
+    call.node.events.append("request", f"{line}, by {call.by}", at=utc_now())
+
+
 class _ForwardedRoute(APIRoute):
     """A route that the acting node carries out: others forward the request."""
 
@@ -75,14 +100,15 @@ def reading_router() -> APIRouter:
     return APIRouter()
 
 
-def changing_router(*, here: bool = False) -> APIRouter:
+def changing_router(*, here: bool = False, audits: bool = True) -> APIRouter:
     """Refuses callers without permission to change anything, before the handler is called.
 
     A node that does not act forwards the request to the acting one, unless the routes are about the node
-    itself (``here``).
+    itself (``here``). Without ``audits`` the handlers write the audit themselves, or only read.
     """
     kind = APIRoute if here else _ForwardedRoute
-    return APIRouter(dependencies=[Depends(_may_change)], route_class=kind)
+    checks = (_may_change, _audit) if audits else (_may_change,)
+    return APIRouter(dependencies=[Depends(check) for check in checks], route_class=kind)
 
 
 Handler = TypeVar("Handler", bound=Callable[..., Awaitable[Response]])

@@ -22,7 +22,7 @@ __all__ = ["changes", "here", "reads"]
 
 reads = reading_router()
 changes = changing_router()
-here = changing_router(here=True)
+here = changing_router(here=True, audits=False)
 
 
 @route(reads, "can-replicate-from/:host/:port/:below_host/:below_port", reply=Enveloped(Key))

@@ -24,7 +24,7 @@ from services.topology.tree import Cluster
 __all__ = ["changes", "reads"]
 
 reads = reading_router()
-changes = changing_router()
+changes = changing_router(audits=False)
 
 _TAG = {"tag": Parameter("name or name=value, where the path has none")}
 

@@ -33,6 +33,8 @@ BY_CLUSTER = frozenset(
         "HookTimeoutSeconds", "PreFailoverProcessesTimeoutSeconds", "HookAsyncTimeoutSeconds",
         "HookOutputBytes",
         "FailRecoveryOnFailedPostFailoverProcesses",
+        "ProxySQLAdminAddress", "ProxySQLWriterHostgroup", "ProxySQLReaderHostgroup", "ProxySQLHostgroups",
+        "ProxySQLPreFailoverAction", "ProxySQLDrainMilliseconds",
     }
 )  # fmt: skip
 """The keys that may be given there."""

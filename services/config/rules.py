@@ -227,6 +227,7 @@ def remarks(s: Settings, given: Collection[str]) -> Iterator[tuple[str, str]]:
         )
     yield from _promotion_remarks(s)
     yield from _backend_remarks(s)
+    yield from _proxysql_remarks(s)
     low, high = _CONSUL_BATCH
     if not low <= s.ConsulMaxKVsPerTransaction <= high:
         yield "ConsulMaxKVsPerTransaction", f"{s.ConsulMaxKVsPerTransaction} is brought into {low} to {high}"
@@ -252,6 +253,18 @@ def _backend_remarks(s: Settings) -> Iterator[tuple[str, str]]:
             "MySQLOrchestratorUseMutualTLS",
             "is true without MySQLOrchestratorSSLCAFile: nobody checks the backend's certificate; give it",
         )
+
+
+def _proxysql_remarks(s: Settings) -> Iterator[tuple[str, str]]:
+    def is_set(name: str) -> bool:
+        return bool(getattr(s, name)) or any(values.get(name) for values in s.ClusterSettings.values())
+
+    hostgroups = [name for name in ("ProxySQLWriterHostgroup", "ProxySQLHostgroups") if is_set(name)]
+    if is_set("ProxySQLAdminAddress") and not hostgroups:
+        mend = 'set ProxySQLWriterHostgroup, or for hostgroup 0 "ProxySQLHostgroups": ["0"]'
+        yield "ProxySQLAdminAddress", f"no hostgroup follows the master; {mend}"
+    elif hostgroups and not is_set("ProxySQLAdminAddress"):
+        yield hostgroups[0], "has no effect, because no proxy is named; set ProxySQLAdminAddress"
 
 
 def _hook_remarks(s: Settings) -> Iterator[tuple[str, str]]:

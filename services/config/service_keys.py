@@ -40,7 +40,6 @@ from services.config.values import Secret
 
 __all__ = ["HOST_FILTERS", "ServiceKeys"]
 
-_NO_TOKENS = "the method `token` is not supported"
 _NOR_ORCHESTRATOR = "orchestrator does not use it either"
 _LOG = "logs go to standard error, and the audit to the backend and /api/audit"
 _BULK = "the size follows from what is waiting"
@@ -135,8 +134,8 @@ class ServiceKeys:
     AuthenticationMethod: str = key(
         _AUTHENTICATION,
         "",
-        "`basic`, `multi` or `proxy`; empty: only callers on this host may change anything; a "
-        "node with `token` or `oauth` does not start",
+        "`basic`, `multi`, `proxy` or `token`; empty: only callers on this host may change anything; a "
+        "node with `oauth` does not start",
         group="Access",
     )
     HTTPAuthUser: str = key(TEXT, "", "user of `basic` and `multi`")
@@ -161,10 +160,8 @@ class ServiceKeys:
         TEXTS, ("*",), "`proxy`: callers who may change something; `*`: all"
     )
     PowerAuthGroups: tuple[str, ...] = key(TEXTS, (), "`proxy`: unix groups whose members may, too")
-    AccessTokenUseExpirySeconds: int = key(
-        NATURAL, 60, "`token`: time in which a new token must be used", later=_NO_TOKENS
-    )
-    AccessTokenExpiryMinutes: int = key(NATURAL, 1440, "`token`: lifetime of a token", later=_NO_TOKENS)
+    AccessTokenUseExpirySeconds: int = key(NATURAL, 60, "`token`: time in which a new token must be used")
+    AccessTokenExpiryMinutes: int = key(NATURAL, 1440, "`token`: lifetime of a token")
     OAuthClientId: str = key(TEXT, "", never=_NOR_ORCHESTRATOR)
     OAuthClientSecret: Secret = key(SECRET, NO_SECRET, never=_NOR_ORCHESTRATOR)
     OAuthScopes: tuple[str, ...] = key(TEXTS, (), never=_NOR_ORCHESTRATOR)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from services.config.addresses import check_listen_address
-from services.config.key_value_keys import KeyValueKeys
 from services.config.keys import UNSUPPORTED, key
 from services.config.kinds import (
     FLAG,
@@ -17,6 +16,7 @@ from services.config.kinds import (
     CheckedText,
     Whole,
 )
+from services.config.proxy_keys import ProxyKeys
 
 __all__ = ["UnsupportedKeys"]
 
@@ -26,7 +26,7 @@ _INT64 = Whole(-(2**63), 2**63 - 1)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False, eq=False, init=False)
-class UnsupportedKeys(KeyValueKeys):
+class UnsupportedKeys(ProxyKeys):
     """Graphite, Pseudo-GTID and host agents."""
 
     GraphiteAddr: str = key(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -140,6 +141,10 @@ async def _is_not(_key: InstanceKey) -> bool:
     return False
 
 
+def _nobody_held(_old: InstanceKey, _new: InstanceKey) -> AbstractAsyncContextManager[None]:
+    return nullcontext()
+
+
 async def _no_account(_replica: ActingSession) -> ReplicationAccount | None:
     return None
 
@@ -167,6 +172,8 @@ class Environment:
     """Whether the store has this server as the cluster's master by now."""
     replication_account: Callable[[ActingSession], Awaitable[ReplicationAccount | None]] = _no_account
     """Gives the account by which that replica reads from its source."""
+    hold_clients: Callable[[InstanceKey, InstanceKey], AbstractAsyncContextManager[None]] = _nobody_held
+    """As ``Clients.held``, for (old master, new one)."""
     detach_lost: bool = False
     names: dict[InstanceKey, InstanceKey] = field(default_factory=dict)
     """Other names that replicas may use for a server, and that server."""

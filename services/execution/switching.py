@@ -6,6 +6,8 @@
 2. The new one waits until it has executed the same.
 3. It is opened, with semi-synchronous replication as the old one had it.
 
+Clients behind a proxy wait there from before 1 until after 3.
+
 If anything fails before the new one is sent the statement that opens it, the old one is opened again. If that
 statement gets no reply, it is not known whether the new one is open: then nothing else is opened, and the
 journal is resumed.
@@ -65,6 +67,21 @@ async def _switch(step: Step, env: Environment) -> None:
     unbound = await _users_not_bound(old)
     beside = await old.second_session(timeout=env.timing.statement)
     try:
+        async with env.hold_clients(step.source, step.instance):
+            await _hand_over(step, env, (old, beside), new, unbound)
+    finally:
+        await beside.close()
+
+
+async def _hand_over(
+    step: Step,
+    env: Environment,
+    on_old: tuple[ActingSession, ActingSession],
+    new: ActingSession,
+    unbound: Collection[str] | None,
+) -> None:
+    (old, beside), number = on_old, str(step.number)
+    try:
         executed = await _close(step, env, old, beside)
         if unbound is None or unbound:
             executed = await _end_unbound(step, old, unbound)
@@ -74,8 +91,6 @@ async def _switch(step: Step, env: Environment) -> None:
     except (StepFailedError, MySQLError, MandateOverError) as error:
         await _open_again(step, env, error)
         raise
-    finally:
-        await beside.close()
     try:
         await new.set_writable(step=number, timeout=env.timing.statement)
     except LostError as error:

@@ -14,6 +14,7 @@ from services.inventory.cluster_aliases import contested_aliases
 from services.inventory.inventory import Inventory
 from services.inventory.refused_logins import refused_logins
 from services.node.unpolled import unpolled_servers
+from services.topology.addresses import is_loopback
 
 __all__ = ["CHECKS", "Check", "warnings_of"]
 
@@ -21,7 +22,18 @@ Check = Callable[[Inventory, Settings, float], Iterable[str]]
 """Its arguments: the inventory, the current settings, and the time on the inventory's clock
 (``time.monotonic``)."""
 
-CHECKS: tuple[Check, ...] = (unpolled_servers, refused_logins, contested_aliases)
+
+def _any_proxy_believed(_inventory: Inventory, settings: Settings, _now: float) -> Iterable[str]:
+    """No warning of the configuration: with ``--strict-config`` that would keep a node from starting."""
+    is_open = not settings.AuthProxies and not is_loopback(settings.listen_endpoint[0])
+    if settings.AuthenticationMethod == "proxy" and is_open:
+        yield (
+            "AuthProxies: is empty, so whoever reaches this node can name any user in "
+            f"{settings.AuthUserHeader}; give the addresses of your proxies"
+        )
+
+
+CHECKS: tuple[Check, ...] = (unpolled_servers, refused_logins, contested_aliases, _any_proxy_believed)
 
 
 def warnings_of(inventory: Inventory, settings: Settings, now: float) -> tuple[str, ...]:

@@ -35,11 +35,8 @@ def refuse_unsupported(settings: Settings) -> None:
             "UseMutualTLS: needs UseSSL, and SSLCAFile with the CA of the callers' certificates",
         ),
         (
-            settings.AuthenticationMethod in ("token", "oauth"),
-            (
-                f'AuthenticationMethod: "{settings.AuthenticationMethod}" is not supported yet; use "basic", '
-                '"multi" or "proxy"'
-            ),
+            settings.AuthenticationMethod == "oauth",
+            'AuthenticationMethod: "oauth" is not supported; use "proxy", behind a proxy that logs users in',
         ),
         (
             bool(settings.ListenSocket),

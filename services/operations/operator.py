@@ -283,7 +283,8 @@ class Operator:
             await work.close()
 
     def _work(self, recovery: Recovery, mandate: Mandate) -> Work:
-        return Work.on(self._store, self._settings(), recovery, mandate, self._observer.promoted)
+        promoted, clients = self._observer.promoted, self._coordinator.clients
+        return Work.on(self._store, self._settings(), recovery, mandate, promoted, clients=clients)
 
     async def _resolve(self, plan: OperationPlan, outcome: OperationOutcome, work: Work) -> Recovery:
         recovery, hooks = work.recovery, work.hooks

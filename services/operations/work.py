@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from services.config import Settings
+from services.execution.clients import Clients
 from services.execution.environment import Environment, Sessions
 from services.execution.operation_run import OperationOutcome
 from services.execution.replication_account import read_account
@@ -77,7 +78,14 @@ class Work:
 
     @classmethod
     def on(
-        cls, store: Store, settings: Settings, recovery: Recovery, mandate: Mandate, promoted: Promoted
+        cls,
+        store: Store,
+        settings: Settings,
+        recovery: Recovery,
+        mandate: Mandate,
+        promoted: Promoted,
+        *,
+        clients: Clients,
     ) -> Work:
         """``promoted`` is called in a takeover, once the store has the new master."""
         cluster_id, journal = recovery.analysis_entry.cluster_id, StoreJournal(store, recovery.uid)
@@ -97,6 +105,7 @@ class Work:
             journal=journal,
             utc_now=utc_now,
             depose=hand_over,
+            hold_clients=partial(clients.held, cluster_id, note=journal.note),
             timing=bounds,
             replication_account=partial(read_account, query=settings.ReplicationCredentialsQuery),
         )

@@ -1,5 +1,5 @@
-"""Hooks: the commands of the configuration that run at a failure and its recovery.
+"""Telling others: hooks, webhooks, and the masters in key-value stores.
 
-``hook_context`` and ``shell_text`` are pure; ``processes`` and ``hooks`` run programs. When hooks run is
-decided elsewhere. Nothing here knows servers, stores, or configuration keys other than those of hooks.
+``hook_context``, ``shell_text``, ``masters`` and ``webhook_messages`` are pure. When something is told is
+decided elsewhere. Nothing here connects to a MySQL server or to the store.
 """

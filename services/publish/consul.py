@@ -68,22 +68,26 @@ class OtherDataCenters:
         self._own = Consul(url, token)
         self._url, self._token = url, token
         self._others: dict[str, Consul] = {}
+        self._written: dict[str, str] = {}
 
     async def read(self, prefix: str) -> Mapping[str, str]:
         """What all of them have. One that cannot be read has nothing, and is written."""
         await self._look_up()
+        if not self._others:  # nothing to distribute
+            return dict(self._written)
         found: list[Mapping[str, str]] = []
         for other in self._others.values():
             try:
                 found.append(await other.read(prefix))
             except KeyValueError:
                 found.append({})
-        first, *more = found or [{}]
+        first, *more = found
         return {key: value for key, value in first.items() if all(one.get(key) == value for one in more)}
 
     async def write(self, pairs: Mapping[str, str]) -> None:
         if not self._others:
             await self._look_up()
+        self._written.update(pairs)
         failures = []
         for name, other in self._others.items():
             try:

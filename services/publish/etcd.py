@@ -49,8 +49,9 @@ class Etcd:
         raise KeyValueError("; ".join(failures))
 
     async def read(self, prefix: str) -> Mapping[str, str]:
-        end = prefix[:-1] + chr(ord(prefix[-1]) + 1)
-        reply = await self._call("kv/range", {"key": _encoded(prefix), "range_end": _encoded(end)})
+        # From NUL to NUL means all keys.
+        first, end = (prefix, prefix[:-1] + chr(ord(prefix[-1]) + 1)) if prefix else ("\0", "\0")
+        reply = await self._call("kv/range", {"key": _encoded(first), "range_end": _encoded(end)})
         return {_decoded(one["key"]): _decoded(one.get("value", "")) for one in reply.get("kvs", ())}
 
     async def write(self, pairs: Mapping[str, str]) -> None:

@@ -47,7 +47,11 @@ async def call_json(
         async with session.request(method, url, timeout=limit, allow_redirects=False, **more) as response:
             if response.status == 404 and missing is not None:
                 return missing
-            body = await response.content.read(_BYTES_MAX)
+            body = bytearray()
+            async for part in response.content.iter_any():
+                body += part
+                if len(body) > _BYTES_MAX:
+                    raise KeyValueError("has more than 16 MiB below KVClusterMasterPrefix: use another one")
             if response.status != 200:
                 said = " ".join(body[:200].decode(errors="replace").split())
                 raise KeyValueError(f"answered {response.status}: {said}")

@@ -83,8 +83,8 @@ def _below(client: Any, path: str) -> Any:
 
     try:
         value, _ = client.get(path)
-        yield path.lstrip("/"), value.decode(errors="replace")
+        yield path.lstrip("/"), (value or b"").decode(errors="replace")
         for name in client.get_children(path):
-            yield from _below(client, f"{path}/{name}")
+            yield from _below(client, f"{path.rstrip('/')}/{name}")
     except NoNodeError:
         return

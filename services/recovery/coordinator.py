@@ -18,6 +18,7 @@ import structlog
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.config import Settings, settings_for
+from services.execution.clients import WITHOUT_PROXY, Clients
 from services.execution.errors import ExecutionError
 from services.execution.store_journal import note_after_the_end
 from services.mysql.session import Mandate, MandateOverError
@@ -113,9 +114,11 @@ class Coordinator:
         node: tuple[str, str],
         *,
         member_views: MemberViews | None = None,
+        clients: Clients = WITHOUT_PROXY,
     ) -> None:
         """With ``member_views`` a master is dead only if a majority of the raft members sees it dead."""
         self._member_views = member_views or MemberViews.of_one(settings)
+        self.clients = clients
         self._store = store
         self._settings = settings
         self._mandate = mandate
@@ -147,6 +150,7 @@ class Coordinator:
             preconditions=self._preconditions,
             hooks=self._hooks,
             before=PreFailover(observer, self._preconditions, self._cancellations),
+            clients=clients,
         )
         self._repair_runner = RepairRunner(
             store,

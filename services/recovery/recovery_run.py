@@ -17,6 +17,7 @@ from typing import Protocol
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.config import Settings, settings_for
+from services.execution.clients import Clients
 from services.execution.dead_master import DeadMasterRecovery, RecoveryResult
 from services.execution.environment import Environment, Sessions
 from services.execution.errors import ExecutionError
@@ -128,6 +129,7 @@ class RecoveryRunner:
         preconditions: Preconditions,
         hooks: RecoveryHooks,
         before: PreFailover,
+        clients: Clients,
     ) -> None:
         self._store = store
         self._settings = settings
@@ -136,6 +138,7 @@ class RecoveryRunner:
         self._preconditions = preconditions
         self._hooks = hooks
         self._before = before
+        self._clients = clients
         self._settled_at = time.monotonic() + _SETTLE_SECONDS
 
     def elected(self, earlier_for: float) -> None:
@@ -224,7 +227,8 @@ class RecoveryRunner:
                 replicas = as_they_were(view.replicas_of(key))
                 policy = self._policy(recovery, attempt, failed, replicas, hooks)
                 work = DeadMasterRecovery(env, view.cluster.id, key)
-                result = await work.run(failed, replicas, policy, is_alive=is_alive)
+                with self._clients.kept_from_failed(view.cluster.id):
+                    result = await work.run(failed, replicas, policy, is_alive=is_alive)
             await self.keep_record(env)
             await self._resolve(recovery, result, mandate, journal, began=began, hooks=hooks)
             if result.refusal is not None:

@@ -21,9 +21,11 @@ from services.store.instances import InstanceStore
 from services.store.journal import JournalStore
 from services.store.nodes import NodeStore
 from services.store.operations import OperationStore
+from services.store.orchestrator_import import ImportStore
 from services.store.recoveries import RecoveryStore
 from services.store.registrations import RegistrationStore
 from services.store.tags_and_pools import AttributeStore, PoolStore, TagStore
+from services.store.tokens import TokenStore
 from services.store.witnesses import WitnessStore
 
 __all__ = ["OPERATIONS", "PARTS", "Operation", "operation_of"]
@@ -59,6 +61,8 @@ PARTS: dict[str, tuple[type[Any], tuple[str, ...]]] = {
     "detections": (DetectionStore, ("add",)),
     "audit": (AuditStore, ("add", "purge")),
     "witnesses": (WitnessStore, ("begin", "end")),
+    "tokens": (TokenStore, ("use",)),
+    "imports": (ImportStore, ("add",)),
     "nodes": (NodeStore, ()),
 }
 """Part of the store: its class, and its methods that go through the log."""

@@ -13,7 +13,14 @@ from services.store.rows import upsert
 from services.store.schema import SETTINGS
 from services.topology.registration_records import RecoveriesOff
 
-__all__ = ["expire_switches_in", "is_switch_over", "switch_off_in", "switch_on_in", "switched_off_in"]
+__all__ = [
+    "expire_switches_in",
+    "is_switch_over",
+    "switch_off_in",
+    "switch_on_in",
+    "switch_row",
+    "switched_off_in",
+]
 
 _ALL = "recoveries_disabled"
 _WITHOUT_DETAILS = "1"
@@ -25,9 +32,12 @@ _SWITCHES = select(SETTINGS).where(SETTINGS.c.name.startswith(_ALL)).order_by("n
 
 def switch_off_in(connection: Connection, off: RecoveriesOff) -> None:
     """In place of an earlier one of the same cluster."""
+    upsert(connection, SETTINGS, [switch_row(off)])
+
+
+def switch_row(off: RecoveriesOff) -> dict[str, str]:
     details = {name: getattr(off, name) for name in _DETAILS if getattr(off, name)}
-    row = {"name": _name(off.cluster_id), "value": json.dumps(details) if details else _WITHOUT_DETAILS}
-    upsert(connection, SETTINGS, [row])
+    return {"name": _name(off.cluster_id), "value": json.dumps(details) if details else _WITHOUT_DETAILS}
 
 
 def switch_on_in(connection: Connection, cluster_id: str) -> bool:

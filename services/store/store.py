@@ -24,11 +24,13 @@ from services.store.mysql import MySQLDatabase
 from services.store.mysql_migrate import prepare_mysql, verify_mysql
 from services.store.nodes import NodeStore
 from services.store.operations import OperationStore
+from services.store.orchestrator_import import ImportStore
 from services.store.recoveries import RecoveryStore
 from services.store.recovery_switches import switched_off_in
 from services.store.registrations import RegistrationStore
 from services.store.sqlite import SQLiteDatabase
 from services.store.tags_and_pools import AttributeStore, PoolStore, TagStore
+from services.store.tokens import TokenStore
 from services.store.witnesses import WitnessStore, open_witnesses_in
 from services.topology.keys import InstanceKey
 from services.topology.registration_records import RecoveriesOff
@@ -65,6 +67,8 @@ class Store:
         self.detections = DetectionStore(database)
         self.audit = AuditStore(database)
         self.witnesses = WitnessStore(database)
+        self.tokens = TokenStore(database)
+        self.imports = ImportStore(database)
         self.nodes = NodeStore(database)
 
     @classmethod

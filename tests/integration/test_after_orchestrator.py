@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 from sqlalchemy import NullPool, create_engine
 
 from services.host.ports import free_port
 from services.sandbox.topology import TopologySpec
 from tests.integration.conftest import MakeNode
-from tests.node import settings_of
+from tests.node import orchestray, settings_of
 from tests.orchestrator_store import content, make_tables
+from tests.raft_nodes import raft_settings
 from tests.servers import Stage, wait_until
 
 pytestmark = pytest.mark.timeout(240)
@@ -50,7 +53,7 @@ def test_it_watches_what_orchestrator_watched(backend: str, stage: Stage, make_n
 
     node.start()
     node.wait_said("store: imported from orchestrator's tables: 2 servers, 1 promotion rules, 1 downtimes")
-    node.wait_said("store: not imported from orchestrator's tables: recoveries")
+    node.wait_said("store: not imported from orchestrator's tables: 1 acknowledged recoveries")
     known = node.wait_instances(topology.servers)
     seen = known[str(replica.key)]
     assert (seen["IsDowntimed"], seen["DowntimeOwner"], seen["PromotionRule"]) == (True, "ann", "must_not")
@@ -65,3 +68,47 @@ def test_it_watches_what_orchestrator_watched(backend: str, stage: Stage, make_n
     node.start()
     assert "imported" not in node.said
     node.wait_instances(topology.servers)
+
+
+def test_import_into_a_node_that_has_looked_on(mariadb_stage: Stage, make_node: MakeNode) -> None:
+    """With raft, so that it all goes through the log."""
+    topology = mariadb_stage.topology(TopologySpec(replicas=1))
+    master, replica = topology.servers
+    node = make_node(settings_of(topology.accounts.orchestray, master, RecoveryPeriodBlockSeconds=3600))
+    node.configure(**raft_settings(node.folder, [free_port()], 0))
+    theirs, configuration = node.folder / "orchestrator.db", node.folder / "orchestrator.json"
+    configuration.write_text(json.dumps({"BackendDB": "sqlite", "SQLite3DataFile": str(theirs)}))
+    with create_engine(f"sqlite:///{theirs}", poolclass=NullPool).begin() as connection:
+        make_tables(connection, (master.host, master.port), (replica.host, replica.port))
+        many = [(f"db{number}.example",) for number in range(3000)]
+        connection.exec_driver_sql("INSERT INTO database_instance_tags VALUES (?, 3306, 'a', 'é', '')", many)
+    before = theirs.read_bytes()
+    node.start().wait_settled(master, [replica])
+    node.api(f"tag/{replica.host}/{replica.port}/role/ours")
+
+    def run(*words: object) -> str:
+        done = orchestray("import", "-U", node.url, "--from", *map(str, words))
+        assert (done.returncode, done.stderr) == (0, "")
+        return done.stdout
+
+    assert "3001 tags" in run(theirs, "--dry-run")
+    assert node.api("downtimed") == []
+    assert "1 downtimes, 1 maintenances, 3000 tags, 1 members of pools, 1 cluster aliases" in run(
+        configuration
+    )
+    seen = node.instances()[str(replica.key)]
+    assert (seen["DowntimeOwner"], seen["PromotionRule"]) == ("ann", "must_not")
+    assert node.api(f"tags/{replica.host}/{replica.port}") == ["role=ours"]
+    assert [one["Reason"] for one in node.api("maintenance")] == ["a/b"]
+    assert node.api("check-global-recoveries") == "disabled"
+    wait_until(lambda: [one["ClusterAlias"] for one in node.api("clusters-info")] == ["shop"], 20)
+    assert "2:b" in str(node.api("v2/recoveries?cluster=shop"))
+    assert "2:b" in str(node.api("v2/recoveries/2:b"))
+    assert [one["IsActive"] for one in node.api("audit-recovery")] == [True]
+    node.api("ack-recovery/cluster/shop?comment=seen")
+    assert "no new registrations" in run(configuration)
+    assert node.api("audit-recovery?unacknowledged=true") == []
+    assert theirs.read_bytes() == before
+    wrong = orchestray("import", "-U", node.url, "--from", str(node.config))
+    assert wrong.returncode == 1
+    assert "has no table database_instance: name orchestrator's backend" in wrong.stderr

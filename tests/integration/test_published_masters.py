@@ -1,4 +1,4 @@
-"""Masters in real key-value stores: etcd and ZooKeeper. Consul is a stand-in, in ``tests/unit/publish``."""
+"""Masters in real key-value stores: Consul, etcd and ZooKeeper."""
 
 from __future__ import annotations
 
@@ -7,11 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from services.publish.consul import Consul, OtherDataCenters
 from services.publish.etcd import Etcd
 from services.publish.key_values import KeyValueStore
 from services.publish.zookeeper import ZooKeeper
 from services.sandbox.topology import MySQLTopology
-from tests.key_value_servers import etcd, zookeeper
+from tests.key_value_servers import consul, etcd, zookeeper
 from tests.node import Node, settings_of
 from tests.promises import Promise
 from tests.servers import wait_until
@@ -27,8 +28,18 @@ async def _serves(store: KeyValueStore) -> None:
         found = await store.read("mysql/master")
         named = {key: value for key, value in found.items() if value or key in PAIRS}
         assert named == {**PAIRS, "mysql/master/a": "db2:3306", "mysql/master/b ä": "x"}
+        for number in range(40):  # a reply that arrives in many parts
+            await store.write({f"mysql/master/c{number}": "x" * 20_000})
+        assert len(await store.read("mysql/master")) == len(found) + 40
+        assert (await store.read(""))["mysql/master/a"] == "db2:3306", "KVClusterMasterPrefix may be empty"
     finally:
         await store.close()
+
+
+async def test_consul(tmp_path: Path) -> None:
+    with consul(tmp_path) as address:
+        await _serves(Consul(f"http://{address}", ""))
+        await _serves(OtherDataCenters(f"http://{address}", ""))  # there are none, which is no failure
 
 
 async def test_etcd(tmp_path: Path) -> None:

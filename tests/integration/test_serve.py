@@ -122,7 +122,7 @@ class TestThatCannotStart:
 
     def test_what_is_not_supported_is_refused(self, make_node: MakeNode) -> None:
         """Doing something else instead would be worse."""
-        said = fails(make_node({"AuthenticationMethod": "token"}), 5)
+        said = fails(make_node({"AuthenticationMethod": "oauth"}), 5)
         assert re.search(r"orchestray: AuthenticationMethod: .*not support", said), said
 
     def test_the_mysql_backend_is_not_all_told(self, make_node: MakeNode) -> None:

@@ -90,6 +90,26 @@ class Api:
             "Check ORCHESTRATOR_API is configured correctly and orchestrator is running"
         )
 
+    def post(self, path: str, value: object) -> Any:
+        """Send a value as JSON, once. Returns the ``Details`` of the reply. Raises ClientError."""
+        headers = {**self.headers, "Content-Type": "application/json", "X-Orchestray": "client"}
+        try:
+            status, body = _fetch(f"{self.url}/{path}", headers, READ_SECONDS, json.dumps(value).encode())
+        except _NoReplyError as error:
+            raise ClientError(
+                f"No reply from {masked(self.url)} ({error}): is a node running there?"
+            ) from None
+        if status == http.HTTPStatus.UNAUTHORIZED:
+            raise _denied(self.url)
+        with contextlib.suppress(ValueError, KeyError, TypeError):
+            reply = json.loads(body)
+            if reply["Code"] != "OK":
+                raise ClientError(reply["Message"])
+            return reply["Details"]
+        raise ClientError(
+            f"{masked(self.url)} answers {path} with status {status}: name a node of orchestray"
+        )
+
     def _outcome_unknown(self, path: str, reason: str) -> ClientError:
         return ClientError(
             f"No reply from {masked(self.url)} to {path.partition('?')[0]} ({reason}): "
@@ -181,22 +201,22 @@ def _split(url: str) -> SplitResult:
     return parts
 
 
-def _fetch(url: str, headers: Mapping[str, str], limit_seconds: float) -> tuple[int, bytes]:
-    """Status and body of one GET. Raises _NoReplyError."""
+def _fetch(
+    url: str, headers: Mapping[str, str], limit_seconds: float, posted: bytes | None = None
+) -> tuple[int, bytes]:
+    """Status and body of one GET or POST. Raises _NoReplyError."""
     parts = _split(url)
     assert parts.hostname
     kind = http.client.HTTPSConnection if parts.scheme == "https" else http.client.HTTPConnection
     connection = kind(parts.hostname, parts.port, timeout=min(CONNECT_SECONDS, limit_seconds))
-    sent = False
+    sent, target = False, urlunsplit(("", "", parts.path, parts.query, ""))
     try:
         connection.connect()
         assert connection.sock is not None
         connection.sock.settimeout(limit_seconds)
         with _shut_after(limit_seconds, connection.sock):
             sent = True
-            connection.request(
-                "GET", urlunsplit(("", "", parts.path, parts.query, "")), headers=dict(headers)
-            )
+            connection.request("GET" if posted is None else "POST", target, posted, dict(headers))
             response = connection.getresponse()
             body = response.read(MAX_REPLY_BYTES)
             # A shut socket looks like the end of the body where no length was announced.

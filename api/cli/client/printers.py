@@ -37,6 +37,7 @@ __all__ = [
     "operation",
     "operations",
     "plan",
+    "proxysql_servers",
     "running",
     "text",
     "texts",
@@ -190,6 +191,11 @@ def details_successor(response: Any) -> Iterator[str]:
 
 def details_pairs(response: Any) -> Iterator[str]:
     return (f"{_raw(pair['Key'])}:{_raw(pair['Value'])}" for pair in _list(_details(response)))
+
+
+def proxysql_servers(response: Any) -> Iterator[str]:
+    for row in _list(_details(response)):
+        yield f"{row['Proxy']}\t{row['HostgroupID']}\t{_key(row)}\t{row['Status']}\t{row['Weight']}"
 
 
 def running(response: Any) -> Iterator[str]:

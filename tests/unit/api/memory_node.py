@@ -18,6 +18,7 @@ from services.planning.request import OperationRequest, plan_operation
 from services.policies.operations import operation_policy
 from services.raft.status import MemberStatus
 from services.registrations import Request, RequestContext
+from services.registrations.callers import AuditRequest
 from services.requests.errors import RefusedError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
@@ -217,7 +218,8 @@ class MemoryNode:
 
     async def register(self, request: Request[T]) -> T:
         """In the store, as the acting node does; nothing of it shows on the instances."""
-        self._note("register", request)
+        if not isinstance(request, AuditRequest):
+            self._note("register", request)
         result = await request.carry_out(RequestContext(self.store, self.settings))
         self.global_recoveries_enabled = await self.store.registrations.recoveries_enabled(utc_now())
         return result

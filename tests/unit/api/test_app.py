@@ -227,7 +227,6 @@ async def test_new_settings_make_new_replies(node: MemoryNode, http: httpx.Async
 @pytest.mark.parametrize(
     ("keys", "named"),
     [
-        ({"AuthenticationMethod": "token"}, "AuthenticationMethod"),
         ({"AuthenticationMethod": "oauth"}, "AuthenticationMethod"),
         ({"AuthenticationMethod": "multi"}, "HTTPAuthUser"),
         ({"UseMutualTLS": True}, "UseMutualTLS"),

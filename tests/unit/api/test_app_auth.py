@@ -6,6 +6,8 @@ import base64
 import grp
 import os
 import pwd
+import re
+import time
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -14,9 +16,12 @@ from typing import Any
 import httpx
 import pytest
 
+from api.access_tokens import cookie_for, new_token
 from api.app import create_app
+from api.routes.descriptions import DESCRIPTIONS
+from services.config import Secret
 from tests.unit.api.app_client import client_of, memory_node
-from tests.unit.api.memory_node import MemoryNode
+from tests.unit.api.memory_node import SECRET, MemoryNode
 
 CHANGE = "/api/disable-global-recoveries"
 READ = "/api/clusters"
@@ -298,7 +303,7 @@ async def test_a_reload_changes_the_rules_at_once(case: Any) -> None:
     node.node.settings = replace(node.node.settings, ReadOnly=True)
     assert not await node.may_change()
     # an unsupported method, which a reload brought, permits no changes
-    node.node.settings = replace(node.node.settings, ReadOnly=False, AuthenticationMethod="token")
+    node.node.settings = replace(node.node.settings, ReadOnly=False, AuthenticationMethod="oauth")
     assert not await node.may_change()
 
 
@@ -332,3 +337,73 @@ async def test_no_password_is_shown(case: Any) -> None:
     assert base64.b64encode(b"me:hunter2").decode() not in reply.text
     assert reply.json()["X-Other"] == ["shown"]
     assert reply.json()["Authorization"] == ["***"]
+
+
+# token
+
+LOGIN = "/web/access-token?publicToken="
+
+
+async def test_a_token_logs_in_once(case: Any) -> None:
+    node, public = await case(AuthenticationMethod="token"), new_token(SECRET, "zoë", time.time())
+    assert (await node.get(READ)).status_code == 200
+    assert not await node.may_change()
+    reply = await node.get(LOGIN + public)
+    assert (reply.status_code, reply.headers["location"]) == (302, "/")
+    cookie, *flags = reply.headers["set-cookie"].split("; ")
+    assert cookie.startswith(f"access-token={public}:")
+    assert {"HttpOnly", "SameSite=strict"} <= set(flags)
+    assert await node.may_change({"cookie": f"theme=dark; {cookie}"}, peer=STRANGER)
+    assert not await node.may_change({"cookie": cookie, "sec-fetch-site": "same-site"})
+    again = await node.get(LOGIN + public)
+    assert "was used already" in again.text
+    assert "set-cookie" not in again.headers
+    audit = (await node.get("/api/audit")).text
+    assert f"from {STRANGER}" in audit
+    assert public not in audit
+
+
+async def test_tokens_and_cookies_that_do_not_count(case: Any) -> None:
+    node, now = await case(AuthenticationMethod="token"), time.time()
+    good, foreign = new_token(SECRET, "ann", now), new_token(Secret("another"), "ann", now)
+    renamed = b"bob".hex() + good[6:]
+    for public in ("", "é", foreign, renamed, new_token(SECRET, "ann", now - 61)):
+        reply = await node.get(LOGIN + public)
+        assert reply.json()["Message"].startswith("Unauthorized: this token is ")
+        assert "set-cookie" not in reply.headers
+    old = cookie_for(SECRET, new_token(SECRET, "ann", now - 86_401))
+    for cookie in ("", ":", '"\\351:x"', good, f"{good}:", f"{good}:{good[-64:]}", old):
+        assert not await node.may_change({"cookie": f"access-token={cookie}"})
+
+
+# all routes
+
+
+async def test_no_route_changes_anything_for_a_reader(case: Any) -> None:
+    """Whatever its declaration says: the node is asked for nothing."""
+    node, refused = await case(AuthenticationMethod="token"), 0
+    values = {"host": "orders-1.example.com", "port": "3306", "hint": "orders"}
+    for prefix, router in create_app(node.node).state.api.served:
+        for one in router.routes:
+            path = re.sub(r"{(\w+):\w+}", lambda found: values.get(found[1], "1"), one.path)
+            reply = await node.get(f"{prefix}{path}?comment=x&tag=x&alias=x")
+            if one.endpoint in DESCRIPTIONS and DESCRIPTIONS[one.endpoint].changes:
+                assert reply.json()["Message"] == "Unauthorized", path
+                refused += 1
+    assert refused > 100
+    assert {what for what, *_ in node.node.done} <= {"locate-errant"}
+    assert await node.node.store.audit.page() == ()
+
+
+@pytest.mark.parametrize(
+    "path",
+    ["forget/users.example.com/3306", "ack-all-recoveries?comment=a%0Ab", "reelect", "reload-configuration",
+     "stop-replica/orders-2.example.com/3306", "disable-global-recoveries", "forget/db/1?dry-run=true"],
+)  # fmt: skip
+async def test_a_change_is_audited_with_caller_address_and_route(case: Any, path: str) -> None:
+    node = await case(AuthenticationMethod="proxy", AuthProxies=["127.0.0.1"])
+    headers = {"x-forwarded-user": "ann", "x-forwarded-for": f"10.9.9.9, {STRANGER}"}
+    await node.get("/api/stop-replica/orders-2.example.com/3306?dry-run=true", headers)
+    await node.get(f"/api/{path}", headers)
+    found = [one.message for one in await node.node.store.audit.page() if one.type == "request"]
+    assert found == [f"GET /api/{path.removesuffix('?dry-run=true')}, by ann from {STRANGER}"]

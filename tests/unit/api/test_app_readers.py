@@ -116,6 +116,7 @@ async def test_a_snapshot_of_topologies_is_kept_in_the_audit(
     assert (await got(http, "snapshot-topologies"))["Details"].endswith("ms")
     node.settings = settings(AuditToBackendDB=True)
     kept = {one["AuditInstanceKey"]["Hostname"]: one["Message"] for one in await got(http, "audit")}
+    assert kept.pop("") == "GET /api/snapshot-topologies, by 127.0.0.1"
     assert set(kept) == {M.hostname, ALONE.hostname}
     assert (
         kept[M.hostname].strip().removesuffix(", by 127.0.0.1")

@@ -445,7 +445,9 @@ async def test_global_recoveries(node: MemoryNode, http: httpx.AsyncClient) -> N
     audited = [(entry.type, entry.message) for entry in await node.store.audit.page()]
     assert audited == [
         ("enable-recoveries", "automatic recoveries of all clusters are switched on, by 127.0.0.1"),
+        ("request", "GET /api/enable-global-recoveries, by 127.0.0.1"),
         ("disable-recoveries", "automatic recoveries of all clusters are switched off by node-1"),
+        ("request", "GET /api/disable-global-recoveries, by 127.0.0.1"),
     ]
 
 

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import shutil
 import socket
+import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -15,6 +16,7 @@ import pytest
 import uvicorn
 from starlette.types import ASGIApp
 
+from api.access_tokens import new_token
 from api.app import create_app
 from services.config import Secret
 from services.forwarding.client import CHALLENGE_PATH, Target, request_challenge
@@ -518,3 +520,28 @@ async def test_raft_members_are_not_grabbed(two: Two) -> None:
     async with two.client() as http:
         assert "not with raft" in (await http.get("/api/grab-election")).json()["Message"]
     assert (two.front.done, two.acts.done) == ([], [])
+
+
+async def test_a_token_logs_in_once_whichever_node_is_asked(two: Two) -> None:
+    two.front.settings = two.acts.settings = replace(two.acts.settings, AuthenticationMethod="token")
+    login = f"/web/access-token?publicToken={new_token(two.acts.secret, 'ann', time.time())}"
+    async with two.client(peer="192.0.2.1") as front, client_of(two.acts) as acts:
+        assert (await front.get(login)).status_code == 302
+        assert (await front.get(FORGET)).json()["Code"] == "OK"
+        for client in (front, acts):
+            assert "was used already" in (await client.get(login)).text
+    assert [one.message for one in await two.acts.store.audit.page()] == [
+        f"GET {FORGET}, by ann from 192.0.2.1",
+        "logged in, by ann from 192.0.2.1",
+    ]
+
+
+async def test_an_import_is_passed_on_with_its_rows(two: Two) -> None:
+    tag = {"hostname": "db", "port": "1", "tag_name": "a"}
+    async with two.client() as front:
+        front.headers["x-orchestray"] = "1"
+        reply = await front.post("/api/import", json={"database_instance_tags": [tag, {**tag, "port": "x"}]})
+        one = {"database_instance_tags": 1}
+        assert reply.json()["Details"] == {"Added": one, "Unreadable": one}
+        for body in (b"", b"[" * 10_000, b'{"database_instance": [1]}'):
+            assert "use `orchestray import`" in (await front.post("/api/import", content=body)).text

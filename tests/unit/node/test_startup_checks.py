@@ -46,7 +46,6 @@ def test_a_new_member_has_none(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("key", "value"),
     [
-        ("AuthenticationMethod", "token"),
         ("AuthenticationMethod", "oauth"),
         ("UseMutualTLS", True),
         ("UseSSL", True),

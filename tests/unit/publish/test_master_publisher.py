@@ -5,16 +5,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from services.config import from_mapping
+from services.config import Settings, from_mapping
 from services.policies.key_values import key_value_stores
+from services.publish.current_masters import CurrentMasters
 from services.publish.key_values import KeyValueError
 from services.publish.master_publisher import MasterPublisher
-from services.publish.masters import PublishedMaster, verified_masters
+from services.publish.masters import PublishedMaster, masters_of
 from services.topology.cluster import Cluster
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
@@ -24,26 +26,30 @@ from tests.consul import FakeConsul
 from tests.servers import wait_until_async
 
 OLD, NEW = InstanceKey("127.0.0.1", 3306), InstanceKey("127.0.0.1", 3307)
-ORDERS = PublishedMaster(cluster_id="c1", name="orders", key=OLD)
+ORDERS = PublishedMaster(cluster_id="c1", alias="orders", key=OLD)
 
 
 class Running:
-    def __init__(self, publisher: MasterPublisher, said: list[str]) -> None:
-        self.publisher, self.said, self.acts = publisher, said, True
+    def __init__(self, settings: Settings) -> None:
+        self.said, self.acts = list[str](), True
+        self.closed, self.asked = set[InstanceKey](), 0
+        self.masters = CurrentMasters(self._confirm)
+        self.publisher = MasterPublisher(
+            self.masters,
+            lambda: key_value_stores(settings),
+            lambda: settings.KVClusterMasterPrefix,
+            acts=lambda: self.acts,
+            report=self.said.append,
+        )
+
+    async def _confirm(self, key: InstanceKey) -> bool:
+        self.asked += 1
+        return key not in self.closed
 
 
 @contextlib.asynccontextmanager
 async def _running(**settings: Any) -> AsyncIterator[Running]:
-    loaded, said = from_mapping(settings).settings, list[str]()
-    running = Running(
-        MasterPublisher(
-            lambda: key_value_stores(loaded),
-            lambda: loaded.KVClusterMasterPrefix,
-            acts=lambda: running.acts,
-            report=said.append,
-        ),
-        said,
-    )
+    running = Running(from_mapping(settings).settings)
     task = asyncio.create_task(running.publisher.run())
     yield running
     task.cancel()
@@ -69,7 +75,7 @@ def _address(consul: FakeConsul) -> dict[str, str]:
 
 async def test_the_five_keys_of_a_cluster_are_one_transaction(consul: FakeConsul) -> None:
     async with _running(**_address(consul)) as running:
-        running.publisher.verified([ORDERS])
+        running.masters.reported([ORDERS])
         await _until(lambda: consul.data["fra"])
         assert consul.data["fra"] == {
             "mysql/master/orders": "127.0.0.1:3306",
@@ -79,22 +85,22 @@ async def test_the_five_keys_of_a_cluster_are_one_transaction(consul: FakeConsul
             "mysql/master/orders/ipv6": "",
         }
         assert [(where, len(keys)) for where, keys in consul.transactions] == [("fra", 5)]
-        running.publisher.verified([ORDERS])
+        running.masters.reported([ORDERS])
         await asyncio.sleep(0.1)
         assert len(consul.transactions) == 1, "nothing has changed"
 
 
 async def test_a_promoted_master_is_written_and_the_dead_one_not_again(consul: FakeConsul) -> None:
     async with _running(**_address(consul)) as running:
-        running.publisher.verified([ORDERS])
+        running.masters.reported([ORDERS])
         await _until(lambda: consul.data["fra"])
-        running.publisher.promoted("c1", OLD, NEW)
+        running.masters.promoted("c1", NEW)
         await _until(lambda: consul.data["fra"]["mysql/master/orders"] == "127.0.0.1:3307")
-        running.publisher.verified([ORDERS])  # Topology saw it before it died
+        running.masters.reported([ORDERS])  # Topology saw it before it died
         await asyncio.sleep(0.1)
         assert consul.data["fra"]["mysql/master/orders/port"] == "3307"
-        running.publisher.verified([PublishedMaster(cluster_id="c1", name="orders", key=NEW)])
-        running.publisher.verified([ORDERS])  # a planned takeover back
+        running.masters.reported([PublishedMaster(cluster_id="c1", alias="orders", key=NEW)])
+        running.masters.reported([ORDERS])  # a planned takeover back
         await _until(lambda: consul.data["fra"]["mysql/master/orders/port"] == "3306")
 
 
@@ -104,15 +110,15 @@ async def test_one_that_is_not_verified_any_more_is_not_written_again(
     """Another node may have replaced it, and written its successor."""
     monkeypatch.setattr("services.publish.master_publisher._CHECK_SECONDS", 0.05)
     async with _running(**_address(consul)) as running:
-        running.publisher.verified([ORDERS])
+        running.masters.reported([ORDERS])
         await _until(lambda: consul.data["fra"])
-        running.publisher.verified([])
+        running.masters.reported([replace(ORDERS, is_verified=False)])
         consul.data["fra"]["mysql/master/orders"] = "127.0.0.1:3307"
         await asyncio.sleep(0.3)
         assert consul.data["fra"]["mysql/master/orders"] == "127.0.0.1:3307"
-        running.publisher.promoted("c1", OLD, NEW)  # its name is still known
+        running.masters.promoted("c1", NEW)  # its name is still known
         await _until(lambda: consul.data["fra"]["mysql/master/orders/port"] == "3307")
-        running.publisher.verified([])
+        running.masters.reported([replace(ORDERS, is_verified=False)])
         consul.data["fra"].clear()
         await _until(lambda: len(consul.data["fra"]) == 5)
 
@@ -120,7 +126,7 @@ async def test_one_that_is_not_verified_any_more_is_not_written_again(
 async def test_a_node_that_does_not_act_writes_nothing(consul: FakeConsul) -> None:
     async with _running(**_address(consul)) as running:
         running.acts = False
-        running.publisher.verified([ORDERS])
+        running.masters.reported([ORDERS])
         await asyncio.sleep(0.2)
         assert consul.transactions == []
 
@@ -128,7 +134,7 @@ async def test_a_node_that_does_not_act_writes_nothing(consul: FakeConsul) -> No
 async def test_what_others_changed_is_repaired(consul: FakeConsul, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("services.publish.master_publisher._CHECK_SECONDS", 0.1)
     async with _running(**_address(consul)) as running:
-        running.publisher.verified([ORDERS])
+        running.masters.reported([ORDERS])
         await _until(lambda: consul.data["fra"])
         consul.data["fra"].clear()
         await _until(lambda: len(consul.data["fra"]) == 5)
@@ -141,7 +147,7 @@ async def test_a_store_that_is_down_delays_no_other_and_is_reported_once(
     wanted = {**_address(consul), "ConsulCrossDataCenterDistribution": True, "EtcdAddress": "127.0.0.1:1"}
     consul.unreachable.add("ams")
     async with _running(**wanted) as running:
-        running.publisher.verified([ORDERS])
+        running.masters.reported([ORDERS])
         await _until(lambda: consul.data["fra"] and len(running.said) == 2)
         await asyncio.sleep(0.4)
         about_etcd, about_ams = sorted(running.said, key=lambda text: "Consul" in text)
@@ -154,12 +160,12 @@ async def test_a_store_that_is_down_delays_no_other_and_is_reported_once(
 
 async def test_submitting_says_what_was_refused(consul: FakeConsul) -> None:
     async with _running(**_address(consul)) as running:
-        running.publisher.verified([ORDERS])
-        assert (await running.publisher.submit(["c1", "c2"]))["mysql/master/orders"] == "127.0.0.1:3306"
+        running.masters.reported([ORDERS])
+        assert (await running.publisher.submit([ORDERS]))["mysql/master/orders"] == "127.0.0.1:3306"
     async with _running(ConsulAddress=consul.address, ConsulAclToken="secret") as running:
-        running.publisher.verified([ORDERS])
+        running.masters.reported([ORDERS])
         with pytest.raises(KeyValueError, match="Consul answered 403: Permission denied") as caught:
-            await running.publisher.submit(["c1"])
+            await running.publisher.submit([ORDERS])
         assert "secret" not in str(caught.value)
 
 
@@ -178,4 +184,26 @@ async def test_a_certificate_that_nobody_trusts_is_refused(tmp_path: Path) -> No
 def test_a_cluster_without_an_alias_has_its_id(read_only: bool, published: list[str]) -> None:
     master = Instance(key=OLD, is_last_check_valid=True, read_only=read_only)
     cluster = Cluster(id="c1", name=str(OLD), alias=str(OLD), domain="", master_key=OLD, instance_keys=(OLD,))
-    assert [one.name for one in verified_masters(Topology({OLD: master}, (cluster,), 0.0))] == published
+    assert [
+        one.name for one in masters_of(Topology({OLD: master}, (cluster,), 0.0)) if one.is_verified
+    ] == published
+
+
+async def test_a_master_that_takes_no_writes_now_is_written_when_it_does(
+    consul: FakeConsul, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It was promoted without being opened, or was replaced since the last poll of this node."""
+    monkeypatch.setattr("services.publish.master_publisher._AGAIN_SECONDS", 0.01)
+    async with _running(**_address(consul)) as running:
+        running.closed.add(OLD)
+        running.masters.reported([ORDERS])
+        await _until(lambda: running.asked > 1)
+        assert await running.publisher.submit([ORDERS]) == {}
+        assert consul.transactions == []
+        running.closed.clear()
+        await _until(lambda: consul.data["fra"])
+
+
+async def test_without_a_store_submitting_gives_the_pairs() -> None:
+    async with _running() as running:
+        assert (await running.publisher.submit([ORDERS]))["mysql/master/orders"] == str(OLD)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import json
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,7 @@ from services.replicated_store.snapshot import LOCAL, dump
 from services.store.clusters import ClusterRecord
 from services.store.instances import InstanceStore
 from services.store.nodes import NodeStore
+from services.store.orchestrator_import import ImportStore
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.schema import LEASE, METADATA, RAFT_NUMBERS, SETTINGS
 from services.store.store import Store
@@ -59,6 +61,8 @@ def _maintenance() -> Maintenance:
     return Maintenance(key=MASTER, owner="me", reason="é", begins_at=T0, ends_at=LATER)
 
 
+_PERIOD = {"host": "db9", "port": 1, "owner": "é", "reason": "", "begins_at": T0, "ends_at": LATER}
+IMPORTED = json.dumps({"database_instance_maintenance": [_PERIOD], "database_instance_downtime": [_PERIOD]})
 CALLS: tuple[tuple[str, tuple[Any, ...], dict[str, Any]], ...] = (
     ("instances.discover", ([MASTER, REPLICA, OTHER],), {}),
     ("instances.forget", ([OTHER],), {}),
@@ -190,6 +194,8 @@ CALLS: tuple[tuple[str, tuple[Any, ...], dict[str, Any]], ...] = (
     ("operations.begin", (recovery("7:g", about=entry(cluster_id="c7"), term=TERM),), {}),  # ClusterBusyError
     ("audit.add", (AuditEntry(at=T0, type="deposed", instance=MASTER, message="said"),), {}),
     ("audit.add", (AuditEntry(at=T0, type="node", instance=NO_KEY, message="said"),), {}),
+    *2 * [("tokens.use", ("t1", LATER, AuditEntry(at=T0, type="access-token")), {})],
+    *2 * [("imports.add", (IMPORTED, AuditEntry(at=T0, type="import")), {})],
     ("audit.purge", (LATER,), {"days": 1.0}),
 )
 
@@ -262,6 +268,7 @@ def test_what_is_not_agreed_on_writes_nothing_but_observations(part: str) -> Non
         (InstanceStore, "upsert_many"),
         (InstanceStore, "update_many"),
         (NodeStore, "make_secret"),
+        (ImportStore, "on_first_start"),
     }
     for name, method in inspect.getmembers(store, inspect.iscoroutinefunction):
         if ".write(" in inspect.getsource(method):

@@ -137,4 +137,12 @@ RECOVERY = (
         "",
         "Submit a cluster's master (-a), or all masters, to key-value stores",
     ),
+    query("proxysql-test", "proxysql/test", printers.details_texts, "", "Log in to each ProxySQL"),
+    query(
+        "proxysql-servers",
+        "proxysql/servers",
+        printers.proxysql_servers,
+        "",
+        "List proxy, hostgroup, server, status and weight of what each ProxySQL has in force",
+    ),
 )

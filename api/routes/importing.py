@@ -1,0 +1,38 @@
+"""The route behind ``orchestray import``."""
+
+from __future__ import annotations
+
+from pydantic import TypeAdapter, ValidationError
+from starlette.responses import Response
+from typing_extensions import TypedDict
+
+from api.forwarding import read_body
+from api.routes.call import BadRequestError, ToCall
+from api.routes.descriptions import Enveloped
+from api.routes.routing import changing_router, route
+from services.registrations.importing import Import
+from services.store.orchestrator_rows import Tables
+
+__all__ = ["changes"]
+
+changes = changing_router(audits=False)
+
+
+class Imported(TypedDict):
+    Added: dict[str, int]
+    Unreadable: dict[str, int]
+
+
+@route(changes, "import", reply=Enveloped(Imported))
+async def import_rows(call: ToCall) -> Response:
+    """Add rows of orchestrator's tables. POST them as JSON: lists of rows by table, each value a text."""
+    try:
+        tables = TypeAdapter(Tables).validate_json(
+            await read_body(call.request.receive, call.request.headers)
+        )
+    except ValidationError:
+        raise BadRequestError(
+            "The body has no rows of orchestrator's tables: use `orchestray import`"
+        ) from None
+    added, unreadable = await call.node.register(Import(tables=tables, by=call.by))
+    return call.ok(f"Imported {sum(added.values())} rows", Imported(Added=added, Unreadable=unreadable))

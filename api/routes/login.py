@@ -1,0 +1,53 @@
+"""The login of ``AuthenticationMethod`` ``token``: a public token is exchanged for a cookie, once."""
+
+from __future__ import annotations
+
+import time
+
+from starlette.responses import RedirectResponse, Response
+
+from api.access_tokens import COOKIE, cookie_for, token_of
+from api.forwarding import forward_change, wins_election
+from api.routes.call import ToCall, UnauthorizedError
+from api.routes.routing import reading_router, route
+from services.registrations.callers import UseToken
+
+__all__ = ["reads"]
+
+reads = reading_router()
+
+
+@route(reads, "web/access-token")
+async def log_in(call: ToCall) -> Response:
+    settings, public = call.settings, call.query("publicToken").strip()
+    reply = RedirectResponse(f"{call.api.url_prefix}/", 302, {"Cache-Control": "no-store"})
+    if settings.AuthenticationMethod != "token" or call.request.method != "GET":
+        return reply
+    key = await call.node.forwarding_secret()
+    token = token_of(key, public)
+    if token is None:
+        raise _refused("is not one of this setup")
+    if time.time() - token.made_at > settings.AccessTokenUseExpirySeconds:
+        raise _refused(
+            f"is older than {settings.AccessTokenUseExpirySeconds} s (AccessTokenUseExpirySeconds)"
+        )
+    if not await wins_election(call.node):  # the acting node knows whether it was used
+        there = await forward_change(call.request, call.node, call.api.url_prefix)
+        if there.status_code != reply.status_code:
+            return there
+    elif not await call.node.register(UseToken(token_id=token.id, by=f"{token.owner} from {call.address}")):
+        raise _refused("was used already")
+    reply.set_cookie(
+        COOKIE,
+        cookie_for(key, public),
+        max_age=60 * settings.AccessTokenExpiryMinutes,
+        path=call.api.url_prefix or "/",
+        secure=settings.UseSSL or call.request.headers.get("x-forwarded-proto") == "https",
+        httponly=True,
+        samesite="strict",
+    )
+    return reply
+
+
+def _refused(why: str) -> UnauthorizedError:
+    return UnauthorizedError(f"Unauthorized: this token {why}; `orchestray access-token` makes a new one")

@@ -1,0 +1,80 @@
+"""What the configured ProxySQL have in force, read from them now."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+
+from starlette.responses import Response
+from typing_extensions import TypedDict
+
+from api.routes.call import BadRequestError, Call, ToCall
+from api.routes.descriptions import Enveloped
+from api.routes.routing import reading_router, route
+from services.proxies.proxysql_admin import ProxySQLAdmin, ProxySQLError
+from services.proxies.proxysql_settings import all_proxies
+from services.topology.keys import InstanceKey
+
+__all__ = ["reads"]
+
+reads = reading_router()
+
+
+class ProxySQLServer(TypedDict):
+    Proxy: str
+    HostgroupID: int
+    Hostname: str
+    Port: int
+    Status: str
+    Weight: int
+    Comment: str
+
+
+@route(reads, "proxysql/servers", "proxysql/servers/:hostgroup", reply=Enveloped(list[ProxySQLServer]))
+async def servers(call: ToCall) -> Response:
+    """The servers of each ProxySQL; proxies that do not answer are named in the message."""
+    wanted = call.number(call.param("hostgroup"), "a hostgroup") if call.param("hostgroup") else None
+    read, failures = await _read_all(call)
+    if not read:
+        return call.error(failures)
+    found = [row for rows in read.values() for row in rows if wanted in (None, row["HostgroupID"])]
+    return call.ok(f"Found {len(found)} servers" + (f"; warning: {failures}" if failures else ""), found)
+
+
+@route(reads, "proxysql/test", reply=Enveloped(list[str]))
+async def test(call: ToCall) -> Response:
+    """Whether this node can log in to each ProxySQL."""
+    read, failures = await _read_all(call)
+    if failures:
+        return call.error(failures)
+    return call.ok("ProxySQL is reached", [f"{address}: OK" for address in read])
+
+
+async def _read_all(call: Call) -> tuple[dict[InstanceKey, list[ProxySQLServer]], str]:
+    """The servers by proxy, and what failed."""
+    proxies = all_proxies(call.settings)
+    if not proxies:
+        raise BadRequestError("ProxySQL is not configured: set ProxySQLAdminAddress")
+    found = await asyncio.gather(*(_read(call, address) for address in proxies))
+    read = {address: one for address, one in zip(proxies, found, strict=True) if not isinstance(one, str)}
+    return read, "; ".join(one for one in found if isinstance(one, str))
+
+
+async def _read(call: Call, address: InstanceKey) -> list[ProxySQLServer] | str:
+    with closing(ProxySQLAdmin(address, lambda: call.settings)) as admin:
+        try:
+            rows = await admin.servers()
+        except ProxySQLError as error:
+            return f"{admin.name} {error}"
+    return [
+        ProxySQLServer(
+            Proxy=str(address),
+            HostgroupID=row.hostgroup,
+            Hostname=row.key.hostname,
+            Port=row.key.port,
+            Status=row.status,
+            Weight=row.weight,
+            Comment=row.comment,
+        )
+        for row in sorted(rows, key=lambda row: (row.hostgroup, row.key))
+    ]

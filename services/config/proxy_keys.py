@@ -1,0 +1,92 @@
+"""Keys of the proxies that lead clients to the servers."""
+
+# ruff: noqa: RUF009 - key() declares a field, as dataclasses.field() does
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+
+from services.config.addresses import check_endpoint, check_listen_address
+from services.config.errors import UnfitValueError
+from services.config.key_value_keys import KeyValueKeys
+from services.config.keys import key
+from services.config.kinds import (
+    FLAG,
+    NO_SECRET,
+    PATH,
+    PORT,
+    SECRET,
+    SIGNED,
+    TEXT,
+    CheckedText,
+    Choice,
+    Texts,
+    Whole,
+)
+from services.config.values import Secret
+
+__all__ = ["ProxyKeys"]
+
+_PAIR = re.compile(r"([0-9]{1,9})(?:/([0-9]{1,9}))?")
+
+
+def _check_endpoints(text: str) -> None:
+    for one in text.replace(",", " ").split():
+        check_endpoint(one)
+
+
+def _check_hostgroups(text: str) -> None:
+    found = _PAIR.fullmatch(text)
+    if found is None or (found[2] and int(found[1]) == int(found[2])):
+        raise UnfitValueError(
+            'names no hostgroups; write "10" for a writer\'s, or "10/20" with its readers\''
+        )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, repr=False, eq=False, init=False)
+class ProxyKeys(KeyValueKeys):
+    """ProxySQL, under the names that its fork of orchestrator has, and HAProxy."""
+
+    ProxySQLAdminAddress: str = key(
+        CheckedText(_check_endpoints),
+        "",
+        "admin interfaces of ProxySQL: `host` or `host:port`, several with commas",
+        group="Proxies",
+        own=True,
+    )
+    ProxySQLAdminPort: int = key(PORT, 6032, "port of those that have none", own=True)
+    ProxySQLAdminUser: str = key(TEXT, "admin", "one of `admin-admin_credentials`", own=True)
+    ProxySQLAdminPassword: Secret = key(SECRET, NO_SECRET, "its password", own=True)
+    ProxySQLAdminUseTLS: bool = key(FLAG, False, "use TLS", own=True)
+    ProxySQLAdminSSLCAFile: str = key(
+        PATH, "", "CA that signed the proxies' certificates; empty: any is accepted", own=True
+    )
+    ProxySQLWriterHostgroup: int = key(SIGNED, 0, "hostgroup that leads to the master; 0: none", own=True)
+    ProxySQLReaderHostgroup: int = key(SIGNED, 0, "hostgroup that gets former masters; 0: none", own=True)
+    ProxySQLHostgroups: tuple[str, ...] = key(
+        Texts(_check_hostgroups),
+        (),
+        "in place of these two, several of `writer` or `writer/reader`; here 0 is a hostgroup",
+        own=True,
+    )
+    ProxySQLPreFailoverAction: str = key(
+        Choice("offline_soft", "weight_zero", "none", ""),
+        "offline_soft",
+        "keeps new work from a failed master: `offline_soft`, `weight_zero` or `none`",
+        own=True,
+    )
+    ProxySQLDrainMilliseconds: int = key(
+        Whole(0, 5000),
+        1000,
+        "a takeover holds writers, and waits so long for running transactions; 0: it holds none",
+        unit="ms",
+        own=True,
+    )
+    HAProxyAgentAddress: str = key(
+        CheckedText(check_listen_address),
+        "",
+        "host and port at which HAProxy's agent checks are answered",
+        restart=True,
+        own=True,
+    )

@@ -1,0 +1,66 @@
+"""Serves HAProxy's agent checks: one line in, one line out, from the snapshot of this node."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+
+from services.node.interface import Node
+from services.proxies.haproxy import AgentRequestError, answer
+from services.store.times import utc_now
+
+__all__ = ["HAProxyAgent"]
+
+_REQUEST_BYTES = 512
+_REQUEST_SECONDS = 1.0
+_CONNECTIONS_MAX = 1000
+_COMPLAINTS_MAX = 100
+
+
+class HAProxyAgent:
+    """Belongs to one event loop."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._connections = 0
+        self._complaints: set[str] = set()
+
+    async def start(self, listening: socket.socket) -> asyncio.Server:
+        return await asyncio.start_server(self._serve, sock=listening, limit=_REQUEST_BYTES, backlog=512)
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._connections += 1
+        try:
+            with contextlib.suppress(OSError, ValueError):  # it is gone, or its line is too long
+                if self._connections <= _CONNECTIONS_MAX:
+                    writer.write(f"{await self._answer(reader)}\n".encode())
+        finally:
+            self._connections -= 1
+            writer.close()
+
+    async def _answer(self, reader: asyncio.StreamReader) -> str:
+        try:
+            line = await asyncio.wait_for(reader.readline(), _REQUEST_SECONDS)
+        except asyncio.TimeoutError:
+            self._complain("a request has no end of line: end agent-send with \\n")
+            return ""
+        status, settings = self._node.status(), self._node.settings
+        # Only the acting node knows of every promotion.
+        if not line or not status.is_leader or not status.healthy:
+            return ""
+        try:
+            return answer(
+                "".join(filter(str.isprintable, line.decode(errors="replace"))),
+                self._node.topology,
+                default_port=settings.DefaultInstancePort,
+                lag_seconds=settings.ReasonableReplicationLagSeconds,
+            )
+        except AgentRequestError as error:
+            self._complain(str(error))
+            return ""
+
+    def _complain(self, text: str) -> None:
+        if text not in self._complaints and len(self._complaints) < _COMPLAINTS_MAX:
+            self._complaints.add(text)
+            self._node.events.append("masters", f"HAProxy's agent check: {text}", at=utc_now())

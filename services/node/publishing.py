@@ -1,0 +1,68 @@
+"""All that leads clients to the masters, put together for the Leader: key-value stores and ProxySQL."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from services.config import Settings
+from services.mysql.column_values import flag
+from services.mysql.connection import Connection
+from services.mysql.errors import MySQLError
+from services.policies.key_values import key_value_stores
+from services.policies.polling import login
+from services.proxies.proxysql import ProxySQL
+from services.publish.current_masters import CurrentMasters
+from services.publish.master_publisher import MasterPublisher
+from services.publish.masters import PublishedMaster
+from services.store.errors import StoreError
+from services.store.store import Store
+from services.topology.keys import InstanceKey
+
+__all__ = ["Publishing"]
+
+_CONFIRM_SECONDS = 1.5
+
+
+class Publishing:
+    """Belongs to the leader's event loop."""
+
+    def __init__(
+        self,
+        store: Store,
+        settings: Callable[[], Settings],
+        *,
+        acts: Callable[[], bool],
+        report: Callable[[str], None],
+    ) -> None:
+        self._store, self._settings = store, settings
+        self._version = ""
+        self.masters = CurrentMasters(self._takes_writes)
+        self.proxysql = ProxySQL(settings, self.masters, acts=acts, report=report)
+        self.key_values = MasterPublisher(
+            self.masters,
+            lambda: key_value_stores(settings()),
+            lambda: settings().KVClusterMasterPrefix,
+            acts=acts,
+            report=report,
+        )
+
+    def reported(self, version: str, masters: tuple[PublishedMaster, ...] | None) -> tuple[str, ...] | None:
+        """Topology's report; without ``masters`` it has not changed. Returns where masters cannot be
+        published, or None if this version is not known here: then it has to be sent whole."""
+        if masters is not None:
+            self._version = version
+            self.masters.reported(masters)
+        return (*self.key_values.problems, *self.proxysql.problems) if version == self._version else None
+
+    async def _takes_writes(self, key: InstanceKey) -> bool:
+        """A deposed master may be writable too, until it is fenced."""
+        try:
+            connection = await Connection.open(key, login(self._settings()), timeout=_CONFIRM_SECONDS)
+            try:
+                ((row,),) = await connection.query("SELECT @@read_only AS closed", timeout=_CONFIRM_SECONDS)
+            finally:
+                await connection.close()
+            deposed = await self._store.clusters.deposed_masters()
+        except (MySQLError, StoreError):
+            return False
+        return not flag(row["closed"]) and all(one.key != key for one in deposed)

@@ -1,0 +1,210 @@
+"""Keeps one ProxySQL as it should be: reads what is in force, changes what differs, and reads it back."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+
+from services.proxies.hostgroups import Hostgroups, Names, Rows, held, led_to, owner_of, released
+from services.proxies.proxysql_admin import ProxySQLAdmin, ProxySQLError
+from services.publish.current_masters import CurrentMasters, next_change
+from services.publish.host_addresses import HostAddresses
+from services.publish.masters import PublishedMaster
+from services.topology.keys import InstanceKey
+
+__all__ = ["Claims", "Keeper", "Surroundings", "Writers"]
+
+_CHECK_SECONDS = 5.0
+_AGAIN_SECONDS = 1.0
+_DRAIN_POLL_SECONDS = 0.005
+
+Claims = Mapping[Hostgroups, Sequence[PublishedMaster]]
+"""For hostgroups of one proxy, the clusters whose settings name them."""
+
+
+class Writers(Enum):
+    """What is wanted for the clients that write to a cluster."""
+
+    FOLLOW = auto()
+    """They reach the master, once that is confirmed."""
+    WAIT = auto()
+    WAIT_BY_WEIGHT = auto()
+    GO_BACK = auto()
+    """Nobody was promoted: as before they had to wait."""
+    GO_ON = auto()
+    """The master was opened a moment ago, and needs no confirmation."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Surroundings:
+    """What all keepers share. ``writers`` takes the id of a cluster."""
+
+    masters: CurrentMasters
+    addresses: HostAddresses
+    writers: Callable[[str], Writers]
+    acts: Callable[[], bool]
+    report: Callable[[str], None]
+
+
+class Keeper:
+    """Belongs to one event loop."""
+
+    def __init__(self, admin: ProxySQLAdmin, claims: Callable[[], Claims], around: Surroundings) -> None:
+        self.name = admin.name
+        self.problems: tuple[str, ...] = ()
+        self._admin, self._claims, self._around = admin, claims, around
+        self._turn = asyncio.Lock()
+        self._owners: dict[Hostgroups, str] = {}
+        self._is_saved = True
+        self._awaits_master = False
+
+    def serves(self, cluster_id: str) -> bool:
+        """Whether it answered last time, and has hostgroups of this cluster that are ours to change."""
+        return cluster_id in self._owners.values()
+
+    async def run(self) -> None:
+        """For ever."""
+        with self._around.masters.following() as changed, contextlib.closing(self._admin):
+            while True:
+                changed.clear()
+                await self.arrange()
+                seconds = _AGAIN_SECONDS if self.problems or self._awaits_master else _CHECK_SECONDS
+                await next_change(changed, seconds)
+
+    async def arrange(self) -> None:
+        """Have it as it should be now; what keeps it from that is in ``problems``, and is reported once."""
+        async with self._turn:
+            if not self._around.acts():
+                self.problems, self._owners = (), {}
+                return
+            try:
+                found = await self._arrange()
+            except ProxySQLError as error:
+                found, self._owners = [f"{error}; its clients are not led to a new master"], {}
+            before, self.problems = self.problems, tuple(f"{self.name} {text}" for text in found)
+        for text in self.problems:
+            if text not in before:
+                self._around.report(text)
+        if before and not self.problems:
+            self._around.report(f"{self.name} follows the masters again")
+
+    async def drain(self, cluster_id: str) -> bool:
+        """Returns when no client uses a writer of this cluster any more; False if that cannot be known."""
+        await self.arrange()
+        while writers := {groups.writer for groups, owner in self._owners.items() if owner == cluster_id}:
+            if self._around.writers(cluster_id) is not Writers.WAIT:
+                break
+            try:
+                async with self._turn:
+                    if not await self._admin.connections_in_use(writers):
+                        return True
+            except ProxySQLError:
+                break
+            await asyncio.sleep(_DRAIN_POLL_SECONDS)
+        return False
+
+    async def _arrange(self) -> list[str]:
+        found, monitored = await self._admin.configured(), await self._admin.monitored()
+        claims = self._claims()
+        names = await self._names(found, claims)
+        problems, owners = [], {}
+        for groups, claiming in claims.items():
+            owner = _why_not_ours(groups, monitored) or owner_of(found, groups, names, claiming)
+            if isinstance(owner, str):
+                problems.append(owner)
+            else:
+                owners[groups] = owner
+        self._owners = {groups: owner.cluster_id for groups, owner in owners.items()}
+        wanted = await self._wanted(found, names, owners)
+        if differing := _differing(found, wanted):
+            await self._admin.prepare(wanted, differing, monitors=bool(monitored))
+            if not self._around.acts():
+                return problems
+            self._is_saved = False
+            await self._admin.load()
+            if differing & _differing(await self._admin.configured(), wanted):
+                raise ProxySQLError("has other servers than were loaded: does another program change them?")
+            self._report_moves(found, wanted, owners)
+        # Not while clients wait: the disk would make their pause longer, and a restart should end it.
+        if not self._is_saved and not any(map(self._is_held, self._owners.values())):
+            await self._admin.save()
+            self._is_saved = True
+        return problems
+
+    def _is_held(self, cluster_id: str) -> bool:
+        return self._around.writers(cluster_id) in (Writers.WAIT, Writers.WAIT_BY_WEIGHT)
+
+    async def _wanted(self, rows: Rows, names: Names, owners: Mapping[Hostgroups, PublishedMaster]) -> Rows:
+        masters, writers = self._around.masters, self._around.writers
+        doubted = {
+            one.key
+            for groups, one in owners.items()
+            if writers(one.cluster_id) is Writers.FOLLOW
+            and one.is_verified
+            and _differing(rows, led_to(rows, groups, names, one))
+        }
+        answers = await asyncio.gather(*map(masters.confirm, doubted))
+        confirmed = {key for key, answer in zip(doubted, answers, strict=True) if answer}
+        self._awaits_master = confirmed != doubted
+        for groups, owner in owners.items():
+            # Both may have changed while servers were asked.
+            master, wish = masters.get(owner.cluster_id) or owner, writers(owner.cluster_id)
+            if self._is_held(master.cluster_id):
+                rows = held(rows, groups, by_weight=wish is Writers.WAIT_BY_WEIGHT)
+            elif wish is Writers.GO_BACK:
+                rows = released(rows, groups)
+            elif wish is Writers.GO_ON or master.key in confirmed:
+                rows = led_to(rows, groups, names, master)
+        return rows
+
+    async def _names(self, rows: Rows, claims: Claims) -> Names:
+        """The proxy may have an address for a server that is known by name here, or the other way round."""
+        clusters = {one.cluster_id: one for claiming in claims.values() for one in claiming}
+        names = {name: key for one in clusters.values() for name, key in one.names.items()}
+        hostgroups = {number for groups in claims for number in (groups.writer, groups.reader)}
+        unknown = {row.key for row in rows if row.hostgroup in hostgroups} - names.keys()
+        if not unknown:
+            return names
+        addresses = self._around.addresses
+        await addresses.look_up(*{key.hostname for key in (*unknown, *names)}, awaits_known=False)
+        at = {(ip, name.port): key for name, key in names.items() for ip in addresses.known(name.hostname)}
+        for name in unknown:
+            servers = {at[ip, name.port] for ip in addresses.known(name.hostname) if (ip, name.port) in at}
+            if len(servers) == 1:
+                names[name] = servers.pop()
+        return names
+
+    def _report_moves(self, before: Rows, after: Rows, hostgroups: Iterable[Hostgroups]) -> None:
+        for groups in hostgroups:
+            old, new = (
+                ", ".join(str(row.key) for row in rows if row.hostgroup == groups.writer)
+                for rows in (before, after)
+            )
+            if old != new:
+                moved = f"hostgroup {groups.writer} leads to {new} in place of {old or 'no server'}"
+                self._around.report(f"{self.name}: {moved}")
+
+
+def _why_not_ours(groups: Hostgroups, monitored: Mapping[int, str]) -> str:
+    """Two that move the writer would undo each other's work."""
+    for number in (groups.writer, groups.reader):
+        if number is not None and number in monitored:
+            return (
+                f"moves the servers of hostgroup {number} itself, so orchestray does not: remove it from "
+                f"{monitored[number]} there, or from the configuration here"
+            )
+    return ""
+
+
+def _differing(one: Rows, other: Rows) -> set[int]:
+    """The hostgroups in which they differ. ProxySQL joins runs of blanks in statements, also in a comment."""
+
+    def facts(rows: Rows) -> set[tuple[int, InstanceKey, str, int, str]]:
+        return {
+            (row.hostgroup, row.key, row.status, row.weight, " ".join(row.comment.split())) for row in rows
+        }
+
+    return {hostgroup for hostgroup, *_ in facts(one) ^ facts(other)}

@@ -1,0 +1,30 @@
+"""The request to add rows of orchestrator's tables."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from typing import ClassVar
+
+from services.requests.errors import RefusedError
+from services.requests.request import AGREED_CHARACTERS_MAX, Request, RequestContext
+from services.store.orchestrator_rows import Tables, converted
+
+__all__ = ["Import"]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Import(Request[tuple[dict[str, int], dict[str, int]]]):
+    """By table, how many rows were new, and how many unreadable."""
+
+    affects_recoveries: ClassVar[bool] = True
+
+    tables: Tables
+
+    async def carry_out(self, context: RequestContext) -> tuple[dict[str, int], dict[str, int]]:
+        rows, unreadable = converted(self.tables, context.settings, context.now)
+        text = json.dumps(rows)
+        if len(text) > AGREED_CHARACTERS_MAX:
+            raise RefusedError("nothing was done: too many rows for one request; send them in parts")
+        added = await context.store.imports.add(text, context.entry("import", "", by=self.by))
+        return added, dict(unreadable)

@@ -1,0 +1,102 @@
+"""Reads orchestrator's own tables, and never changes them, so that going back stays possible.
+
+Tables and columns differ by version and are looked up by name; missing ones are skipped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+
+from sqlalchemy import Connection, NullPool, column, create_engine, inspect, literal, select, table
+from sqlalchemy.exc import DBAPIError
+
+from services.store.backend import Backend, SQLiteBackend
+from services.store.errors import StoreUnusableError
+from services.store.mysql import MySQLDatabase
+from services.store.orchestrator_rows import KINDS, Tables
+from services.store.sqlite import sqlite_url
+
+__all__ = ["LIMIT_SECONDS", "Found", "read_backend", "read_tables"]
+
+LIMIT_SECONDS = 30.0  # for thousands of servers on a slow disk
+_SERVERS = "database_instance"
+_LEFT = {
+    "audit": "audit",
+    "topology_failure_detection": "detections",
+    "topology_recovery_steps": "steps of recoveries",
+    "host_attributes": "host attributes",
+    "hostname_unresolve": "registered hostnames",
+    "kv_store": "key-value pairs",
+    "access_token": "access tokens",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    tables: Tables
+    left: tuple[str, ...]
+    """What else is there, in words."""
+
+
+async def read_backend(backend: Backend) -> Found:
+    """Raises StoreError."""
+    if isinstance(backend, SQLiteBackend):
+        found = await asyncio.to_thread(_read_file, str(backend.path))
+    else:
+        database = MySQLDatabase(backend, read_only=True)
+        try:
+            found = await database.read(read_tables, limit_seconds=LIMIT_SECONDS)
+        finally:
+            await database.close()
+    if found is None:
+        raise StoreUnusableError(f"{backend.endpoint} has no table {_SERVERS}: name orchestrator's backend")
+    return found
+
+
+def _read_file(path: str) -> Found | None:
+    try:
+        with create_engine(sqlite_url("sqlite", path, "ro"), poolclass=NullPool).connect() as connection:
+            return read_tables(connection)
+    except DBAPIError as error:
+        raise StoreUnusableError(f"{path} cannot be read: {error.orig} (SQLite3DataFile)") from None
+
+
+def read_tables(connection: Connection) -> Found | None:
+    """None if this is no backend of orchestrator."""
+    inspector = inspect(connection)
+    names = set(inspector.get_table_names())
+    if _SERVERS not in names:
+        return None
+    if connection.dialect.name != "sqlite":  # timestamps come in the zone of the session
+        connection.exec_driver_sql("SET time_zone = '+00:00'")
+    tables: Tables = {}
+    for name in (name for name in KINDS if name in names):
+        there = {one["name"].lower() for one in inspector.get_columns(name)}
+        columns = sorted(there.intersection(KINDS[name].columns.split()) or there)
+        tables[name] = [
+            {key: "" if value is None else str(value) for key, value in zip(columns, row, strict=True)}
+            for row in connection.execute(table(name, *map(column, columns)).select())
+        ]
+    left = (
+        what
+        for name, what in _LEFT.items()
+        if name in names and connection.execute(select(literal(1)).select_from(table(name)).limit(1)).first()
+    )
+    return Found(tables, (*_drop_past(tables), *left))
+
+
+def _drop_past(tables: Tables) -> list[str]:
+    """Returns what it was."""
+    clusters = {row["cluster_name"] for row in tables[_SERVERS] if "cluster_name" in row}
+    dropped = []
+    for name, field, present, what in (
+        ("topology_recovery", "acknowledged", {"0"}, "acknowledged recoveries"),
+        ("cluster_alias_override", "cluster_name", clusters, "aliases of former clusters"),
+    ):
+        rows = tables.get(name, [])
+        kept = [row for row in rows if not present or row.get(field) in present]
+        if len(kept) < len(rows):
+            tables[name] = kept
+            dropped.append(f"{len(rows) - len(kept)} {what}")
+    return dropped

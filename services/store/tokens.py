@@ -1,0 +1,34 @@
+"""The access tokens that were used to log in, as rows of the settings. The tokens themselves are not kept."""
+
+from __future__ import annotations
+
+from sqlalchemy import Connection, delete, insert, select
+
+from services.store.audit import note_in
+from services.store.database import Database
+from services.store.schema import SETTINGS
+from services.topology.records import AuditEntry
+
+__all__ = ["TokenStore"]
+
+_USED = "used-token:"
+
+
+class TokenStore:
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    async def use(self, token_id: str, until: str, audit: AuditEntry) -> bool:
+        """True the first time. It is remembered up to ``until``."""
+        name = _USED + token_id
+
+        def work(connection: Connection) -> bool:
+            if connection.execute(select(SETTINGS).where(SETTINGS.c.name == name)).first() is not None:
+                return False
+            over = SETTINGS.c.name.startswith(_USED), SETTINGS.c.value < audit.at
+            connection.execute(delete(SETTINGS).where(*over))
+            connection.execute(insert(SETTINGS).values(name=name, value=until))
+            note_in(connection, [audit])
+            return True
+
+        return await self._database.write(work)

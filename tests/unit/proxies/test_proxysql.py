@@ -1,0 +1,214 @@
+"""What is written to ProxySQL, and what never is. With real servers: ``integration/test_proxies.py``."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+import pytest
+
+from services.config import ConfigurationError, from_mapping
+from services.proxies.proxysql import ProxySQL
+from services.publish.current_masters import CurrentMasters
+from services.publish.masters import PublishedMaster
+from services.topology.keys import InstanceKey
+from tests.proxysql import ADMIN, READERS, WRITERS, ProxySQLStandIn
+from tests.servers import wait_until_async as until
+
+A, B, C, X, Y = (InstanceKey("127.0.0.1", port) for port in range(1, 6))
+ORDERS = PublishedMaster(cluster_id="c1", alias="orders", key=A, names={A: A, B: B, C: C})
+USERS = PublishedMaster(cluster_id="c2", alias="users", key=X, names={X: X, Y: Y})
+ON_B = replace(ORDERS, key=B)
+
+
+class Leader:
+    def __init__(self, keys: dict) -> None:
+        self.acts, self.closed, self.said = True, set(), []
+        self.masters = CurrentMasters(self._confirm)
+        settings = from_mapping(keys).settings
+        self.proxysql = ProxySQL(
+            lambda: settings, self.masters, acts=lambda: self.acts, report=self.said.append
+        )
+
+    async def _confirm(self, key: InstanceKey) -> bool:
+        return key not in self.closed
+
+    async def note(self, text: str) -> None:
+        self.said.append(text)
+
+
+@asynccontextmanager
+async def leading(proxy: ProxySQLStandIn, *masters: PublishedMaster, **keys: object) -> AsyncIterator[Leader]:
+    login = {"ProxySQLAdminUser": ADMIN.user, "ProxySQLAdminPassword": ADMIN.password}
+    hostgroups = {"ProxySQLWriterHostgroup": WRITERS, "ProxySQLReaderHostgroup": READERS}
+    leader = Leader({"ProxySQLAdminAddress": proxy.address, **login, **hostgroups, **keys})
+    leader.masters.reported(masters)
+    task = asyncio.create_task(leader.proxysql.run())
+    try:
+        yield leader
+    finally:
+        assert task.cancel(), task.exception()
+        await asyncio.wait({task})
+
+
+@pytest.fixture
+def proxy(monkeypatch: pytest.MonkeyPatch) -> Iterator[ProxySQLStandIn]:
+    for name in ("_CHECK_SECONDS", "_AGAIN_SECONDS"):
+        monkeypatch.setattr(f"services.proxies.proxysql_keeper.{name}", 0.02)
+    with ProxySQLStandIn() as found:
+        found.fill(A, B, C)
+        yield found
+
+
+async def is_left_alone(proxy: ProxySQLStandIn) -> bool:
+    await until(lambda: proxy.statements.count("SELECT * FROM runtime_mysql_servers") > 2)
+    return all(one.startswith("SELECT") for one in proxy.statements)
+
+
+async def test_the_writer_moves_with_its_limits_and_the_old_one_reads_once_it_replicates(proxy) -> None:
+    proxy.change("UPDATE mysql_servers SET max_connections = 77, comment = 'Zoë''s  \\' WHERE port = 1")
+    proxy.change("UPDATE mysql_servers SET status = 'OFFLINE_HARD' WHERE port = 3")
+    async with leading(proxy, ON_B) as leader:
+        await until(lambda: proxy.servers(layer="disk_") == {B: "ONLINE"})
+        assert proxy.servers(column="max_connections") == {B: 77}
+        assert proxy.servers(READERS, layer="disk_") == {A: "OFFLINE_SOFT", B: "ONLINE", C: "OFFLINE_HARD"}
+        assert proxy.statements.count("LOAD MYSQL SERVERS TO RUNTIME") == 1
+        leader.masters.reported([replace(ON_B, replicating=frozenset({A}))])
+        await until(lambda: proxy.servers(READERS)[A] == "ONLINE")
+        assert proxy.servers(READERS, "comment")[A] == "Zoë's \\"
+        assert leader.said == [f"ProxySQL {proxy.address}: hostgroup 10 leads to {B} in place of {A}"]
+
+
+@pytest.mark.parametrize(
+    "wrong", ["DELETE FROM mysql_servers WHERE port = 1", "UPDATE mysql_servers SET hostgroup_id = 10"]
+)
+async def test_what_others_changed_is_repaired(proxy, wrong: str) -> None:
+    async with leading(proxy, ORDERS):
+        assert await is_left_alone(proxy)
+        proxy.change(wrong)
+        await until(lambda: proxy.servers() == {A: "ONLINE"})
+
+
+@pytest.mark.parametrize("status", ["OFFLINE_SOFT", "SHUNNED"])
+async def test_a_server_that_others_took_out_of_service_stays_so(proxy, status: str) -> None:
+    proxy.change(f"UPDATE mysql_servers SET status = '{status}'")
+    async with leading(proxy, replace(ORDERS, replicating=frozenset({B, C}))):
+        assert await is_left_alone(proxy)
+
+
+async def test_only_a_confirmed_master_is_written_and_only_by_the_acting_node(proxy) -> None:
+    async with leading(proxy, ON_B) as leader:
+        leader.closed.add(B)
+        assert await is_left_alone(proxy)
+
+        async def confirm_and_lose_the_lease(_key: InstanceKey) -> bool:
+            leader.acts = False
+            return True
+
+        leader.masters.confirm = confirm_and_lose_the_lease
+        await until(lambda: not leader.acts)
+        async with leader.proxysql.held("c1", A, B, leader.note):  # waits for the pass that runs
+            assert proxy.servers() == {A: "ONLINE"}
+
+
+async def test_settings_for_all_clusters_never_lead_to_another_cluster(proxy) -> None:
+    async with leading(proxy, USERS, replace(ORDERS, is_verified=False)) as leader:
+        leader.proxysql.promoted("c2", Y)
+        assert await is_left_alone(proxy)
+        assert leader.said == []
+        leader.masters.reported([USERS])
+        await until(lambda: leader.said)
+        assert f"hostgroup 10 has {A}, and no cluster that is configured for it does" in leader.said[0]
+        assert await is_left_alone(proxy)
+
+
+async def test_each_cluster_has_its_own_proxies_and_hostgroups(proxy) -> None:
+    with ProxySQLStandIn() as other:
+        other.fill(X, Y, first=0)
+        other.fill(X, first=5)
+        own = {"users": {"ProxySQLAdminAddress": other.address, "ProxySQLHostgroups": ["0/10", "5"]}}
+        async with leading(proxy, ORDERS, replace(USERS, key=Y), ClusterSettings=own):
+            await until(lambda: other.servers(0) == other.servers(5) == {Y: "ONLINE"})
+            assert await is_left_alone(proxy)
+
+
+async def test_the_proxys_names_are_kept(proxy) -> None:
+    proxy.change("UPDATE mysql_servers SET hostname = 'localhost'")
+    async with leading(proxy, ON_B):
+        await until(lambda: proxy.servers() == {InstanceKey("localhost", B.port): "ONLINE"})
+
+
+async def test_only_one_of_the_two_moves_the_writer(proxy) -> None:
+    proxy.sql("INSERT INTO runtime_mysql_replication_hostgroups VALUES (10, 20)")
+    async with leading(proxy, ON_B) as leader:
+        assert await is_left_alone(proxy)
+        (said,) = leader.said
+        assert "remove it from mysql_replication_hostgroups there" in said
+        assert leader.proxysql.problems == (said,)
+
+
+async def test_what_its_monitor_moved_in_other_hostgroups_stays(proxy) -> None:
+    proxy.fill(X, first=30)
+    proxy.sql("INSERT INTO runtime_mysql_replication_hostgroups VALUES (30, 40)")
+    proxy.sql(f"UPDATE runtime_mysql_servers SET port = {Y.port} WHERE hostgroup_id = 30")
+    async with leading(proxy, ON_B):
+        await until(lambda: B in proxy.servers())
+        assert proxy.servers(30) == {Y: "ONLINE"}
+
+
+@pytest.mark.parametrize(
+    ("action", "held"), [("offline_soft", "OFFLINE_SOFT 7"), ("weight_zero", "ONLINE 0")]
+)
+async def test_a_recovery_that_promotes_nobody_puts_the_writer_back(proxy, action: str, held: str) -> None:
+    proxy.change("UPDATE mysql_servers SET weight = 7")
+    before = sorted(proxy.sql("SELECT * FROM runtime_mysql_servers")[1])
+    async with leading(proxy, replace(ORDERS, is_verified=False), ProxySQLPreFailoverAction=action) as leader:
+        with leader.proxysql.kept_from_failed("c1"):
+            await until(lambda: proxy.servers(column="status || ' ' || weight") == {A: held})
+        await until(lambda: sorted(proxy.sql("SELECT * FROM runtime_mysql_servers")[1]) == before)
+
+
+async def test_a_proxy_that_hangs_delays_no_other_and_catches_up(proxy) -> None:
+    with ProxySQLStandIn() as hung:
+        hung.fill(A, B)
+        hung.answers.clear()
+        async with leading(proxy, ORDERS, ProxySQLAdminAddress=f"{hung.address}, {proxy.address}") as leader:
+            assert await is_left_alone(proxy)
+            async with leader.proxysql.held("c1", A, B, leader.note):
+                assert proxy.servers() == {A: "OFFLINE_SOFT"}
+            assert any(
+                one.startswith(f"clients are not held: ProxySQL {hung.address}") for one in leader.said
+            )
+            await until(lambda: proxy.servers() == {B: "ONLINE"})
+            await until(lambda: leader.proxysql.problems)
+            hung.answers.set()
+            await until(lambda: hung.servers() == {B: "ONLINE"} and not leader.proxysql.problems)
+
+
+async def test_a_transaction_that_does_not_end_is_waited_for_only_so_long(proxy) -> None:
+    proxy.sql("UPDATE stats_mysql_connection_pool SET ConnUsed = 1")
+    async with leading(proxy, ORDERS, ProxySQLDrainMilliseconds=100) as leader:
+        assert await is_left_alone(proxy)
+        with pytest.raises(ZeroDivisionError):
+            async with leader.proxysql.held("c1", A, B, leader.note):
+                await until(lambda: proxy.servers() == {A: "OFFLINE_SOFT"})
+                raise ZeroDivisionError
+        assert f"may still use {A} after 0.1 s (ProxySQLDrainMilliseconds)" in leader.said[0]
+        await until(lambda: proxy.servers() == {A: "ONLINE"})
+
+
+async def test_a_refused_login_names_the_keys(proxy) -> None:
+    async with leading(proxy, ORDERS, ProxySQLAdminPassword="s3cret") as leader:
+        (said,) = await until(lambda: leader.said)
+        assert "check ProxySQLAdminUser and ProxySQLAdminPassword" in said
+        assert "s3cret" not in said
+
+
+def test_settings_that_cannot_work_are_named() -> None:
+    for pair in ("10/10", "a", "10,20"):
+        with pytest.raises(ConfigurationError, match="names no hostgroups"):
+            from_mapping({"ProxySQLHostgroups": [pair]})
+    assert "no hostgroup follows the master" in from_mapping({"ProxySQLAdminAddress": "proxy"}).warnings[0]
+    assert "no proxy is named" in from_mapping({"ProxySQLWriterHostgroup": 1}).warnings[0]
