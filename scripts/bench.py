@@ -45,6 +45,7 @@ TABLE = "CREATE TABLE app.acknowledged (id BIGINT PRIMARY KEY)"
 _WRITE = "INSERT INTO app.acknowledged (id) VALUES (%s)"
 _LIMIT_SECONDS = 60.0
 _OTHER_KINDS = {
+    "proxysql": "bench_proxysql",
     "intermediate": "bench_intermediate",
     "co-master": "bench_co_master",
     "many": "bench_many",

@@ -18,11 +18,11 @@ from services.sandbox.processes import spawn
 from tests.node import ask
 from tests.servers import wait_until
 
-__all__ = ["consul", "etcd", "zookeeper"]
+__all__ = ["consul", "etcd", "served", "zookeeper"]
 
 
 @contextmanager
-def _served(folder: Path, port: int, command: list[str]) -> Iterator[None]:
+def served(folder: Path, port: int, command: list[str]) -> Iterator[None]:
     log = folder / "server.log"
     process = spawn(command, log=log, directory=folder, die_with_parent=True, environment=dict(os.environ))
 
@@ -59,7 +59,7 @@ def consul(folder: Path) -> Iterator[str]:
         json.dumps({"ports": {**ports, "dns": -1, "grpc": -1}, "disable_update_check": True})
     )
     address = f"127.0.0.1:{ports['http']}"
-    with _served(folder, ports["http"], [program, "agent", "-dev", f"-config-file={configuration}"]):
+    with served(folder, ports["http"], [program, "agent", "-dev", f"-config-file={configuration}"]):
         wait_until(lambda: ask(f"http://{address}/v1/status/leader")[1], 30)
         yield address
 
@@ -75,7 +75,7 @@ def etcd(folder: Path) -> Iterator[str]:
         "--initial-advertise-peer-urls", f"http://127.0.0.1:{of_peers}",
         "--initial-cluster", f"default=http://127.0.0.1:{of_peers}",
     ]  # fmt: skip
-    with _served(folder, port, command):
+    with served(folder, port, command):
         yield f"127.0.0.1:{port}"
 
 
@@ -98,6 +98,6 @@ def zookeeper(folder: Path) -> Iterator[str]:
             client.sendall(b"ruok")
             return client.recv(4) == b"imok"
 
-    with _served(folder, port, [java, "-cp", "/usr/share/java/*", main, str(configuration)]):
+    with served(folder, port, [java, "-cp", "/usr/share/java/*", main, str(configuration)]):
         wait_until(is_ready, 60)
         yield f"127.0.0.1:{port}"

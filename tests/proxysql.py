@@ -20,6 +20,7 @@ import pymysql
 from scripts.fleet import packets
 from services.sandbox.accounts import Account
 from services.topology.keys import InstanceKey
+from tests.servers import wait_until
 
 __all__ = ["ADMIN", "READERS", "WRITERS", "Clients", "ProxySQLStandIn", "writing_through"]
 
@@ -69,6 +70,9 @@ class ProxySQLStandIn:
                 one.shutdown(socket.SHUT_RDWR)
             thread.join(2 * _WAIT_SECONDS)
         self._tables.close()
+
+    def connect(self) -> pymysql.Connection:
+        return _connect(self.port, self.account)
 
     def fill(self, writer: InstanceKey, *readers: InstanceKey, first: int = WRITERS) -> None:
         rows = [(first, writer), *((first + READERS - WRITERS, one) for one in readers)]
@@ -219,8 +223,13 @@ class Clients:
         self.longest_pause = 0.0
         self.stop = threading.Event()
 
+    def go_on(self) -> None:
+        """Wait for some more writes."""
+        enough = len(self.acknowledged) + 40
+        wait_until(lambda: len(self.acknowledged) > enough, 30, lambda: self.errors)
+
     def write(self, proxy: ProxySQLStandIn, rows: Iterator[int]) -> None:
-        with _connect(proxy.port, proxy.account) as connection:
+        with proxy.connect() as connection:
             last = time.monotonic()
             while not self.stop.wait(0.002):
                 row = next(rows)

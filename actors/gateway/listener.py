@@ -109,4 +109,7 @@ class _Connection(H11Protocol):
 
     def _give_up(self) -> None:
         self._stop_waiting()
-        self.transport.close()  # the rest of an earlier reply is still sent
+        if self.cycle is not None and self.cycle.response_started:
+            self.transport.close()  # the rest of that reply is still sent
+        else:
+            self.transport.abort()  # with TLS, closing would wait for the caller once more

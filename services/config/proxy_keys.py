@@ -55,15 +55,19 @@ class ProxyKeys(KeyValueKeys):
         group="Proxies",
         own=True,
     )
-    ProxySQLAdminPort: int = key(PORT, 6032, "port of those that have none", own=True)
+    ProxySQLAdminPort: int = key(PORT, 6032, "port of those that have none", unit="port", own=True)
     ProxySQLAdminUser: str = key(TEXT, "admin", "one of `admin-admin_credentials`", own=True)
     ProxySQLAdminPassword: Secret = key(SECRET, NO_SECRET, "its password", own=True)
     ProxySQLAdminUseTLS: bool = key(FLAG, False, "use TLS", own=True)
     ProxySQLAdminSSLCAFile: str = key(
         PATH, "", "CA that signed the proxies' certificates; empty: any is accepted", own=True
     )
-    ProxySQLWriterHostgroup: int = key(SIGNED, 0, "hostgroup that leads to the master; 0: none", own=True)
-    ProxySQLReaderHostgroup: int = key(SIGNED, 0, "hostgroup that gets former masters; 0: none", own=True)
+    ProxySQLWriterHostgroup: int = key(
+        SIGNED, 0, "hostgroup that leads to the master; 0: none", unit="id", own=True
+    )
+    ProxySQLReaderHostgroup: int = key(
+        SIGNED, 0, "hostgroup that gets former masters; 0: none", unit="id", own=True
+    )
     ProxySQLHostgroups: tuple[str, ...] = key(
         Texts(_check_hostgroups),
         (),

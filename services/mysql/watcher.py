@@ -168,7 +168,8 @@ class Watcher:
                 if self._failures == 1 and not self._burst and not _is_conclusive(observation):
                     self._burst = list(BURST_SECONDS[1:])
             if not self._burst:
-                pause = min(self._interval(), _FULL_AFTER_SECONDS) if self._light else self._interval()
+                is_soon = self._light or _counts_too_many(self._read)
+                pause = min(self._interval(), _FULL_AFTER_SECONDS) if is_soon else self._interval()
                 self._light = False
                 await self._idle(pause)
 
@@ -387,6 +388,12 @@ def _close(connected: asyncio.Future[Connection]) -> None:
     """For a connection that only had to show whether the server answers."""
     if not connected.cancelled() and connected.exception() is None:
         connected.result().abort()
+
+
+def _counts_too_many(source: Instance | None) -> bool:
+    """For up to a second MySQL counts a semi-sync replica that has reconnected twice. If that is the last
+    that is seen of a master, its recovery is refused for the unknown one (rule 3 in docs/recovery.md)."""
+    return source is not None and source.semi_sync_master_clients > len(source.registered_replicas) > 0
 
 
 def _is_conclusive(observation: Observation) -> bool:

@@ -1,4 +1,4 @@
-"""A server that accepts connections and does not answer a poll: reported before the poll's time-out."""
+"""Polls that are late, or whose result will not last: neither waits for the usual time."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from services.mysql.connection import Login
 from services.mysql.poll_queries import PollQuery, Topic
 from services.mysql.watcher import Watcher, WatchPolicy
 from services.topology.instance import CheckOutcome, Observation
+from tests.conftest import MakeTopology
 from tests.servers import StandaloneServer, wait_until_async
 
 
@@ -25,5 +26,32 @@ async def test_a_poll_that_does_not_end_is_told_as_a_check_that_failed(
         await wait_until_async(lambda: seen[-1].outcome is CheckOutcome.FAILED, 3, lambda: seen[-1])
         assert seen[-1].error.startswith("accepts connections, but has not answered a poll for ")
         assert not any(one.outcome.is_silence for one in seen), "it is alive"
+    finally:
+        await watcher.stop()
+
+
+async def test_a_replica_that_mysql_counts_twice_is_counted_again_soon(make_topology: MakeTopology) -> None:
+    topology, counts = make_topology(replicas=2), []
+    account = topology.accounts.orchestray
+
+    def note(seen: Observation) -> None:
+        if seen.instance is not None:
+            counts.append(seen.instance.semi_sync_master_clients)
+
+    async def is_counted_twice() -> bool:
+        topology.replicas[0].execute("STOP REPLICA IO_THREAD")
+        topology.replicas[0].execute("START REPLICA IO_THREAD")
+        for _ in range(10):
+            counts.clear()
+            watcher.check_now()
+            if (await wait_until_async(lambda: counts))[-1] > 2:
+                return True
+        return False
+
+    watcher = Watcher(topology.master.key, Login(account.user, account.password), WatchPolicy(poll=600), note)
+    watcher.start()
+    try:
+        await wait_until_async(is_counted_twice, 40)
+        await wait_until_async(lambda: counts[-1] == 2, 20, lambda: counts)
     finally:
         await watcher.stop()

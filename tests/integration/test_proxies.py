@@ -35,6 +35,8 @@ class Behind:
         (master,) = [one for one in self.topology.servers if one.variable("read_only") == "0"]
         replicas = [one for one in self.topology.servers if one is not master]
         self.node.wait_settled(master, replicas)
+        # MySQL counts a replica that has just reconnected twice, and rule 3 would wait for the other one.
+        wait_until(lambda: self.node.instances()[str(master.key)]["SemiSyncMasterClients"] == 2, 20)
         self.wait_led_to(master)
         return master, replicas
 
@@ -96,11 +98,6 @@ def behind(request: pytest.FixtureRequest) -> Iterator[Behind]:
         yield Behind(node, topology, proxies, haproxy)
 
 
-def _go_on(clients: Clients) -> None:
-    enough = len(clients.acknowledged) + 20
-    wait_until(lambda: len(clients.acknowledged) > enough, 30, lambda: clients.errors)
-
-
 def _lost(clients: Clients, master: MySQLServer) -> set[int]:
     return set(clients.acknowledged) - {row["id"] for row in master.query("SELECT id FROM app.acknowledged")}
 
@@ -109,14 +106,28 @@ def test_clients_see_a_pause_and_no_error_in_takeovers(behind: Behind) -> None:
     with writing_through(*behind.proxies) as clients:
         for _ in range(2):
             old, (new, _) = behind.settled()
-            _go_on(clients)
+            clients.go_on()
             done = behind.node.api(f"graceful-master-takeover/orders/{new.host}/{new.port}")
             behind.wait_led_to(new)
-            _go_on(clients)
+            clients.go_on()
     assert (clients.errors, _lost(clients, new)) == ([], set())
     steps = str(behind.node.api(f"audit-recovery-steps/{done['UID']}"))
     assert all(f"clients of ProxySQL {one.address} wait" in steps for one in behind.proxies)
     wait_until(lambda: behind.proxies[0].servers(READERS, layer="disk_")[old.key] == "ONLINE", 20)
+
+
+def test_a_transaction_that_runs_may_end_before_the_switch(behind: Behind) -> None:
+    old, (new, _) = behind.settled()
+    proxy = behind.proxies[0]
+    with proxy.connect() as client, ThreadPoolExecutor() as pool:
+        client.query("BEGIN")
+        client.query("INSERT INTO app.acknowledged VALUES (1)")
+        takeover = pool.submit(behind.node.api, f"graceful-master-takeover/orders/{new.host}/{new.port}")
+        wait_until(lambda: proxy.servers() == {old.key: "OFFLINE_SOFT"}, 20, lambda: behind.node.said)
+        client.query("DO SLEEP(1.5)")  # longer than an idle session of the Leader lives
+        client.query("COMMIT")
+        takeover.result(30)
+    assert new.query("SELECT id FROM app.acknowledged WHERE id = 1")
 
 
 def test_the_client_shows_the_proxies(behind: Behind) -> None:
@@ -152,7 +163,7 @@ def test_writers_that_a_dead_leader_held_are_released_by_the_next(behind: Behind
 def test_a_failover_costs_only_the_transactions_that_ran(behind: Behind) -> None:
     old, replicas = behind.settled()
     with writing_through(*behind.proxies) as clients:
-        _go_on(clients)
+        clients.go_on()
         old.kill()
         (new,) = wait_until(
             lambda: [one for one in replicas if one.variable("read_only") == "0"],
@@ -160,7 +171,7 @@ def test_a_failover_costs_only_the_transactions_that_ran(behind: Behind) -> None
             lambda: behind.node.said,
         )
         behind.wait_led_to(new)
-        _go_on(clients)
+        clients.go_on()
     assert len(clients.errors) <= len(behind.proxies)
     assert _lost(clients, new) == set()
     old.start()

@@ -16,12 +16,13 @@ WEIGHTY = {
     4: [1, 2, 3, 4, 5, 6, 7, 10, 11, 12, 13, 14, 15],
     5: [1, 2, 3, 4, 6, 7, 9, 10, 13, 16, 17],
     6: [1, 2, 3, 4, 5, 10, 11, 13],
+    7: [1, 2, 3, 4, 5, 6, 9, 13],
     8: [1, 2, 3, 4, 5, 7, 9],
     9: [1, 4],
     10: [1, 2, 3, 8],
 }
 """Of severity A and B, in the sections on design, failures, recoveries, operations, discovery, availability,
-key-value stores, monitoring and configuration, in the order of the page."""
+the HTTP interface, key-value stores, monitoring and configuration, in the order of the page."""
 
 
 def test_every_gap_of_weight_is_answered() -> None:

@@ -407,3 +407,9 @@ async def test_a_change_is_audited_with_caller_address_and_route(case: Any, path
     await node.get(f"/api/{path}", headers)
     found = [one.message for one in await node.node.store.audit.page() if one.type == "request"]
     assert found == [f"GET /api/{path.removesuffix('?dry-run=true')}, by ann from {STRANGER}"]
+
+
+async def test_there_is_no_profiler(case: Any) -> None:
+    node = await case()
+    for path in ("/debug/pprof/", "/debug/pprof/heap", "/debug/pprof/cmdline"):
+        assert (await node.get(path)).status_code == 404
