@@ -28,6 +28,7 @@ from api.replies import GZIP_FROM_BYTES, GZIP_LEVEL, crashed, envelope, not_foun
 from api.routes import (
     audit,
     clusters,
+    counters,
     events,
     health,
     hostnames,
@@ -176,7 +177,7 @@ def _add_routes(app: FastAPI, settings: Settings) -> None:
     app.include_router(stream.reads, prefix=f"{prefix}/api")
     served += [(prefix, login.reads), (prefix, web.reads)]
     for before in _outside_api(settings):
-        served += [(before, health.reads), (before, prometheus.reads)]
+        served += [(before, health.reads), (before, prometheus.reads), (before, counters.reads)]
     for before, router in served:
         app.include_router(router, prefix=before)
     app.state.api.served = served

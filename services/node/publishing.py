@@ -34,7 +34,8 @@ class Publishing:
         acts: Callable[[], bool],
         report: Callable[[str], None],
     ) -> None:
-        self._store, self._settings = store, settings
+        self._store, self._settings, self._report = store, settings, report
+        self._refused: dict[InstanceKey, str] = {}
         self._version = ""
         self.masters = CurrentMasters(self._takes_writes)
         self.proxysql = ProxySQL(settings, self.masters, acts=acts, report=report)
@@ -55,6 +56,14 @@ class Publishing:
         return (*self.key_values.problems, *self.proxysql.problems) if version == self._version else None
 
     async def _takes_writes(self, key: InstanceKey) -> bool:
+        why, before = await self._why_not(key), self._refused.pop(key, "")
+        if why:
+            self._refused[key] = why
+            if why != before:
+                self._report(f"{key} is not published as a master: {why}")
+        return not why
+
+    async def _why_not(self, key: InstanceKey) -> str:
         """A deposed master may be writable too, until it is fenced."""
         try:
             connection = await Connection.open(key, login(self._settings()), timeout=_CONFIRM_SECONDS)
@@ -63,6 +72,8 @@ class Publishing:
             finally:
                 await connection.close()
             deposed = await self._store.clusters.deposed_masters()
-        except (MySQLError, StoreError):
-            return False
-        return not flag(row["closed"]) and all(one.key != key for one in deposed)
+        except (MySQLError, StoreError) as error:
+            return str(error)
+        if any(one.key == key for one in deposed):
+            return "it is deposed"
+        return "it is read-only" if flag(row["closed"]) else ""

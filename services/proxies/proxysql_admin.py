@@ -128,15 +128,23 @@ def _server_of(row: Row) -> ServerRow:
 
 
 def _replacing(rows: Sequence[ServerRow], hostgroups: Collection[int]) -> Iterator[str]:
-    listed = ", ".join(map(str, sorted(hostgroups)))
+    """In this order, so that an interruption leaves no hostgroup empty for whoever loads next."""
+    kept = [row for row in rows if row.hostgroup in hostgroups]
+    columns = ", ".join((*_NAMED, *kept[0].others))
+    yield f"REPLACE INTO mysql_servers ({columns}) VALUES {', '.join(map(_values, kept))}"
     # Rows that are OFFLINE_HARD may be missing in the runtime, and are somebody's.
-    yield f"DELETE FROM mysql_servers WHERE hostgroup_id IN ({listed}) AND UPPER(status) <> 'OFFLINE_HARD'"
-    tuples = ", ".join(_values(row) for row in rows if row.hostgroup in hostgroups)
-    yield f"REPLACE INTO mysql_servers ({', '.join((*_NAMED, *rows[0].others))}) VALUES {tuples}"
+    yield (
+        f"DELETE FROM mysql_servers WHERE hostgroup_id IN ({', '.join(map(str, sorted(hostgroups)))}) "
+        "AND UPPER(status) <> 'OFFLINE_HARD' AND hostgroup_id || ':' || hostname || ':' || port NOT IN "
+        + _quoted(*(f"{row.hostgroup}:{row.key}" for row in kept))
+    )
 
 
 def _values(row: ServerRow) -> str:
-    """SQLite knows no escapes but the doubled quote, and converts texts for columns of numbers."""
     named = (row.hostgroup, row.key.hostname, row.key.port, row.status, row.weight, row.comment)
-    texts = (str(value).replace("'", "''") for value in (*named, *row.others.values()))
-    return "('" + "', '".join(texts) + "')"
+    return _quoted(*named, *row.others.values())
+
+
+def _quoted(*values: object) -> str:
+    """SQLite knows no escapes but the doubled quote, and converts texts for columns of numbers."""
+    return "('" + "', '".join(str(value).replace("'", "''") for value in values) + "')"

@@ -120,7 +120,9 @@ class Keeper:
         self._owners = {groups: owner.cluster_id for groups, owner in owners.items()}
         wanted = await self._wanted(found, names, owners)
         if differing := _differing(found, wanted):
-            await self._admin.prepare(wanted, differing, monitors=bool(monitored))
+            # All that are ours: loading also puts in force what an interrupted change has left in them.
+            ours = {one for groups in owners for one in (groups.writer, groups.reader) if one is not None}
+            await self._admin.prepare(wanted, ours, monitors=bool(monitored))
             if not self._around.acts():
                 return problems
             self._is_saved = False

@@ -191,7 +191,7 @@ def _replies(node: Node, values: dict[str, str]) -> dict[str, str]:
     routes = node.api("openapi.json", 60)["paths"]
     reading = [path for path, one in routes.items() if "needs permission" not in json.dumps(one)]
     paths = [re.sub(r"{(\w+)}", lambda found: values.get(found[1], "0"), path) for path in reading]
-    more = ("/metrics", "/web/index.html", "/debug/vars", "/api/submit-masters-to-kv-stores")
+    more = ("/metrics", "/web/index.html", "/debug/metrics", "/api/submit-masters-to-kv-stores")
     return {path: _get(node, path) for path in (*paths, *more)}
 
 

@@ -7,15 +7,20 @@ from pathlib import Path
 
 import pytest
 
+from services.config import from_mapping
+from services.node.publishing import Publishing
 from services.publish.consul import Consul, OtherDataCenters
 from services.publish.etcd import Etcd
 from services.publish.key_values import KeyValueStore
 from services.publish.zookeeper import ZooKeeper
 from services.sandbox.topology import MySQLTopology
+from services.store.store import Store
+from services.topology.keys import InstanceKey
+from services.topology.records import DeposedMaster
 from tests.key_value_servers import consul, etcd, zookeeper
 from tests.node import Node, settings_of
 from tests.promises import Promise
-from tests.servers import wait_until
+from tests.servers import Stage, wait_until
 
 PAIRS = {"mysql/master/a": "db1:3306", "mysql/master/a/port": "3306", "mysql/master/a/ipv6": ""}
 
@@ -91,3 +96,26 @@ def test_clients_are_led_to_the_promoted_server(
         promise.kept(written, lambda: node.said)
         (new,) = [one for one in replicas if one.variable("read_only") == "0"]
         wait_until(lambda: published() == str(new.key), 20, lambda: node.said)
+
+
+async def test_a_master_is_confirmed_by_itself_and_by_the_store(tmp_path: Path, mariadb_stage: Stage) -> None:
+    server, store, said = mariadb_stage.server(), await Store.open(tmp_path / "store.db"), list[str]()
+    settings = from_mapping(
+        {"MySQLTopologyUser": server.user, "MySQLTopologyPassword": server.password}
+    ).settings
+    confirm = Publishing(store, lambda: settings, acts=lambda: True, report=said.append).masters.confirm
+    try:
+        server.execute("SET GLOBAL read_only = 1")
+        assert [await confirm(server.key) for _ in range(2)] == [False, False]
+        server.execute("SET GLOBAL read_only = 0")
+        assert await confirm(server.key)
+        deposed = DeposedMaster(
+            cluster_id="c", key=server.key, deposed_at="", until="", term=1, recovery_uid=""
+        )
+        await store.clusters.promote(
+            "c", expected=server.key, master=InstanceKey("db2", 1), at="", term=1, deposed=deposed
+        )
+        assert not await confirm(server.key)
+    finally:
+        await store.close()
+    assert [one.rpartition(": ")[2] for one in said] == ["it is read-only", "it is deposed"]

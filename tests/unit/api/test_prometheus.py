@@ -70,6 +70,17 @@ async def test_polls(node: MemoryNode, http: httpx.AsyncClient) -> None:
     assert value(found, "orchestrator_clusters_total") == 2
 
 
+async def test_orchestrators_counters_as_json(node: MemoryNode, http: httpx.AsyncClient) -> None:
+    for outcome in ("ok", "ok", "silent"):
+        node.measured.check(M, 0.1, "", outcome=outcome)
+    node.measured.totals.recovery("DeadMaster", "failed", 0.1, {})
+    node.measured.totals.recovery("DeadMasterAndSomeReplicas", "success", 0.1, {})
+    found = (await http.get("/debug/metrics")).json()
+    assert (found["discoveries.attempt"], found["discoveries.fail"], found["elect.is_elected"]) == (3, 1, 1)
+    assert [found[f"recover.dead_master.{one}"] for one in ("start", "success", "fail")] == [2, 1, 1]
+    assert (found["recover.dead_co_master.start"], found["recover.pending"]) == (0, 0)
+
+
 async def test_clusters(node: MemoryNode, http: httpx.AsyncClient) -> None:
     late = replica(R1, M, replication_lag_seconds=40, sql_delay_seconds=10, checked_at=NOW - 30)
     node.show([late, *(one for one in fleet() if one.key != R1)])

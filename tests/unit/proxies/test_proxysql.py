@@ -134,6 +134,14 @@ async def test_each_cluster_has_its_own_proxies_and_hostgroups(proxy) -> None:
             assert await is_left_alone(proxy)
 
 
+async def test_what_an_interrupted_change_left_is_not_loaded_with_the_next(proxy) -> None:
+    proxy.fill(X, Y, first=30)
+    proxy.sql(f"UPDATE mysql_servers SET hostgroup_id = 30 WHERE port = {Y.port}")
+    async with leading(proxy, ON_B, replace(USERS, is_verified=False), ProxySQLHostgroups=["10", "30/40"]):
+        await until(lambda: B in proxy.servers())
+        assert (proxy.servers(30), proxy.servers(40)) == ({X: "ONLINE"}, {Y: "ONLINE"})
+
+
 async def test_the_proxys_names_are_kept(proxy) -> None:
     proxy.change("UPDATE mysql_servers SET hostname = 'localhost'")
     async with leading(proxy, ON_B):
