@@ -7,7 +7,7 @@ import os
 import shutil
 import socket
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -89,14 +89,16 @@ def zookeeper(folder: Path) -> Iterator[str]:
     configuration = folder / "zoo.cfg"
     configuration.write_text(
         f"dataDir={folder / 'zookeeper'}\nclientPort={port}\nclientPortAddress=127.0.0.1\n"
-        "tickTime=500\nadmin.enableServer=false\n4lw.commands.whitelist=ruok\n"
+        "tickTime=500\nadmin.enableServer=false\n4lw.commands.whitelist=srvr\n"
     )
     main = "org.apache.zookeeper.server.ZooKeeperServerMain"
 
     def is_ready() -> bool:
-        with socket.create_connection(("127.0.0.1", port), 30) as client:
-            client.sendall(b"ruok")
-            return client.recv(4) == b"imok"
+        """Not by ``ruok``, which is answered before sessions are."""
+        with suppress(OSError), socket.create_connection(("127.0.0.1", port), 2) as client:
+            client.sendall(b"srvr")
+            return client.recv(100).startswith(b"Zookeeper version")
+        return False
 
     with served(folder, port, [java, "-cp", "/usr/share/java/*", main, str(configuration)]):
         wait_until(is_ready, 60)

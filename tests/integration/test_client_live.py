@@ -26,7 +26,7 @@ _ELSEWHERE = {  # what changes something: test_routes_recovery_live, test_change
     "which-heuristic-cluster-pool-instances", "begin-downtime", "end-downtime", "begin-maintenance",
     "end-maintenance", "register-hostname-unresolve", "deregister-hostname-unresolve",
     "operations", "operation", "cancel-operation", "master-pos-wait", "force-master-failover",
-    "submit-masters-to-kv-stores",
+    "submit-masters-to-kv-stores", "proxysql-test", "proxysql-servers",
     "rehearse", "outlook", "explain", "replay", "disable-recoveries", "enable-recoveries",
 }  # fmt: skip
 

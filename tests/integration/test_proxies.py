@@ -137,6 +137,11 @@ def test_the_client_shows_the_proxies(behind: Behind) -> None:
     listed = orchestray("-U", behind.node.url, "-c", "proxysql-servers").stdout
     assert f"{first.address}\t10\t{master.key}\tONLINE\t1\n" in listed
     assert [one["Port"] for one in behind.node.api("proxysql/servers/10")] == [master.port] * 2
+
+
+@pytest.mark.long
+def test_a_proxy_that_hangs_is_a_warning(behind: Behind) -> None:
+    first = behind.proxies[0]
     first.answers.clear()
     try:
         assert f"ProxySQL {first.address} is not reached" in behind.node.get("proxysql/test")[1]["Message"]
