@@ -260,7 +260,8 @@ def test_a_corrupt_log_is_told_and_takes_no_part(setup: RaftNodes) -> None:
         part.unlink()
     file.write_bytes(b"this is no database" * 1000)
     node.start()
-    wait_until(lambda: node.answers("raft-state") == "Shutdown", 20, setup.story)
+    wait_until(lambda: node.get("health")[0] == 500, 20, setup.story)
+    assert node.api("raft-state") == "Shutdown"
     for path in ("health", "raft-health"):
         status, reply = node.get(path)
         assert status == 500
