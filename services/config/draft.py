@@ -18,6 +18,7 @@ from services.config.errors import DEFAULT, ConfigurationError, DoubtfulValueErr
 from services.config.files import read_json_object
 from services.config.key_names import canonical_name, is_ignored, nearest_key
 from services.config.kinds import Map, Texts, shown
+from services.config.proxy_keys import OF_THE_FORK
 from services.config.raft_defaults import raft_default_remarks, raft_defaults
 from services.config.rules import RULES, adjusted, remarks
 from services.config.settings import KEYS, OWN_KEYS, Settings
@@ -31,7 +32,7 @@ _CREDENTIALS = (
     ("MySQLOrchestratorCredentialsConfigFile", "MySQLOrchestratorUser", "MySQLOrchestratorPassword"),
     ("MySQLTopologyCredentialsConfigFile", "MySQLTopologyUser", "MySQLTopologyPassword"),
 )
-_OWN = frozenset(key.name for key in OWN_KEYS)
+_OWN = frozenset(key.name for key in OWN_KEYS) - OF_THE_FORK
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,7 +26,12 @@ from services.config.kinds import (
 )
 from services.config.values import Secret
 
-__all__ = ["ProxyKeys"]
+__all__ = ["OF_THE_FORK", "ProxyKeys"]
+
+OF_THE_FORK = frozenset(
+    {"ProxySQLAdminPort", "ProxySQLWriterHostgroup", "ProxySQLReaderHostgroup", "ProxySQLPreFailoverAction"}
+)
+"""Files in use have them, so a doubtful value is a warning, as for orchestrator's keys."""
 
 _PAIR = re.compile(r"([0-9]{1,9})(?:/([0-9]{1,9}))?")
 
@@ -75,7 +80,7 @@ class ProxyKeys(KeyValueKeys):
         own=True,
     )
     ProxySQLPreFailoverAction: str = key(
-        Choice("offline_soft", "weight_zero", "none", ""),
+        Choice("offline_soft", "weight_zero", "none", "", others_mean="none"),
         "offline_soft",
         "keeps new work from a failed master: `offline_soft`, `weight_zero` or `none`",
         own=True,

@@ -220,3 +220,19 @@ def test_settings_that_cannot_work_are_named() -> None:
             from_mapping({"ProxySQLHostgroups": [pair]})
     assert "no hostgroup follows the master" in from_mapping({"ProxySQLAdminAddress": "proxy"}).warnings[0]
     assert "no proxy is named" in from_mapping({"ProxySQLWriterHostgroup": 1}).warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("key", "given", "used"),
+    [
+        ("ProxySQLAdminPort", 0, 6032),
+        ("ProxySQLWriterHostgroup", -1, 0),
+        ("ProxySQLPreFailoverAction", "drain", "none"),
+    ],
+)
+def test_a_doubtful_value_of_the_fork_keeps_no_node_from_starting(
+    key: str, given: object, used: object
+) -> None:
+    loaded = from_mapping({key: given})
+    assert getattr(loaded.settings, key) == used
+    assert key in loaded.warnings[0]
