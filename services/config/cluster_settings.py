@@ -19,6 +19,7 @@ __all__ = ["BY_CLUSTER", "ClusterValues", "settings_for"]
 BY_CLUSTER = frozenset(
     {
         "FailureHoldDownMilliseconds", "WitnessWaitMilliseconds", "AheadReplicaWaitSeconds",
+        "UnresponsiveMasterSeconds", "AbsentReplicaSeconds",
         "FailureDetectionPeriodBlockMinutes", "RecoveryPeriodBlockSeconds", "FenceOldMasterSeconds",
         "PromotionIgnoreHostnameFilters", "PreventCrossDataCenterMasterFailover",
         "PreventCrossRegionMasterFailover", "FailMasterPromotionOnLagMinutes",

@@ -64,6 +64,13 @@ class RecoveryKeys(TopologyKeys):
         "other values for single clusters: cluster filter to keys with their values",
         own=True,
     )
+    UnresponsiveMasterSeconds: int = key(
+        NATURAL,
+        3,
+        "how long a master may be silent before it is fenced or replaced; a refused connection does not wait",
+        unit="s",
+        own=True,
+    )
     WitnessWaitMilliseconds: int = key(
         POSITIVE,
         500,
@@ -134,6 +141,14 @@ class RecoveryKeys(TopologyKeys):
         30,
         "without lossless semi-sync: how long a recovery waits for an unreachable replica that "
         "was last seen with transactions that no reachable one has; 0: not at all",
+        unit="s",
+        own=True,
+    )
+    AbsentReplicaSeconds: int = key(
+        NATURAL,
+        5,
+        "with lossless semi-sync: a replica that was unreachable for this long while its master was up no "
+        "longer blocks a failover; 0: it always does",
         unit="s",
         own=True,
     )

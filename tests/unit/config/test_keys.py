@@ -70,6 +70,8 @@ OWN_DEFAULTS = {
     "LeaseRenewMilliseconds": 1000,
     "NodeDirectory": "",
     "EnvironmentFile": "",
+    "UnresponsiveMasterSeconds": 3,
+    "AbsentReplicaSeconds": 5,
     "WitnessWaitMilliseconds": 500,
     "StuckCommitSeconds": 10,
     "ReplaceLivingMasterAfterSeconds": FrozenMap(),
