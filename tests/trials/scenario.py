@@ -1,0 +1,340 @@
+"""A trial as a value: the cluster, its history and the fault. ``scenario_of(seed)`` draws one.
+
+Pure, so that the trials on real servers and the simulation share it. A scenario describes the cluster as it
+is at the fault. Its history says how it got there, and ``initial()`` is the cluster before that history.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from enum import Enum
+from typing import Literal, TypeVar
+
+T = TypeVar("T")
+
+MASTER = "m"
+NODE = "node"
+
+Flavour = Literal["mysql", "mariadb"]
+Durability = Literal["async", "timeout", "lossless"]
+"""``timeout``: semi-sync with the default timeout of 10 s."""
+
+
+class Condition(str, Enum):
+    HEALTHY = "healthy"
+    DOWN = "down"  # shut down long enough before the fault to count as absent
+    MAINTENANCE = "maintenance"  # downtimed, then as DOWN
+    DOWNTIMED = "downtimed"
+    DELAYED = "delayed"
+    LAGGING = "lagging"  # its applier is blocked until shortly after the fault
+    FILTERED = "filtered"
+    MUST_NOT = "must_not"
+    ERRANT = "errant"
+    PURGED = "binlogs purged"
+    SQL_STOPPED = "SQL thread stopped"
+    SQL_BROKEN = "SQL thread broken"
+    BACKUP_LOCK = "backup lock"  # FLUSH TABLES WITH READ LOCK, held to the end
+
+
+ABSENT = frozenset({Condition.DOWN, Condition.MAINTENANCE})
+NOT_APPLYING = frozenset(
+    {Condition.DELAYED, Condition.SQL_STOPPED, Condition.SQL_BROKEN, Condition.BACKUP_LOCK}
+)
+
+
+class Change(str, Enum):
+    RELOCATE = "relocate"  # ``server`` replicated from ``before``
+    TAKEOVER = "takeover"  # ``server`` was the master
+    FAILOVER = "failover"  # ``server`` was the master, was killed, and rejoined
+    RESTART = "restart"  # of the replica ``server``
+    DURABILITY = "durability"  # it was ``before``, and was changed at run time
+    ACKNOWLEDGING = "acknowledging"  # replica-side semi-sync of ``server`` was switched at run time
+
+
+class Fault(str, Enum):
+    KILL = "master killed"
+    HOST_LOST = "master's host lost"
+    HANG = "master hangs"
+    RESTART = "master restarts"
+    RESTART_READ_ONLY = "master restarts read-only"
+    ISOLATED = "master isolated"
+    ISOLATED_WITH_VICTIM = "master isolated with victim"
+    STALL = "master stalls briefly"
+    CUT_FROM_NODE = "master cut from node"
+    CUT_FROM_NODE_AND_VICTIM = "master cut from node and victim"
+    CUT_FROM_VICTIM = "master cut from victim"
+    VICTIM_KILLED = "victim killed"
+
+
+DEATHS = frozenset({Fault.KILL, Fault.HOST_LOST, Fault.HANG, Fault.ISOLATED})
+"""Faults that take away the master for good, and no other server."""
+RESTARTS = frozenset({Fault.RESTART, Fault.RESTART_READ_ONLY})
+_VICTIM_LOST = frozenset({Fault.CUT_FROM_NODE_AND_VICTIM, Fault.CUT_FROM_VICTIM, Fault.VICTIM_KILLED})
+_PROMOTIONS = frozenset({Change.TAKEOVER, Change.FAILOVER})
+
+
+@dataclass(frozen=True, slots=True)
+class Replica:
+    name: str
+    condition: Condition = Condition.HEALTHY
+    source: str = MASTER
+    acknowledges: bool = True
+    """Replica-side semi-sync is enabled, unless the cluster never uses semi-sync."""
+
+
+@dataclass(frozen=True, slots=True)
+class Event:
+    change: Change
+    server: str = MASTER
+    before: str = ""
+    late: bool = False
+    """Right before the fault; otherwise before the replicas get their conditions."""
+
+
+@dataclass(frozen=True, slots=True)
+class SecondFailure:
+    """Of the victim: together with the master, or as soon as the recovery has touched it."""
+
+    kind: Literal["killed", "host lost", "restarts"]
+    together: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Layout:
+    master: str
+    sources: Mapping[str, str]
+    acknowledging: frozenset[str]
+    durability: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Scenario:
+    name: str
+    flavour: Flavour
+    durability: Durability
+    replicas: tuple[Replica, ...]
+    fault: Fault
+    co_master: str = ""
+    """The read-only replica from which the master replicates."""
+    order: tuple[str, ...] = ()
+    """All servers, as their host names sort. By default the master is first."""
+    wait_count: int = 1
+    relay_log_recovery: bool = False
+    performance_schema: bool = False
+    history: tuple[Event, ...] = ()
+    idle: bool = False
+    """Clients pause from before the late events until the fault."""
+    ahead: str = ""
+    """The only replica that receives the last transaction; MASTER if none does."""
+    in_flight: Literal["", "large transaction", "DDL"] = ""
+    victim: str = ""
+    direction: Literal["both", "outgoing", "incoming"] = "both"
+    """The packets that a partition drops, seen from the master."""
+    second: SecondFailure | None = None
+    deadline_seconds: float = 30
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return self.order or (MASTER, *(one.name for one in self.replicas))
+
+    def condition_of(self, name: str) -> Condition:
+        return next((one.condition for one in self.replicas if one.name == name), Condition.HEALTHY)
+
+    def replicas_of(self, name: str) -> list[Replica]:
+        return [one for one in self.replicas if one.source == name]
+
+    def cuts(self) -> list[tuple[str, str]]:
+        """The pairs (from, to) of hosts between which the fault drops packets."""
+        near = [MASTER, self.victim] if self.fault is Fault.ISOLATED_WITH_VICTIM else [MASTER]
+        rest = [name for name in (NODE, *self.names) if name not in near]
+        far = {
+            Fault.HOST_LOST: rest,
+            Fault.ISOLATED: rest,
+            Fault.ISOLATED_WITH_VICTIM: rest,
+            Fault.CUT_FROM_NODE: [NODE],
+            Fault.CUT_FROM_NODE_AND_VICTIM: [NODE, self.victim],
+            Fault.CUT_FROM_VICTIM: [self.victim],
+        }.get(self.fault, [])
+        outgoing = [(one, other) for one in near for other in far]
+        incoming = [(other, one) for one, other in outgoing]
+        return {"both": outgoing + incoming, "outgoing": outgoing, "incoming": incoming}[self.direction]
+
+    def initial(self) -> Layout:
+        """The cluster before its history."""
+        master, durability = MASTER, str(self.durability)
+        sources = {one.name: one.source for one in self.replicas}
+        acknowledging = {MASTER, *(one.name for one in self.replicas if one.acknowledges)}
+        for event in reversed(self.history):
+            if event.change is Change.RELOCATE:
+                sources[event.server] = event.before
+            elif event.change is Change.DURABILITY:
+                durability = event.before
+            elif event.change is Change.ACKNOWLEDGING:
+                acknowledging ^= {event.server}
+            elif event.change in _PROMOTIONS:
+                master = event.server
+                sources[MASTER] = sources.pop(master)
+                sources = {name: master if source == MASTER else source for name, source in sources.items()}
+        if self.co_master:
+            sources[MASTER] = self.co_master
+        if durability == self.durability == "async":
+            acknowledging.clear()
+        return Layout(master, sources, frozenset(acknowledging), durability)
+
+    def __str__(self) -> str:
+        return "; ".join(filter(None, self._phrases()))
+
+    def _phrases(self) -> Iterator[str]:
+        yield f"{self.flavour} {self.durability}"
+        yield f"wait count {self.wait_count}" * (self.wait_count > 1)
+        for one in self.replicas:
+            link = "<>" if one.name == self.co_master else ">"
+            yield f"{one.source}{link}{one.name} {one.condition.value}" + ", no ack" * (not one.acknowledges)
+        for event in self.history:
+            before = event.before and f" from {event.before}"
+            yield f"{'late' if event.late else 'earlier'} {event.change.value} of {event.server}{before}"
+        yield "idle" * self.idle
+        yield self.ahead and f"{self.ahead} ahead"
+        yield self.in_flight
+        yield self.fault.value.replace("victim", self.victim)
+        yield f"{self.direction} only" * (self.direction != "both")
+        if self.second:
+            when = "at the same time" if self.second.together else "during the recovery"
+            yield f"{self.victim} {self.second.kind} {when}"
+
+
+# Drawing. Replica "a" replicates from the master, survives, and can be promoted at least on request, so
+# there is always a way to restore writes.
+
+_FAULTS = dict.fromkeys(Fault, 2) | {
+    Fault.KILL: 13,
+    Fault.HOST_LOST: 5,
+    Fault.HANG: 3,
+    Fault.ISOLATED: 3,
+    Fault.ISOLATED_WITH_VICTIM: 4,
+    Fault.CUT_FROM_VICTIM: 1,
+}
+_CONDITIONS = dict.fromkeys(Condition, 1) | {Condition.HEALTHY: 9, Condition.DELAYED: 2}
+_CONDITIONS_OF_A = {
+    Condition.HEALTHY: 20,
+    Condition.LAGGING: 3,
+    Condition.PURGED: 3,
+    Condition.ERRANT: 2,
+    Condition.DOWNTIMED: 1,
+    Condition.MUST_NOT: 1,
+    Condition.SQL_STOPPED: 1,
+}
+_DURABILITIES: dict[Durability, int] = {"async": 1, "timeout": 1, "lossless": 3}
+
+
+def scenario_of(seed: int) -> Scenario:
+    rng = random.Random(seed)
+    outline = Scenario(
+        name=str(seed),
+        flavour="mysql" if seed % 2 else "mariadb",
+        durability=_weighted(rng, _DURABILITIES),
+        replicas=(),
+        fault=_weighted(rng, _FAULTS),
+        relay_log_recovery=rng.random() < 0.5,
+        performance_schema=rng.random() < 0.3,
+        idle=rng.random() < 0.3,
+    )
+    changes = rng.sample(list(Change), _weighted(rng, {0: 3, 1: 5, 2: 2}))
+    if set(changes) <= {Change.RELOCATE, *_PROMOTIONS}:
+        del changes[1:]
+    late = rng.random() < 0.5
+    while True:
+        drawn = _with_fault(rng, _with_cluster(rng, outline))
+        history = [_event(rng, drawn, change, late=late and change is changes[-1]) for change in changes]
+        drawn = replace(drawn, history=tuple(history))
+        if _is_feasible(drawn):
+            return drawn
+
+
+def _weighted(rng: random.Random, weights: Mapping[T, int]) -> T:
+    return rng.choices(list(weights), list(weights.values()))[0]
+
+
+def _with_cluster(rng: random.Random, outline: Scenario) -> Scenario:
+    shape = _weighted(rng, {"flat": 4, "tiered": 4, "co-master": 3})
+    all_acknowledge = rng.random() < 0.5
+    replicas: list[Replica] = []
+    for name in "abcde"[: _weighted(rng, {1: 3, 2: 6, 3: 6, 4: 3, 5: 2})]:
+        sources = [one.name for one in replicas if one.source == MASTER and one.condition not in ABSENT]
+        source = rng.choice(sources) if sources and shape != "flat" and rng.random() < 0.45 else MASTER
+        condition = _weighted(rng, _CONDITIONS if replicas else _CONDITIONS_OF_A)
+        replicas.append(Replica(name, condition, source, all_acknowledge or rng.random() < 0.5))
+    names = [MASTER, *(one.name for one in replicas)]
+    may_wait_for_two = outline.flavour == "mysql" and outline.durability != "async" and len(replicas) > 2
+    return replace(
+        outline,
+        replicas=tuple(replicas),
+        co_master="a" if shape == "co-master" else "",
+        order=tuple(rng.sample(names, len(names))),
+        wait_count=2 if may_wait_for_two and rng.random() < 0.25 else 1,
+    )
+
+
+def _with_fault(rng: random.Random, drawn: Scenario) -> Scenario:
+    running = [one.name for one in drawn.replicas_of(MASTER) if one.condition not in ABSENT]
+    victim = rng.choice(running[1:] or running)
+    if drawn.fault in _VICTIM_LOST or drawn.fault is Fault.ISOLATED_WITH_VICTIM:
+        drawn = replace(drawn, victim=victim)
+    elif drawn.fault in DEATHS and rng.random() < 0.3:
+        second = SecondFailure(rng.choice(("killed", "host lost", "restarts")), rng.random() < 0.4)
+        drawn = replace(drawn, victim=victim, second=second)
+    if drawn.cuts() and drawn.fault is not Fault.HOST_LOST:
+        drawn = replace(drawn, direction=rng.choice(("both", "both", "outgoing", "incoming")))
+    if drawn.fault in DEATHS | RESTARTS and rng.random() < 0.3:
+        return replace(drawn, ahead=rng.choice([MASTER, *running, *running[1:]]))
+    return replace(drawn, in_flight=_weighted(rng, {"": 8, "large transaction": 1, "DDL": 1}))
+
+
+def _event(rng: random.Random, drawn: Scenario, change: Change, *, late: bool) -> Event:
+    if change is Change.DURABILITY:
+        before = rng.choice([one for one in _DURABILITIES if one != drawn.durability])
+        return Event(change, MASTER, before, late)
+    source = rng.choice(drawn.names) if change is Change.RELOCATE else ""
+    return Event(change, rng.choice(drawn.replicas).name, source, late)
+
+
+def _is_feasible(drawn: Scenario) -> bool:
+    """The history can be played, and the master can commit until it fails."""
+    unsteady = {event.server for event in drawn.history if event.change is not Change.RESTART}
+    if drawn.fault in _VICTIM_LOST:
+        unsteady.add(drawn.victim)
+    steady = [
+        one
+        for one in drawn.replicas_of(MASTER)
+        if one.acknowledges and one.name not in unsteady
+        if one.condition not in ABSENT | {Condition.BACKUP_LOCK}
+    ]
+    return (
+        drawn.victim != "a"
+        and len(steady) >= drawn.wait_count
+        and all(_can_happen(drawn, event) for event in drawn.history)
+    )
+
+
+def _can_happen(drawn: Scenario, event: Event) -> bool:
+    if event.change is Change.DURABILITY:
+        return True
+    involved = [event.server]
+    source = next(one.source for one in drawn.replicas if one.name == event.server)
+    is_leaf = not drawn.replicas_of(event.server) and event.server != drawn.co_master
+    possible = is_leaf or event.change is Change.ACKNOWLEDGING
+    if event.change is Change.RELOCATE:
+        possible &= event.before not in (event.server, source)
+        involved += [
+            source,
+            event.before,
+            *(one.source for one in drawn.replicas if one.name == event.before),
+        ]
+    elif event.change in _PROMOTIONS:
+        possible &= source == MASTER and not drawn.co_master
+        involved = list(drawn.names)
+    harmless = {Condition.HEALTHY, Condition.MUST_NOT, Condition.LAGGING, Condition.BACKUP_LOCK}
+    # locks are taken after the late events
+    return possible and (not event.late or all(drawn.condition_of(name) in harmless for name in involved))
