@@ -42,7 +42,8 @@ setup_commands:
 # RAY_worker_niceness=0: with Ray's default of 15, failovers would wait for other programs on a busy host.
 # RAY_memory_monitor_refresh_ms=0, RAY_worker_oom_score_adjustment=0: when memory is short, Ray would kill its workers,
 # which are orchestray's actors, or let the kernel kill them.
-# RAY_START_HOOK: actors start as forks of one process that has imported everything.
+# RAY_START_HOOK: actors start as forks of one process that has imported everything, and Ray contacts neither cloud
+# metadata services nor its usage collector.
 head_start_ray_commands:
   - &stop "ours() { find /proc/[0-9]*/fd -lname '*/orchestray/ray/session_*' 2>/dev/null | cut -d/ -f3 | sort -u; }; ours | xargs -r kill; for i in $(seq 50); do test -n \"$(ours)\" || break; sleep 0.2; done; ours | xargs -r kill -KILL || true"
   - rm -f ~/orchestray/ray/ray_current_cluster

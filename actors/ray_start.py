@@ -11,12 +11,13 @@ import os
 from pathlib import Path
 from typing import Any
 
-from actors.processes import launch
+from actors.processes import dashboard, launch
 from actors.processes.launch import WORKER_VARIABLE
 
 __all__ = ["lighten"]
 
 _NICENESS = 10
+_AGENT_OPTION = "--runtime_env_agent_command="
 
 
 def lighten(parameters: Any, head: bool) -> None:
@@ -26,6 +27,7 @@ def lighten(parameters: Any, head: bool) -> None:
     ``ray start`` is without it. The dashboard and its dozen of processes come after all others.
     """
     _fork_workers(parameters)
+    _prevent_outside_contact(parameters)
     if not head:
         return
     from ray._private import services
@@ -41,6 +43,30 @@ def lighten(parameters: Any, head: bool) -> None:
         return url, started
 
     services.start_api_server = start_behind
+
+
+def _prevent_outside_contact(parameters: Any) -> None:
+    """Keep Ray's processes away from addresses that were not configured."""
+    from ray._private import ray_constants, services
+
+    # On a host with a TPU, Ray would ask the cloud's metadata service about it.
+    parameters.resources = {"TPU": 0, **(parameters.resources or {})}
+    # To name the host in messages, `ray start` and an agent would look up the route to a public DNS server.
+    if parameters.node_ip_address:
+        services.node_ip_address_from_perspective = lambda _=None: parameters.node_ip_address
+    local_agent = f"{_AGENT_OPTION}/usr/bin/env {ray_constants.ENABLE_RAY_CLUSTERS_ENV_VAR}=0 "
+    start = services.start_ray_process
+
+    def start_wrapped(words: list[str], process_type: str, *arguments: Any, **named: Any) -> Any:
+        if (
+            process_type == ray_constants.PROCESS_TYPE_DASHBOARD
+        ):  # started even with --include-dashboard=false
+            script = [Path(word).name for word in words].index("dashboard.py")
+            words = [*words[:script], dashboard.__file__, *words[script:]]
+        words = [word.replace(_AGENT_OPTION, local_agent) for word in words]
+        return start(words, process_type, *arguments, **named)
+
+    services.start_ray_process = start_wrapped
 
 
 def _fork_workers(parameters: Any) -> None:

@@ -14,6 +14,7 @@ import kubernetes_validate
 import pytest
 import yaml
 
+from actors.processes import dashboard
 from services.config import load
 from tests.units import UNITS, Unit, environment_of
 
@@ -73,16 +74,20 @@ def test_a_head_starts_no_server_for_ray_clients_and_its_dashboard_last(
     try:
         info = services.ProcessInfo(started, *(None,) * (len(services.ProcessInfo._fields) - 1))
         monkeypatch.setattr(services, "start_api_server", lambda *_, **__: ("url", info))
+        monkeypatch.setattr(services, "start_ray_process", lambda words, _: words)
         hook = load_class(environment_of(UNITS / "ray.env", {})["RAY_START_HOOK"])
         worker = RayParams(ray_client_server_port=10001)
         hook(worker, False)
         assert worker.ray_client_server_port == 10001
         head = RayParams(ray_client_server_port=10001)
+        monkeypatch.setattr(services, "start_ray_process", lambda words, _: words)
         hook(head, True)
         assert head.ray_client_server_port is None
         before = os.getpriority(os.PRIO_PROCESS, started.pid)
         assert services.start_api_server(True, port=8265) == ("url", info)
         assert os.getpriority(os.PRIO_PROCESS, started.pid) == 10 > before
+        command = services.start_ray_process(["python", "-u", "/ray/dashboard.py"], "dashboard")
+        assert command == ["python", "-u", dashboard.__file__, "/ray/dashboard.py"], "no usage reporter"
     finally:
         started.kill()
         started.wait(10)
