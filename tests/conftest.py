@@ -170,6 +170,13 @@ def make_mariadb_topology(mariadb_stage: Stage) -> MakeTopology:
     return lambda **spec: mariadb_stage.topology(TopologySpec(**{"semi_sync": "lossless", **spec}))
 
 
+@pytest.fixture(params=["make_topology", "make_mariadb_topology"], ids=["mysql", "mariadb"])
+def make_each_topology(request: pytest.FixtureRequest) -> MakeTopology:
+    """As ``make_topology``; the test runs once for each flavour."""
+    make: MakeTopology = request.getfixturevalue(request.param)
+    return make
+
+
 @pytest.fixture(autouse=True)
 def closed_stores(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """One that is not closed fails here, and not in whatever test runs when its connection is collected."""

@@ -124,7 +124,7 @@ class Events:
     def identified(self, master: InstanceKey, message: str) -> None:
         self.said.append(f"identified: {message}")
 
-    def witnessed(self, master: InstanceKey) -> None:
+    def witnessed(self, master: InstanceKey, failed: bool = True) -> None:
         self.said.append(f"witnessed: {master}")
 
 

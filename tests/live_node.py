@@ -20,7 +20,6 @@ from services.inventory.store_sync import StoreSync
 from services.mysql.watcher import Watcher, WatchPolicy
 from services.operations.deposed_masters import DeposedMasters
 from services.operations.operator import Operator
-from services.planning.witness import is_suspected
 from services.policies.polling import inventory_policy, login, watch_policy
 from services.recovery.cluster_view import ClusterView
 from services.recovery.coordinator import Coordinator
@@ -136,10 +135,7 @@ class LiveNode:
 
     def judge(self) -> None:
         for view in self.views():
-            master = view.instance(view.cluster.master_key)
-            suspected = master is not None and is_suspected(master)
-            if suspected or any(finding.actionable for finding in view.findings):
-                self.coordinator.consider(view)
+            self.coordinator.consider(view)
 
     def views(self) -> list[ClusterView]:
         now = time.monotonic()
@@ -190,8 +186,8 @@ class LiveNode:
     def identified(self, master: InstanceKey, message: str) -> None:
         self.said.append(f"identified: {message}")
 
-    def witnessed(self, master: InstanceKey) -> None:
-        self.inventory.evidence.add_failed_witness(master, time.monotonic())
+    def witnessed(self, master: InstanceKey, failed: bool = True) -> None:
+        self.inventory.evidence.witnessed(master, time.monotonic(), failed=failed)
         self.judge()
 
     # what tests ask

@@ -54,8 +54,8 @@ class RecoveryObserver:
         self.event("cluster", message, master, str(master))
         self._send(self._topology.synchronise())
 
-    def witnessed(self, master: InstanceKey) -> None:
-        self._send(self._topology.witnessed(master))
+    def witnessed(self, master: InstanceKey, failed: bool = True) -> None:
+        self._send(self._topology.witnessed(master, failed))
 
     def disputed(self, master: InstanceKey, facts: tuple[str, ...]) -> None:
         """For the views of raft members."""

@@ -124,10 +124,10 @@ class TopologyActor:
         running.findings.forget_reported()
         running.gateways.changed()
 
-    async def witnessed(self, master: InstanceKey) -> None:
-        """A witness could not connect to this server: analyse at once."""
+    async def witnessed(self, master: InstanceKey, failed: bool = True) -> None:
+        """No witness could connect to this server, or that is withdrawn: analyse at once."""
         running = self._running
-        running.servers.inventory.evidence.add_failed_witness(master, time.monotonic())
+        running.servers.inventory.evidence.witnessed(master, time.monotonic(), failed=failed)
         running.analyse()
 
     async def disputed(self, master: InstanceKey, facts: tuple[str, ...]) -> None:

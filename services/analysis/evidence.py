@@ -6,7 +6,7 @@ server seems dead, there must be evidence of it:
 1. A fresh connection to the server itself was refused or went unanswered. Any answer means alive.
 2. A replica that was seen after the server last was, has its receiver in a network error; or a witness
    failed: a replica whose receiver was restarted could not connect.
-3. No replica that was seen after the server last was receives from it, unless a witness failed: the
+3. No reachable replica is connected to it, unless the witnesses failed (`services.recovery.silence`): the
    receivers of a server that hangs do not notice it.
 
 What a replica showed before its source last answered is no evidence of what happened since.
@@ -57,7 +57,8 @@ def _missing(problem: Problem, facts: Facts, failed_witness: bool) -> Iterator[s
         return
     if not _failing(facts):
         yield "no replica seen since has its receiver in a network error, and no witness failed"
-    if receiving := [each for each in _fresh(facts) if each.receiver_state is ThreadState.RUNNING]:
+    reachable = (each for each in facts.replicas if each.is_last_check_valid)
+    if receiving := [each for each in reachable if each.receiver_state is ThreadState.RUNNING]:
         yield f"{_names(receiving)} still receives"
 
 

@@ -17,7 +17,7 @@ from services.mysql.connection import Login
 from services.mysql.errors import ConnectError
 from services.mysql.session import ActingSession, Mandate
 from services.planning.plan import Step
-from services.topology.instance import Instance
+from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import InstanceKey
 from services.topology.records import JournalEntry, JournalPhase
 
@@ -67,6 +67,8 @@ class Sessions:
         self._silent: dict[InstanceKey, ConnectError] = {}
         self._stopping: dict[InstanceKey, asyncio.Task[None]] = {}
         self._known: dict[InstanceKey, Instance] = {}
+        self.is_connect_unanswered: Callable[[InstanceKey], bool] = lambda _key: False
+        """Whether a connection attempt that began earlier has already waited as long as `dial` would."""
 
     def know(self, instances: Iterable[Instance]) -> None:
         """From now on statements about replication name the channels that are known of these, where they
@@ -105,6 +107,8 @@ class Sessions:
         before = self._open.pop(key, None)
         if before is not None:
             await before.close()
+        if self.is_connect_unanswered(key):
+            raise ConnectError(key, CheckOutcome.SILENT, "a connection attempt is still unanswered")
         session = await ActingSession.open(key, self._login, self._mandate, timeout=self._timing.dial)
         self._open[key] = session
         return session

@@ -3,31 +3,32 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from dataclasses import dataclass
 from enum import Enum
 
 from services.analysis.facts import NETWORK_ERRNOS
-from services.execution.relay_logs import channel_of
+from services.execution.relay_logs import channel_of, start_would_discard
 from services.mysql.channels_from_rows import apply_replica_status
 from services.mysql.connection import Row
+from services.mysql.errors import StatementError
 from services.mysql.session import ActingSession
 from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
 
 __all__ = [
-    "CONNECT_SECONDS",
     "Found",
     "Report",
     "choose_channel",
-    "receiver_of",
     "reconnect",
     "set_net_timeout",
+    "stop_seconds",
     "watch",
 ]
 
-CONNECT_SECONDS = 1
-"""The lowest value of ``replica_net_timeout``, and more than a witness is given."""
+_KILL_TIMEOUT = "rpl_semi_sync_slave_kill_conn_timeout"
+_KILL_SECONDS = 1
+"""A semi-sync IO thread of MariaDB connects to its master when it stops, by default for up to 5 s."""
 
 _POLL_SECONDS = 0.02
 _STOP_SECONDS = 10.0
@@ -45,19 +46,20 @@ class Found(Enum):
 class Report:
     found: Found
     text: str
+    was_restarted: bool = False
 
 
-async def choose_channel(session: ActingSession) -> None:
-    """If the replica has several channels, restart and watch only the receiver that the API reports."""
+async def choose_channel(session: ActingSession) -> Instance:
+    """Read the replica's status. Of several channels, the session uses the one that the API reports."""
     rows = await session.read(session.dialect.channels)
-    session.use_channel_of(apply_replica_status(Instance(key=session.key), rows))
+    replica = apply_replica_status(Instance(key=session.key), rows)
+    session.use_channel_of(replica)
+    return replica
 
 
-async def receiver_of(session: ActingSession) -> tuple[str, InstanceKey]:
-    """Whether it runs, as the server writes it, and the source that it is configured with."""
-    channel = await channel_of(session) or {}
-    source = InstanceKey(str(channel.get("Source_Host")), int(channel.get("Source_Port") or 0))
-    return str(channel.get("Replica_IO_Running", "")), source
+def stop_seconds(replica: Instance) -> int:
+    """How long `reconnect` takes to stop a connected IO thread whose master is silent."""
+    return _KILL_SECONDS if replica.is_mariadb and replica.semi_sync_replica_status else 0
 
 
 async def set_net_timeout(session: ActingSession, seconds: int) -> None:
@@ -67,8 +69,16 @@ async def set_net_timeout(session: ActingSession, seconds: int) -> None:
 async def reconnect(session: ActingSession, net_timeout: int) -> None:
     """Restart the receiver, so that it connects again, with this time-out in seconds."""
     await set_net_timeout(session, net_timeout)
-    for statement in (session.dialect.stop_receiver, session.dialect.start_receiver):
-        await session.act(statement, step="witness", timeout=_STOP_SECONDS)
+    dialect = session.dialect
+    stop = [dialect.stop_receiver]
+    if dialect.mariadb:
+        with contextlib.suppress(StatementError):  # without the privilege, the STOP only takes longer
+            (row,) = await session.read(f"SELECT @@global.{_KILL_TIMEOUT} AS seconds")
+            await session.act(f"SET GLOBAL {_KILL_TIMEOUT} = {_KILL_SECONDS}", step="witness")
+            stop.append(f"SET GLOBAL {_KILL_TIMEOUT} = {int(row['seconds'])}")
+    await session.act(*stop, step="witness", timeout=_STOP_SECONDS)
+    if not await start_would_discard(session):  # the SQL thread may have stopped meanwhile
+        await session.act(dialect.start_receiver, step="witness", timeout=_STOP_SECONDS)
 
 
 async def watch(session: ActingSession, wait_seconds: float, *, was_restarted: bool) -> Report:
@@ -85,7 +95,8 @@ async def watch(session: ActingSession, wait_seconds: float, *, was_restarted: b
         if state == "Yes":
             return Report(Found.ALIVE, f"{key} receives")
         if errno:
-            found = Found.DEAD if errno in NETWORK_ERRNOS else Found.ALIVE
+            answered = Found.ALIVE if was_restarted else Found.UNKNOWN  # the error may be old
+            found = Found.DEAD if errno in NETWORK_ERRNOS else answered
             return Report(found, f"{key} could not connect: {channel['Last_IO_Error']!r} [{errno}]")
         if state == "Preparing" and connects_now:
             return Report(Found.ALIVE, f"{key} logged in")

@@ -25,9 +25,11 @@ class DeathEvidence:
         self._failed_witnesses: dict[InstanceKey, float] = {}
         self._disputes: dict[InstanceKey, tuple[float, tuple[str, ...]]] = {}
 
-    def add_failed_witness(self, master: InstanceKey, at: float) -> None:
-        """A replica of this server had its receiver restarted, and could not connect."""
-        self._failed_witnesses[master] = at
+    def witnessed(self, master: InstanceKey, at: float, *, failed: bool = True) -> None:
+        """No witness could connect to this server; ``failed=False`` withdraws that."""
+        self._failed_witnesses.pop(master, None)
+        if failed:
+            self._failed_witnesses[master] = at
 
     def has_failed_witness(self, master: InstanceKey, now: float) -> bool:
         at = self._failed_witnesses.get(master)

@@ -165,6 +165,16 @@ class Dialect:
         )
 
     @property
+    def received_heartbeats(self) -> str:
+        """The heartbeat count of each channel; "" on MariaDB, where ``channels`` has this column."""
+        if self.mariadb:
+            return ""
+        return (
+            "SELECT CHANNEL_NAME AS Channel_Name, COUNT_RECEIVED_HEARTBEATS AS Replica_received_heartbeats "
+            "FROM performance_schema.replication_connection_status"
+        )
+
+    @property
     def net_timeout(self) -> str:
         """The variable that limits how long a receiver connects and waits for its source. It is read at
         connect."""

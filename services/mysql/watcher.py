@@ -208,11 +208,10 @@ class Watcher:
         """
         heartbeat = self._policy.heartbeat
         connecting: asyncio.Future[Connection] | None = None
-        began = 0.0
+        began = time.monotonic()  # the server has been silent since the ping
 
         def connect() -> None:
-            nonlocal connecting, began
-            began = time.monotonic()
+            nonlocal connecting
             connecting = asyncio.ensure_future(Connection.open(self.key, self._login, timeout=heartbeat))
 
         late = Patience(heartbeat * _LATE, connect)

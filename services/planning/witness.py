@@ -1,18 +1,12 @@
-"""Chooses the witness that tests whether a master hangs: a replica whose receiver is restarted.
+"""Chooses the witnesses of a silent master: replicas whose IO thread is restarted to see if it connects.
 
-A server that is stopped, or whose storage hangs, keeps its connections: its replicas notice nothing for
-``replica_net_timeout``. If the restarted receiver receives within the wait, the master is alive, even if
-orchestray cannot reach it; if it hangs in the connect, the master is dead.
+A hung master, or one whose host is lost, leaves its connections open: its replicas notice nothing for
+``replica_net_timeout``, and an idle master looks the same to them. One replica that cannot reconnect may only
+have lost its own link, so every replica is a witness. Two kinds are only watched, not restarted:
 
-The witness is a direct replica that was seen after the master last was, and
-
-- whose receiver runs. One that is connecting already need only be watched, but may have a problem of its own:
-  it is taken only if no other replica receives;
-- whose restart cannot make a semi-sync master fall back to asynchronous: it does not acknowledge, or others
-  that do are enough without it, or commits wait for ever;
-- on MariaDB, whose applier runs: a START while both threads are stopped discards the relay log (rule 1).
-
-Of several, one that does not acknowledge is preferred, then one that would be promoted late.
+- a MariaDB replica whose SQL thread is stopped, because the restart would discard its relay log;
+- a replica that a master without a semi-sync timeout needs, if that master falls back to asynchronous
+  replication as soon as too few replicas are connected.
 """
 
 from __future__ import annotations
@@ -24,74 +18,56 @@ from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.merging import LOSSLESS_TIMEOUT_MS
 
-__all__ = ["NoWitness", "Witness", "choose_witness", "is_suspected"]
+__all__ = ["Witness", "choose_witnesses"]
 
 _RULES = ("must", "prefer", "neutral", "prefer_not", "must_not")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Witness:
-    """``restart``: its receiver runs, and has to connect again."""
-
-    key: InstanceKey
-    restart: bool
-    reason: str
-
-
 @dataclass(frozen=True, slots=True)
-class NoWitness:
-    """No replica can be the witness, and why."""
-
-    reason: str
-
-
-def is_suspected(master: Instance) -> bool:
-    """A fresh connection went unanswered, so it may hang. One that refuses connections does not."""
-    return master.last_check_outcome.is_unanswered
+class Witness:
+    replica: Instance
+    obstacle: str = ""
+    """Why its IO thread must not be restarted; "" if it may be."""
 
 
-def choose_witness(master: Instance, replicas: Sequence[Instance]) -> Witness | NoWitness:
-    seen = [one for one in replicas if one.is_last_check_valid and one.checked_at >= master.seen_at]
-    receiving = [one for one in seen if one.receiver_state is ThreadState.RUNNING]
-    if receiving:
-        return _to_restart(master, receiving)
-    connecting = [one for one in seen if one.receiver_state is ThreadState.OTHER]
-    if connecting:
-        watched = max(connecting, key=_lateness)
-        return Witness(key=watched.key, restart=False, reason="it is already connecting")
-    if seen:
-        return NoWitness("all receivers were stopped on purpose, which is no evidence")
-    return NoWitness("no replica was polled after the master last answered")
+def choose_witnesses(master: Instance, replicas: Sequence[Instance]) -> tuple[Witness, ...]:
+    """The reachable replicas with a started IO thread. The one that is cheapest to restart comes first."""
+    started = [
+        one
+        for one in replicas
+        if one.is_last_check_valid and one.receiver_state in (ThreadState.RUNNING, ThreadState.OTHER)
+    ]
+    started.sort(key=lambda one: (_is_connected(one), not _acknowledges(one), _lateness(one)), reverse=True)
+    connected = sum(_is_connected(one) and one.semi_sync_replica_status for one in started)
+    spare = min(connected, master.semi_sync_master_clients) - master.awaited_acknowledgements
+    witnesses = []
+    for one in started:
+        obstacle = ""
+        if one.is_mariadb and one.applier_state is not ThreadState.RUNNING:
+            obstacle = "its SQL thread is stopped, so a restart would discard its relay log"
+        elif _acknowledges(one) and _needs_connected_replicas(master):
+            spare -= 1
+            if spare < 0:
+                obstacle = "a restart would make the master fall back to asynchronous replication"
+        witnesses.append(Witness(one, obstacle))
+    return tuple(sorted(witnesses, key=lambda witness: bool(witness.obstacle)))
 
 
-def _to_restart(master: Instance, receiving: Sequence[Instance]) -> Witness | NoWitness:
-    able = [one for one in receiving if one.applier_state is ThreadState.RUNNING or not one.is_mariadb]
-    if not able:
-        return NoWitness("to restart a receiver while the applier is stopped would discard its relay log")
-    silent = [one for one in able if not _acknowledges(one)]
-    if not master.semi_sync_master_enabled:
-        reason = "there is no semi-sync"
-    elif silent:
-        able, reason = silent, "it acknowledges nothing"
-    elif master.semi_sync_master_clients > max(1, master.semi_sync_master_wait_count):
-        reason = "the others are enough to acknowledge"
-    elif _waits_for_ever(master):
-        reason = "commits wait for an acknowledgement for ever"
-    else:
-        return NoWitness("to restart any receiver might make the master fall back to asynchronous")
-    return Witness(key=max(able, key=_lateness).key, restart=True, reason=reason)
+def _is_connected(replica: Instance) -> bool:
+    return replica.receiver_state is ThreadState.RUNNING
 
 
 def _acknowledges(replica: Instance) -> bool:
     return replica.semi_sync_replica_enabled or replica.semi_sync_replica_status
 
 
-def _waits_for_ever(master: Instance) -> bool:
+def _needs_connected_replicas(master: Instance) -> bool:
+    """With a finite timeout there is no guarantee that a reconnect of some milliseconds could end."""
     unlimited = master.semi_sync_master_timeout_ms >= LOSSLESS_TIMEOUT_MS
-    return unlimited and master.semi_sync_master_wait_no_replica
+    return master.semi_sync_master_enabled and unlimited and not master.semi_sync_master_wait_no_replica
 
 
 def _lateness(replica: Instance) -> tuple[int, InstanceKey]:
-    """How late it would be promoted: the witness is the last to be ready for that."""
+    """How late it would be promoted."""
     rule = replica.promotion_rule
     return _RULES.index(rule) if rule in _RULES else _RULES.index("neutral"), replica.key

@@ -47,6 +47,8 @@ from services.recovery.recovery_run import (
 from services.recovery.repair_kinds import REPAIR_TYPES, replaces_master
 from services.recovery.repair_run import RepairRunner
 from services.recovery.repairs import Repairs
+from services.recovery.silence import SilenceContext, SilenceObserver
+from services.recovery.silent_masters import SilentMasters
 from services.recovery.turns import Turns, urgency_of
 from services.recovery.witnesses import Witnesses
 from services.store.errors import StoreError
@@ -71,15 +73,11 @@ class TryAgainError(RecoveryRefusedError):
     """Another recovery of the cluster ended without a promotion: poll the cluster and try again."""
 
 
-class Observer(RecoveryObserver, FreshViews, Protocol):
+class Observer(RecoveryObserver, FreshViews, SilenceObserver, Protocol):
     """Receives what happens: the leader actor passes it on."""
 
     def poll_again(self, key: InstanceKey) -> None:
         """Poll this server and its replicas now, and have the result considered."""
-        ...
-
-    def witnessed(self, master: InstanceKey) -> None:
-        """A witness could not connect to this master: it hangs."""
         ...
 
     def identified(self, master: InstanceKey, message: str) -> None:
@@ -134,7 +132,10 @@ class Coordinator:
         self._cluster_ids = ClusterIds(store, settings, observer.identified, self._states)
         self._operations = Operations(self._states, observer.poll_again)
         self._ready = ReadySessions(settings)
-        self._witnesses = Witnesses(store, settings, mandate, observer, self._states)
+        self._witnesses = Witnesses(store, settings, mandate, observer.event, self._states)
+        self._silent = SilentMasters(
+            SilenceContext(store, settings, observer, self._states, self._witnesses, self.consider)
+        )
         runner = HookRunner(
             lambda: hook_policy(settings()),
             lambda name, alias: hook_policy(settings_for(settings(), name, alias)),
@@ -205,6 +206,8 @@ class Coordinator:
     def consider(self, view: ClusterView) -> NotRecovered:
         """Start what is due for this cluster. Returns at once, with the reasons for what is not started."""
         mandate, not_recovered = self._mandate(), []
+        may_prepare = mandate is not None and not self._preconditions.why_not_prepare(view)
+        self._silent.consider(view, may_test=may_prepare)
         for finding in view.findings:
             why = self._act(view, finding) if finding.actionable else None
             if why is None:
@@ -214,9 +217,8 @@ class Coordinator:
                 self._reason_events.report(view, finding, why)
         if mandate is not None:
             self._detections.consider(replace(view, findings=self._member_views.undisputed(view.findings)))
-            if self._is_free(view) and not self._preconditions.why_not_prepare(view):
+            if self._is_free(view) and may_prepare:
                 self._ready.consider(view, mandate)
-                self._witnesses.consider(view)
                 self._member_views.consider(view)
         failing = {finding.analyzed_instance_key for finding in view.findings if finding.actionable}
         healthy = {instance.key for instance in view.instances} - failing
@@ -244,6 +246,7 @@ class Coordinator:
             self._preconditions.why_not(view, finding)
             or self._member_views.why_not(finding)
             or self._cluster_ids.why_not(view)
+            or self._silent.why_not(view, finding.analyzed_instance_key)
             or self._operations.delay(view.cluster.id, finding.analyzed_instance_key)
         )
         if why is None:
@@ -331,7 +334,7 @@ class Coordinator:
                 view = await self._cluster_ids.identify(view)
             except NoClusterIdError as error:
                 raise RecoveryRefusedError(str(error)) from None
-        await self._witnesses.check_ended(view.cluster.id)
+        await self._silent.check_ended(view.cluster.id)
         operation = self._operations.on(view.cluster.id)
         if operation is not None:
             raise RecoveryRefusedError(f"the cluster is {operation}")
@@ -380,6 +383,7 @@ class Coordinator:
         replicas = view.replicas_of(attempt.key)
         # Sessions take a moment to open, and change nothing. Meanwhile members and store are asked.
         sessions, opening = self._ready.take(view.cluster.id, replicas, mandate)
+        sessions.is_connect_unanswered = self._silent.is_connect_unanswered
         try:
             seen_by = await self._agreed(attempt)
             recovery = await self._runner.register(attempt)
@@ -387,7 +391,7 @@ class Coordinator:
             opening.cancel()
             await sessions.close()
             raise
-        as_they_were = self._witnesses.as_they_were
+        as_they_were = self._silent.as_they_were
         return await self._runner.run(
             recovery, attempt, sessions, opening, as_they_were=as_they_were, seen_by=seen_by
         )
@@ -486,7 +490,7 @@ class Coordinator:
             handle.cancel()
         self._scheduled_polls.clear()
         await self._cluster_ids.stop()
-        await self._witnesses.stop()
+        await self._silent.stop()
         await self._ready.stop()
         await self._repairs.stop()
         await self._detections.stop()

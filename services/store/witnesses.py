@@ -18,7 +18,7 @@ _OPEN = select(SETTINGS).where(SETTINGS.c.name.like(_PREFIX + "%"))
 
 
 class WitnessStore:
-    """One witness per cluster at most."""
+    """``cluster_id`` may end in ``/`` and a suffix, to distinguish the witnesses of one cluster."""
 
     def __init__(self, database: Database) -> None:
         self._database = database

@@ -9,14 +9,15 @@ import asyncio
 import time
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 
 import pymysql
 import pytest
 from pymysql.cursors import DictCursor
 
-from services.planning.witness import Witness, choose_witness
+from services.planning.witness import choose_witnesses
+from services.recovery.cluster_states import ClusterStates
+from services.recovery.witnesses import Witnesses
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
@@ -97,14 +98,18 @@ async def test_a_hung_master_is_found_by_its_witness_and_replaced(
         assert recovery.lost_replicas == ()
         assert recovery.analysis_entry.analysis == "DeadMaster"
         audit = await node.store.audit.page()
-        assert [entry.type for entry in audit] == ["begin-downtime", "witness"]  # newest first; it is lost
+        assert [entry.type for entry in audit] == [
+            "begin-downtime",
+            "witness",
+            "witness",
+        ]  # newest first; it is lost
         topology.master.resume()
         await node.until(lambda: world.writable() == [world.server(promoted)])
         for server in topology.replicas:
             if server.key != promoted:
                 await node.until(lambda server=server: follows(server, world.server(promoted)))
             assert server.variable("replica_net_timeout") == str(net_timeout)
-        assert took < 10, "it takes about 2.5 s on a machine that has nothing else to do"
+        assert 3 <= took < 10, "it takes about 3.5 s on a machine that has nothing else to do"
         print(f"promoted after {took:.3f} s")
     for server in topology.servers:
         server.execute("SET GLOBAL replica_net_timeout = 60")
@@ -117,9 +122,9 @@ async def test_a_master_that_only_we_cannot_reach_lives_and_is_not_tried_again(
     master = topology.master.key
     async with Proxy(master) as proxy, live_node(topology, tmp_path, {master: proxy.key}) as node:
         proxy.cut()
-        await node.until(lambda: node.heard(f"{master} is alive, and is not tested again for 30 s"))
+        await node.until(lambda: node.heard(f"{master} is alive"))
         await nothing_happens(node)
-        assert len(node.heard("testing whether it hangs")) == 1
+        assert len(node.heard("is alive")) == 1
         assert node.seen(master).last_check_outcome.is_silence
         assert all(receiver(server) == "Yes" for server in topology.replicas)
         assert {server.variable("replica_net_timeout") for server in topology.replicas} == {"60"}
@@ -220,8 +225,8 @@ async def test_replicas_that_somebody_stopped_are_evidence_of_nothing(
         node.look(*(server.key for server in topology.replicas))
         await nothing_happens(node, 2)
         topology.master.pause()
-        await node.until(lambda: node.heard("all receivers were stopped on purpose"))
-        await asyncio.sleep(3)
+        await node.until(lambda: node.heard("no reachable replica has a running IO thread"))
+        await asyncio.sleep(1)
         topology.master.resume()
         await nothing_happens(node, 0.5)
         assert all(receiver(server) == "No" for server in topology.replicas)
@@ -235,7 +240,7 @@ async def test_what_a_dead_leader_left_of_a_witness_is_put_back_by_the_next(
     async with live_node(topology, tmp_path) as node:
         await node.store.witnesses.begin(CLUSTER, witness.key, 60, term=1)
         witness.execute("SET GLOBAL replica_net_timeout = 1", "STOP REPLICA IO_THREAD")
-        await node.until(lambda: node.heard("which was a witness, runs as before"))
+        await node.until(lambda: node.heard("was restored after an interrupted witness test"))
         assert receiver(witness) in ("Yes", "Connecting")
         assert witness.variable("replica_net_timeout") == "60"
         assert await node.store.witnesses.open() == {}
@@ -249,24 +254,19 @@ async def test_a_witness_that_replicates_from_another_by_now_cannot_tell(
     master = topology.master
     async with live_node(topology, tmp_path) as node:
         (view,) = node.views()
-        hangs = replace(node.seen(master.key), last_check_outcome=CheckOutcome.SILENT)
-        view = replace(
-            view, instances=tuple(hangs if one.key == master.key else one for one in view.instances)
-        )
-        chosen = choose_witness(hangs, view.replicas_of(master.key))
-        assert isinstance(chosen, Witness)
-        witness = topology.server(chosen.key)
+        chosen, *_ = choose_witnesses(node.seen(master.key), view.replicas_of(master.key))
+        witness = topology.server(chosen.replica.key)
         source = next(server for server in topology.replicas if server is not witness)
         witness.execute(
             "STOP REPLICA", f"CHANGE REPLICATION SOURCE TO SOURCE_PORT = {source.port}", "START REPLICA"
         )
         wait_until(lambda: follows(witness, source))
         connected = wait_until(lambda: dump_threads(source))
-        node.coordinator.consider(view)
-        said = f"{witness.key} gives no evidence: it replicates from {source.key} now"
-        await node.until(lambda: node.heard(said))
-        assert not node.heard("is alive")
-        assert not node.heard("is dead")
+        witnesses = Witnesses(
+            node.store, lambda: node.settings, lambda: node.mandate, node.event, ClusterStates()
+        )
+        report = await witnesses.test(CLUSTER, node.seen(master.key), chosen, 0.5)
+        assert report.text == f"{witness.key} gives no evidence: it replicates from {source.key} now"
         assert witness.variable("replica_net_timeout") == "60"
         assert dump_threads(source) == connected, "its receiver was not restarted"
         assert await node.store.witnesses.open() == {}

@@ -215,7 +215,7 @@ def test_missing_privileges_are_reported_once_and_when_they_are_granted() -> Non
 def test_a_failed_witness_speaks_against_its_master_until_that_answers_or_time_has_passed() -> None:
     inventory = inventory_with(master(), replica())
     inventory.observe([failed(MASTER, CheckOutcome.SILENT)], now=2.0, utc=UTC)
-    inventory.evidence.add_failed_witness(MASTER, 3.0)
+    inventory.evidence.witnessed(MASTER, 3.0)
     assert inventory.evidence.has_failed_witness(MASTER, 3.1)
     assert inventory.evidence.has_failed_witness(MASTER, 32.0)
     assert not inventory.evidence.has_failed_witness(MASTER, 33.1)

@@ -1,0 +1,149 @@
+"""A master that stalls, or that only some can reach: it is replaced only after it was silent for everyone."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, nullcontext
+from pathlib import Path
+
+import pytest
+
+from services.mysql.dialect import dialect_for, modern_columns
+from services.sandbox.server import MySQLServer
+from services.sandbox.topology import MySQLTopology
+from tests.conftest import MakeTopology
+from tests.live_node import LiveNode, live_node
+from tests.partitions import Partition
+from tests.recovery_world import World, follows
+from tests.servers import wait_until_async
+from tests.writing_client import writing
+
+pytestmark = pytest.mark.long
+
+
+def status(server: MySQLServer, column: str) -> object:
+    return modern_columns(server.query("SHOW REPLICA STATUS")[0])[column]
+
+
+def side(server: MySQLServer) -> str:
+    return "master" if "MariaDB" in server.variable("version") else "source"
+
+
+async def configure(topology: MySQLTopology, **options: object) -> None:
+    dialect = dialect_for(topology.master.variable("version"))
+    change = dialect.change_options({name: str(value) for name, value in options.items()})
+    for server in topology.replicas:
+        await asyncio.to_thread(server.execute, "STOP REPLICA", change, "START REPLICA")
+    await wait_until_async(
+        lambda: all(status(one, "Replica_IO_Running") == "Yes" for one in topology.replicas)
+    )
+
+
+@asynccontextmanager
+async def partitioned(
+    topology: MySQLTopology, folder: Path, heartbeat: float = 30
+) -> AsyncIterator[tuple[LiveNode, Partition]]:
+    World(topology).create_table()
+    async with Partition(
+        topology.master.key, os.getpid(), *(one.pid for one in topology.replicas)
+    ) as network:
+        await configure(topology, PORT=network.key.port, HEARTBEAT_PERIOD=heartbeat)
+        async with live_node(topology, folder, master=network.key) as node:
+            yield node, network
+
+
+@pytest.mark.parametrize(("limit", "stalls"), [(3, (2.0, 2.8)), (6, (5.7,))])
+async def test_a_stall_under_the_limit_does_no_harm(
+    make_each_topology: MakeTopology, tmp_path: Path, limit: int, stalls: tuple[float, ...]
+) -> None:
+    topology = make_each_topology(replicas=2)
+    master, account = topology.master, topology.accounts.application
+    World(topology).create_table()
+    await configure(topology, CONNECT_RETRY=60)
+    timeouts = "SHOW GLOBAL VARIABLES LIKE '%timeout'"
+    before = [one.query(timeouts) for one in topology.replicas]
+    async with live_node(
+        topology, tmp_path, ClusterSettings={"*": {"UnresponsiveMasterSeconds": limit}}
+    ) as node:
+        with master.root() as session, writing([master], account) as client:
+            for seconds in stalls:
+                master.pause()
+                await asyncio.sleep(seconds)
+                master.resume()
+                count = len(client.acknowledged_at)
+                await node.until(lambda count=count: len(client.acknowledged_at) > count + 5, 4)
+                await asyncio.sleep(2)  # past the limit
+                assert await node.recoveries() == (), node.said
+                session.query("DO 1")
+        await node.until(lambda: all(follows(one, master) for one in topology.replicas), 3)
+        assert master.status(f"Rpl_semi_sync_{side(master)}_no_tx") == "0"
+        assert node.seen(master.key).semi_sync_unbroken
+        assert [one.query(timeouts) for one in topology.replicas] == before
+
+
+@pytest.mark.parametrize("sign", ["events", "heartbeats", "reconnect"])
+async def test_one_replica_that_reaches_the_master_vetoes_until_the_master_dies(
+    make_each_topology: MakeTopology, tmp_path: Path, sign: str
+) -> None:
+    topology = make_each_topology(replicas=2, semi_sync=None)
+    connected, first_witness = sorted(topology.replicas, key=lambda one: one.key)
+    async with partitioned(topology, tmp_path, 0.5 if sign == "heartbeats" else 30) as (node, network):
+        with writing([topology.master], topology.accounts.application) if sign == "events" else nullcontext():
+            network.links[os.getpid()].cut()
+            network.links[first_witness.pid].cut()
+            if sign != "reconnect":  # one-way: it receives, but could not connect again
+                network.links[connected.pid].hold()
+            await node.until(lambda: node.heard(f"is alive: {connected.key}"))
+            await asyncio.sleep(4)
+            assert await node.recoveries() == (), node.said
+        topology.master.pause()
+        await node.until(lambda: node.promoted_to, 12)
+        await node.until(lambda: not node.coordinator.busy_clusters)
+
+
+async def test_a_replica_that_missed_the_crash_does_not_block_the_failover(
+    make_each_topology: MakeTopology, tmp_path: Path
+) -> None:
+    topology = make_each_topology(replicas=2, semi_sync=None)
+    async with partitioned(topology, tmp_path) as (node, network):
+        network.links[topology.replicas[0].pid].cut()
+        World(topology).write(1)  # the proxy holds this event, and the end of the connection behind it
+        await node.until(lambda: World.rows(topology.replicas[1]))
+        topology.master.kill()
+        await node.until(lambda: node.promoted_to, 8)
+        await node.until(lambda: not node.coordinator.busy_clusters)
+
+
+async def test_two_servers_with_the_default_semi_sync_timeout_fail_over(
+    make_each_topology: MakeTopology, tmp_path: Path
+) -> None:
+    topology = make_each_topology(replicas=1)
+    topology.master.execute(f"SET GLOBAL rpl_semi_sync_{side(topology.master)}_timeout = 10000")
+    async with live_node(topology, tmp_path) as node:
+        began = time.monotonic()
+        topology.master.pause()
+        await node.until(lambda: node.promoted_to, 8)
+        assert time.monotonic() - began >= 3
+        await node.until(lambda: not node.coordinator.busy_clusters)
+
+
+async def test_a_stall_leaves_a_stopped_sql_thread_and_its_relay_log_alone(
+    make_each_topology: MakeTopology, tmp_path: Path
+) -> None:
+    topology = make_each_topology(replicas=1)
+    world, (replica,) = World(topology), topology.replicas
+    world.create_table()
+    async with live_node(topology, tmp_path) as node:
+        world.stop_appliers()  # since the last poll
+        world.write(1)
+        events = f"SHOW RELAYLOG EVENTS IN '{status(replica, 'Relay_Log_File')}'"
+        before = list(replica.query(events))
+        topology.master.pause()
+        await node.until(lambda: node.heard("testing whether it hangs"))
+        topology.master.resume()
+        await node.until(lambda: node.seen(topology.master.key).is_last_check_valid)
+        assert status(replica, "Replica_SQL_Running") == "No"
+        assert list(replica.query(events))[: len(before)] == before
