@@ -16,7 +16,7 @@ from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.chaos.network import Host, Network
 from tests.servers import StandaloneServer
 
-__all__ = ["HostedBackend", "HostedTopology"]
+__all__ = ["HostedBackend", "HostedTopology", "on_host"]
 
 _FIRST_PORT = 3301
 _REBUILT_BEYOND = 100_000
@@ -37,7 +37,7 @@ class _MysqldWithin(Mysqld):
         return spawn(command, log=log, directory=directory, die_with_parent=die_with_parent)
 
 
-def _on(host: Host, mysqld: Mysqld) -> Mysqld:
+def on_host(host: Host, mysqld: Mysqld) -> Mysqld:
     values = {each.name: getattr(mysqld, each.name) for each in dataclasses.fields(Mysqld)}
     return _MysqldWithin(**values, within=host.within)
 
@@ -58,7 +58,7 @@ class HostedTopology(MySQLTopology):
     def _make(self, name: str) -> MySQLServer:
         host = self.hosts[name]
         options = self._options(is_master=name == "master")
-        server = MySQLServer(_on(host, self._mysqld), self.folder / name, options, die_with_parent=True)
+        server = MySQLServer(on_host(host, self._mysqld), self.folder / name, options, die_with_parent=True)
         server.host = host.address
         server.port = self._ports.get(name, server.port)
         with self._making:
@@ -100,7 +100,7 @@ class HostedBackend(StandaloneServer):
     """orchestray's own database."""
 
     def __init__(self, mysqld: Mysqld, folder: Path, host: Host, *, own_port: bool) -> None:
-        super().__init__(_on(host, mysqld), folder, dict(_FAST))
+        super().__init__(on_host(host, mysqld), folder, dict(_FAST))
         self.host = host.address
         if own_port:
             self.port = _FIRST_PORT - 1

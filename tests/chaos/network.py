@@ -10,6 +10,7 @@ Where namespaces cannot be made (not root) every host is 127.0.0.1, and nothing 
 from __future__ import annotations
 
 import ctypes
+import itertools
 import os
 import secrets
 import shutil
@@ -26,8 +27,9 @@ __all__ = ["Host", "Network", "loopback", "networked"]
 _CLONE_NEWNET = 0x40000000
 _COMMAND_SECONDS = 20
 _PREFIX = "orcc"
-_NETWORK = "10.213.78"
-_OURS = 254
+_NETWORK = "10.213"
+_OURS = f"{_NETWORK}.0.1"
+_BRIDGE_ADDRESS = "02:00:00:00:00:01"  # unless it is set, it changes as hosts come and go
 _UNUSED_ADDRESS = "02:00:00:00:ff:ff"
 _NAMES = Path("/run/netns")
 
@@ -49,6 +51,7 @@ class Network:
         self._mark = mark
         self._hosts: dict[str, Host] = {}
         self._cuts: set[tuple[str, str]] = set()
+        self._numbers = itertools.count(1)
 
     @property
     def can_cut(self) -> bool:
@@ -60,11 +63,17 @@ class Network:
         return frozenset(self._cuts)
 
     def host(self, name: str) -> Host:
+        """Its address is never reused, and sorts after all earlier ones, also as text."""
         assert name not in self._hosts
         alone = self._mark is None
-        made = Host(name, "127.0.0.1") if alone else self._made(name, len(self._hosts) + 1)
+        made = Host(name, "127.0.0.1") if alone else self._made(name, next(self._numbers))
         self._hosts[name] = made
         return made
+
+    def remove_host(self, name: str) -> None:
+        self.heal([pair for pair in self.cuts if name in pair])
+        del self._hosts[name]
+        _ip("netns", "delete", f"{self._mark}-{name}")
 
     def cut(self, pairs: Iterable[tuple[str, str]]) -> list[tuple[str, str]]:
         """Drop packets from the first to the second host of each pair. Returns the pairs not cut before."""
@@ -97,11 +106,12 @@ class Network:
     def _made(self, name: str, number: int) -> Host:
         nsenter = shutil.which("nsenter")
         assert nsenter is not None, "util-linux has it"
-        space, address, wire = f"{self._mark}-{name}", f"{_NETWORK}.{number}", f"w{number}"
+        space, wire = f"{self._mark}-{name}", f"w{number}"
+        address = f"{_NETWORK}.{100 + number // 100}.{100 + number % 100}"
         _ip("netns", "add", space)
         _ip("link", "add", wire, "type", "veth", "peer", "name", "eth0", "netns", space)
         _ip("link", "set", wire, "master", "bridge", "up")
-        _ip("-n", space, "address", "add", f"{address}/24", "dev", "eth0")
+        _ip("-n", space, "address", "add", f"{address}/16", "dev", "eth0")
         for device in ("lo", "eth0"):
             _ip("-n", space, "link", "set", device, "up")
         return Host(name, address, (nsenter, f"--net={_NAMES / space}"))
@@ -132,8 +142,8 @@ def networked() -> Iterator[tuple[Network, str]]:
         endings.callback(network.remove)
         _enter_a_new_one()
         _ip("link", "set", "lo", "up")
-        _ip("link", "add", "bridge", "type", "bridge")
-        _ip("address", "add", f"{_NETWORK}.{_OURS}/24", "dev", "bridge")
+        _ip("link", "add", "name", "bridge", "address", _BRIDGE_ADDRESS, "type", "bridge")
+        _ip("address", "add", f"{_OURS}/16", "dev", "bridge")
         _ip("link", "set", "bridge", "up")
         yield network, ""
 

@@ -133,6 +133,8 @@ class Scenario:
     direction: Literal["both", "outgoing", "incoming"] = "both"
     """The packets that a partition drops, seen from the master."""
     second: SecondFailure | None = None
+    restart_in_recovery: bool = False
+    """A master that restarts waits until its recovery has begun."""
     deadline_seconds: float = 30
 
     @property
@@ -200,6 +202,7 @@ class Scenario:
         yield self.in_flight
         yield self.fault.value.replace("victim", self.victim)
         yield f"{self.direction} only" * (self.direction != "both")
+        yield "during the recovery" * self.restart_in_recovery
         if self.second:
             when = "at the same time" if self.second.together else "during the recovery"
             yield f"{self.victim} {self.second.kind} {when}"
@@ -250,7 +253,7 @@ def scenario_of(seed: int) -> Scenario:
         history = [_event(rng, drawn, change, late=late and change is changes[-1]) for change in changes]
         drawn = replace(drawn, history=tuple(history))
         if _is_feasible(drawn):
-            return drawn
+            return replace(drawn, restart_in_recovery=drawn.fault in RESTARTS and rng.random() < 0.5)
 
 
 def _weighted(rng: random.Random, weights: Mapping[T, int]) -> T:

@@ -1,0 +1,123 @@
+"""Failover trials on real servers, judged from what servers and clients saw. See docs/trials.md."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import re
+import shlex
+import signal
+import sys
+import tempfile
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor, as_completed
+from contextlib import ExitStack
+from dataclasses import asdict
+from pathlib import Path
+
+from pydantic import TypeAdapter
+
+from services.sandbox.errors import SandboxError
+from tests.trials.rig import Rig
+from tests.trials.scenario import Scenario, scenario_of
+from tests.trials.verdict import Outcome, Verdict
+
+_VIOLATION, _SETUP_ERROR, _INTERRUPTED = 1, 3, 130
+
+
+def main() -> int:
+    given = _arguments()
+    scenarios = list({one.name: one for group in given.trials for one in group}.values())
+    if given.list:
+        print("\n".join(f"{one.name}: {one}" for one in scenarios))
+        return 0
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    logs = given.logs or Path(tempfile.mkdtemp(prefix="trials-"))
+    logs.mkdir(parents=True, exist_ok=True)
+    began = time.monotonic()
+    try:
+        verdicts = _run(given, scenarios, logs)
+    except KeyboardInterrupt:
+        return _INTERRUPTED
+    except (AssertionError, SandboxError) as error:
+        print(f"the trials could not be set up: {error}", file=sys.stderr)
+        return _SETUP_ERROR
+    (logs / "verdicts.json").write_text(json.dumps({name: asdict(one) for name, one in verdicts.items()}))
+    totals = Counter(one.outcome for one in verdicts.values())
+    print(f"\nTrials: {len(verdicts)} in {time.monotonic() - began:.0f} s. Logs: {logs}")
+    for outcome in Outcome:
+        print(f"{totals[outcome]:5} {outcome.value}")
+    if totals[Outcome.VIOLATION]:
+        return _VIOLATION
+    return _SETUP_ERROR if totals[Outcome.SETUP_ERROR] else 0
+
+
+def _run(given: argparse.Namespace, scenarios: list[Scenario], logs: Path) -> dict[str, Verdict]:
+    verdicts = {}
+    with ExitStack() as endings:
+        rig = Rig(
+            endings, (one.flavour for one in scenarios), checkout=given.checkout, settings=dict(given.set)
+        )
+        endings.callback(lambda: (logs / "node.log").write_text(rig.node.said))
+        pool = ThreadPoolExecutor(given.jobs)
+        endings.callback(pool.shutdown, cancel_futures=True)
+        running = {pool.submit(rig.run, one, logs / one.name, keep=given.keep): one for one in scenarios}
+        for done in as_completed(running):
+            scenario = running[done]
+            verdicts[scenario.name] = done.result()
+            print(_report(given, scenario, done.result(), logs / scenario.name), flush=True)
+    return verdicts
+
+
+def _report(given: argparse.Namespace, scenario: Scenario, verdict: Verdict, logs: Path) -> str:
+    if verdict.passed:
+        return f"ok    {scenario.name}: {verdict.outcome.value} ({scenario})"
+    replay = ["scripts/trials", scenario.name if scenario.name.isdigit() else str(logs / "scenario.json")]
+    replay += [f"--checkout={given.checkout}"] if given.checkout else []
+    replay += [f"--set={key}={json.dumps(value)}" for key, value in given.set]
+    lines = [f"{one.rule}: {one.text}" for one in verdict.violations] or [verdict.why]
+    head = f"{'FAIL ' if verdict.violations else 'ERROR'} {scenario.name}: {scenario}"
+    return "\n      ".join([head, *lines, f"logs: {logs}  replay: {shlex.join(replay)}"])
+
+
+def _arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="scripts/trials", description=__doc__)
+    add = parser.add_argument
+    add("trials", nargs="+", type=_scenarios, metavar="TRIAL", help="a seed, FIRST-LAST, or a scenario.json")
+    add("--jobs", type=int, default=5, metavar="N", help="trials at a time (5)")
+    add("--logs", type=Path, metavar="FOLDER", help="for the logs of failed trials (a new temporary one)")
+    add("--keep", action="store_true", help="keep the logs of passed trials too")
+    add("--list", action="store_true", help="only print the scenarios")
+    add("--checkout", type=Path, metavar="FOLDER", help="judge the orchestray of another checkout")
+    add("--set", type=_setting, action="append", default=[], metavar="KEY=JSON", help="a setting of the node")
+    given = parser.parse_args()
+    if given.jobs < 1:
+        parser.error("--jobs must be at least 1")
+    if given.checkout and not (given.checkout / "orchestray" / "__init__.py").is_file():
+        parser.error(f"{given.checkout} is not a checkout of orchestray")
+    return given
+
+
+def _scenarios(word: str) -> list[Scenario]:
+    if match := re.fullmatch(r"(\d+)(?:-(\d+))?", word):
+        seeds = range(int(match[1]), int(match[2] or match[1]) + 1)
+        if not seeds:
+            raise argparse.ArgumentTypeError(f"the range {word} is empty")
+        return list(map(scenario_of, seeds))
+    try:
+        return [TypeAdapter(Scenario).validate_json(Path(word).read_bytes())]
+    except (OSError, ValueError) as error:
+        raise argparse.ArgumentTypeError(f"{word} is neither a seed nor a scenario file: {error}") from None
+
+
+def _setting(word: str) -> tuple[str, object]:
+    key, _, value = word.partition("=")
+    try:
+        return key, json.loads(value)
+    except ValueError:
+        raise argparse.ArgumentTypeError(f"{word} is not KEY=JSON") from None
+
+
+if __name__ == "__main__":
+    sys.exit(main())

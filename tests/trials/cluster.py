@@ -1,0 +1,237 @@
+"""The servers of a trial, each on its own host, set up and read through their sockets as a DBA would."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from services.sandbox.accounts import Accounts, account_statements
+from services.sandbox.binaries import Mysqld
+from services.sandbox.flavours import MARIADB
+from services.sandbox.server import MySQLServer
+from tests.chaos.hosted import on_host
+from tests.chaos.network import Host, Network
+from tests.servers import wait_until
+from tests.trials.evidence import State
+from tests.trials.scenario import MASTER, NODE, Scenario
+
+SETUP_SECONDS = 40
+TABLES = ("app.even", "app.odd")
+"""Clients write to both. A filtered replica ignores the second."""
+_PORT = 3306
+_NO_TIMEOUT = 2**32 - 1
+_DEFAULT_TIMEOUT = 10_000
+_MARIADB_WORDS = {"source": "master", "replica": "slave", "SOURCE": "MASTER", "REPLICA": "SLAVE"}
+_SMALL_MYSQL = {
+    "innodb-redo-log-capacity": "32M",
+    "innodb-doublewrite": "OFF",
+    "innodb-use-native-aio": "OFF",
+    "innodb-log-writer-threads": "OFF",
+    "innodb-buffer-pool-size": "32M",
+}
+
+
+class Cluster:
+    def __init__(
+        self, scenario: Scenario, mysqld: Mysqld, accounts: Accounts, network: Network, folder: Path
+    ) -> None:
+        self.scenario, self.accounts, self.folder = scenario, accounts, folder
+        self.flavour = mysqld.flavour
+        self.is_mariadb = scenario.flavour == "mariadb"
+        self.layout = scenario.initial()
+        self.master, self.durability = self.layout.master, self.layout.durability
+        self.servers: dict[str, MySQLServer] = {}
+        self.hosts: dict[str, Host] = {}
+        self._mysqld, self._network = mysqld, network
+        self._master_uuid = ""
+
+    def __getitem__(self, name: str) -> MySQLServer:
+        return self.servers[name]
+
+    def name_of(self, address: str) -> str:
+        return next((name for name, host in self.hosts.items() if host.address == address), address)
+
+    def start(self, endings: ExitStack) -> None:
+        for name in self.scenario.names:
+            host = self.hosts[name] = self._network.host(self._host_name(name))
+            endings.callback(self._network.remove_host, host.name)
+            server = MySQLServer(
+                on_host(host, self._mysqld), self.folder / name, self._options(name), die_with_parent=True
+            )
+            server.host, server.port = host.address, _PORT
+            self.servers[name] = server
+            endings.callback(server.kill)
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(self._first_start, self.servers))
+        if not self.is_mariadb:
+            self._master_uuid = self[MASTER].variable("server_uuid")
+        for name, source in self.layout.sources.items():
+            self.replicate(name, source)
+        self.set_master(self.master)
+        tables = (*TABLES, "app.conflict", "app.errant")
+        self[self.master].execute(
+            "CREATE DATABASE app",
+            *(f"CREATE TABLE {table} (id BIGINT PRIMARY KEY)" for table in tables),
+            "CREATE TABLE app.bulk (id BIGINT PRIMARY KEY, payload TEXT)",
+        )
+        self.catch_up(self.servers)
+
+    def _options(self, name: str) -> dict[str, str | None]:
+        scenario = self.scenario
+        settings = {
+            **self._source_settings(is_master=name == self.master),
+            "rpl-semi-sync-replica-enabled": int(name in self.layout.acknowledging),
+            "server-id": 1 + scenario.names.index(name),
+            "sync-binlog": 1,
+            "relay-log-recovery": int(scenario.relay_log_recovery),
+            "performance-schema": int(scenario.performance_schema),
+        }
+        if not self.is_mariadb:
+            settings |= {**_SMALL_MYSQL, "rpl-semi-sync-source-wait-for-replica-count": scenario.wait_count}
+        return {
+            **self.flavour.semi_sync,
+            **{self.dialect(key): str(value) for key, value in settings.items()},
+        }
+
+    def _source_settings(self, *, is_master: bool) -> dict[str, int]:
+        return {
+            "rpl-semi-sync-source-timeout": _NO_TIMEOUT
+            if self.durability == "lossless"
+            else _DEFAULT_TIMEOUT,
+            "rpl-semi-sync-source-enabled": int(is_master and self.durability != "async"),
+        }
+
+    def _first_start(self, name: str) -> None:
+        flavour = self.flavour
+        self[name].start()
+        self[name].execute(
+            *account_statements(self.accounts, flavour.grants, flavour.reads, table=MARIADB.account_table)
+        )
+        if name != self.master:
+            self.set_read_only(name, read_only=True)
+
+    # Changes
+
+    def dialect(self, text: str) -> str:
+        """MySQL's words as this flavour spells them."""
+        if not self.is_mariadb:
+            return text
+        text = text.replace("REPLICATION SOURCE", "SOURCE")
+        return re.sub(f"({'|'.join(_MARIADB_WORDS)})(?![a-zA-Z])", lambda word: _MARIADB_WORDS[word[0]], text)
+
+    def execute(self, name: str, *statements: str) -> None:
+        self[name].execute(*map(self.dialect, statements))
+
+    def set_read_only(self, name: str, *, read_only: bool) -> None:
+        self[name].execute(f"SET GLOBAL {self.flavour.read_only.replace('-', '_')} = {int(read_only)}")
+
+    def persist(self, name: str, option: str, value: int) -> None:
+        """Change a setting at run time and for the next start."""
+        scope = "GLOBAL" if self.is_mariadb else "PERSIST"
+        self.execute(name, f"SET {scope} {option.replace('-', '_')} = {value}")
+        if self.is_mariadb:
+            self[name].options[self.dialect(option)] = str(value)
+
+    def set_durability(self, durability: str) -> None:
+        self.durability = durability
+        for option, value in self._source_settings(is_master=True).items():
+            self.persist(self.master, option, value)
+
+    def set_master(self, master: str) -> None:
+        """Update the option files, as configuration management would."""
+        self.master = master
+        for name, server in self.servers.items():
+            server.options[self.flavour.read_only] = str(int(name != master))
+            for option, value in self._source_settings(is_master=name == master).items():
+                server.options[self.dialect(option)] = str(value)
+
+    def replicate(self, name: str, source: str) -> None:
+        account = self.accounts.replication
+        change = self.flavour.change_source.format(
+            host=self[source].host, port=_PORT, user=account.user, password=account.password
+        )
+        self[name].execute(change, self.flavour.start_replica)
+        self.wait_connected(name)
+
+    def cut(self, pairs: Iterable[tuple[str, str]]) -> None:
+        self._network.cut([(self._host_name(one), self._host_name(other)) for one, other in pairs])
+
+    def heal(self, pairs: Iterable[tuple[str, str]]) -> None:
+        self._network.heal([(self._host_name(one), self._host_name(other)) for one, other in pairs])
+
+    def _host_name(self, name: str) -> str:
+        return name if name == NODE else f"{self.folder.name}{name}"
+
+    # Observations
+
+    def running(self) -> list[str]:
+        return [
+            name
+            for name, server in self.servers.items()
+            if server.process and server.is_running and not server.process.is_paused
+        ]
+
+    def states(self) -> dict[str, State]:
+        return {name: self.state(name) for name in self.running()}
+
+    def state(self, name: str) -> State:
+        values = self._read(name)
+        return State(
+            source=self.name_of(values.get("source_host", "")),
+            writable=values["read_only"] == "OFF",
+            io_running=values.get("replica_io_running") == "Yes",
+            sql_running=values.get("replica_sql_running") == "Yes",
+            acknowledges=values["rpl_semi_sync_replica_enabled"] == "ON",
+            lossless=values["rpl_semi_sync_source_enabled"] == "ON"
+            and values["rpl_semi_sync_source_wait_point"] == "AFTER_SYNC"
+            and int(values["rpl_semi_sync_source_timeout"]) >= _NO_TIMEOUT,
+            delay=values.get("sql_delay", 0),
+            received=self._received(values),
+            error=values.get("last_io_error", "") + values.get("last_sql_error", ""),
+        )
+
+    def _read(self, name: str) -> dict[str, Any]:
+        """Replica status and variables, under MySQL's names in lower case."""
+        variables = ["read_only", "gtid_binlog_state" if self.is_mariadb else "gtid_executed"]
+        variables += [
+            f"rpl_semi_sync_{one}"
+            for one in ("replica_enabled", "source_enabled", "source_wait_point", "source_timeout")
+        ]
+        with self[name].root() as connection, connection.cursor() as cursor:
+            cursor.execute(self.dialect("SHOW REPLICA STATUS"))
+            values = dict(cursor.fetchone() or {})
+            cursor.execute(
+                self.dialect("SELECT " + ", ".join(f"@@global.{one} AS {one}" for one in variables))
+            )
+            values |= {key: {0: "OFF", 1: "ON"}.get(one, one) for key, one in cursor.fetchone().items()}
+        return {
+            key.lower().replace("master", "source").replace("slave", "replica"): value
+            for key, value in values.items()
+        }
+
+    def _received(self, values: dict[str, Any]) -> int:
+        if self.is_mariadb:
+            pattern = rf"\b0-{self[MASTER].options['server-id']}-(\d+)"
+            text = f"{values['gtid_binlog_state']},{values.get('gtid_io_pos')}"
+        else:
+            pattern = rf"{self._master_uuid}[\d:-]*[:-](\d+)"
+            text = f"{values['gtid_executed']},{values.get('retrieved_gtid_set')}"
+        return max(map(int, re.findall(pattern, text)), default=0)
+
+    def rows(self, name: str, tables: Iterable[str] = TABLES) -> set[int]:
+        query = " UNION ALL ".join(f"SELECT id FROM {table}" for table in tables)
+        return {row["id"] for row in self[name].query(query)}
+
+    def wait_connected(self, name: str) -> None:
+        wait_until(lambda: self.state(name).io_running, SETUP_SECONDS, lambda: f"{name}: {self.state(name)}")
+
+    def catch_up(self, names: Iterable[str]) -> None:
+        position = self[self.master].variable("gtid_binlog_pos" if self.is_mariadb else "gtid_executed")
+        function = "MASTER_GTID_WAIT" if self.is_mariadb else "WAIT_FOR_EXECUTED_GTID_SET"
+        for name in set(names) - {self.master}:
+            late = self[name].query(f"SELECT {function}(%s, 15) AS late", (position,))[0]["late"]
+            assert late == 0, f"{name} does not catch up: {self.state(name)}"

@@ -1,0 +1,137 @@
+"""The node under test, reached only as an operator can: through its HTTP API and its command line."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import subprocess
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import Any
+
+from tests.node import Node, orchestray
+from tests.servers import wait_until
+from tests.trials.cluster import SETUP_SECONDS, Cluster
+from tests.trials.evidence import Recovery, Rehearsal
+from tests.trials.scenario import MASTER
+
+_COMMAND = re.compile(r"`(orchestray -c [^`]+)`")
+_COMMAND_SECONDS = 60
+
+
+def named_command(text: str) -> str:
+    """The last command in a message is the one that restores writes."""
+    return "".join(_COMMAND.findall(text)[-1:])
+
+
+class Console:
+    """For one cluster. Servers go by their names in the scenario."""
+
+    def __init__(self, node: Node, cluster: Cluster) -> None:
+        self.replies: dict[str, Any] = {}
+        """The last reply to each request, kept if the trial fails."""
+        self._node, self._cluster = node, cluster
+        self._earlier: set[int] = set()
+
+    def call(self, route: str, *servers: str, then: str = "") -> Any:
+        keys = [f"{self._cluster[name].host}/{self._cluster[name].port}" for name in servers]
+        path = "/".join(filter(None, (route, *keys, then)))
+        self.replies[path] = self._node.api(path, SETUP_SECONDS)
+        return self.replies[path]
+
+    def discover(self) -> None:
+        for name in self._cluster.servers:
+            self.call("discover", name)
+        path = f"cluster/{self._cluster[MASTER].key}"
+        count = len(self._cluster.servers)
+        wait_until(lambda: len(self._node.answers(path, 5) or ()) == count, SETUP_SECONDS, "discovery")
+
+    def refresh(self, names: Iterable[str]) -> None:
+        """Poll now, instead of waiting for the next regular poll."""
+        for name in names:
+            with suppress(AssertionError):  # it is down
+                self.call("refresh", name)
+
+    def forget(self) -> None:
+        for route in ("end-deposal", "forget"):
+            for name in self._cluster.servers:
+                with suppress(AssertionError, OSError):
+                    self.call(route, name)
+
+    def run(self, command: str) -> str:
+        environment = {**os.environ, "ORCHESTRATOR_API": f"{self._node.url}/api"}
+        try:
+            done = orchestray(
+                *shlex.split(command)[1:], environment=environment, timeout_seconds=_COMMAND_SECONDS
+            )
+        except subprocess.TimeoutExpired:
+            return f"no reply within {_COMMAND_SECONDS} s"
+        return (done.stdout + done.stderr).strip()
+
+    def rehearsal(self) -> Rehearsal:
+        said = self.call(f"v2/clusters/{self._cluster[MASTER].key}/rehearsal")
+        prevented = any(one["Effect"] == "prevents" and not one["EndsAt"] for one in said["HeldBackBy"])
+        prevented |= any(one["Effect"] == "prevents" and one["SecondsLeft"] > 5 for one in said["HeldBackBy"])
+        return Rehearsal(
+            successor="" if prevented else self._name(said["SuccessorKey"]),
+            lossless=said["Loss"]["IsLossless"],
+            lost=tuple(self._name(one["InstanceKey"]) for one in said["LostReplicas"]),
+            will_hang=any("will hang" in note for note in said["Notes"]),
+            summary=self.with_names(said["Summary"]),
+        )
+
+    def ignore_earlier_recoveries(self) -> None:
+        self._earlier |= {one["Id"] for one in self._audit()}
+
+    def recoveries(self, *, with_loss: bool = False) -> list[Recovery]:
+        return [
+            Recovery(
+                failed=self._name(one["AnalysisEntry"]["AnalyzedInstanceKey"]),
+                successor=self._name(one["SuccessorKey"]),
+                successful=one["IsSuccessful"],
+                ended=bool(one["RecoveryEndTimestamp"]),
+                lost=tuple(map(self._name, one["LostReplicas"])),
+                errors="; ".join(one["AllErrors"]),
+                lost_transactions=self._reported_loss(one["UID"]) if with_loss else 0,
+            )
+            for one in self._audit()
+        ]
+
+    def reasons(self) -> str:
+        """Of the problems that the analysis reports for the cluster, those of the master last."""
+        found = [
+            (name == MASTER, "; ".join(one["Reasons"]))
+            for one in self.call("replication-analysis")
+            if (name := self._name(one["AnalyzedInstanceKey"])) in self._cluster.servers
+            and one["Analysis"] != "NoProblem"
+        ]
+        return "; ".join(text for _, text in sorted(found))
+
+    def with_names(self, text: str) -> str:
+        for name, server in self._cluster.servers.items():
+            text = text.replace(str(server.key), f"<{name}>")
+        return text
+
+    def files(self) -> dict[str, str]:
+        """The node's replies, and the lines of its log that concern this cluster."""
+        lines = [named for line in self._node.said.splitlines() if (named := self.with_names(line)) != line]
+        replies = self.with_names(json.dumps(self.replies, indent=1))
+        return {"node.log": "\n".join([*lines, ""]), "replies.json": replies}
+
+    def _audit(self) -> list[dict[str, Any]]:
+        # A cluster is named after its master, which any of its servers may have been.
+        found = {
+            one["Id"]: one
+            for server in self._cluster.servers.values()
+            for one in self.call(f"audit-recovery/cluster/{server.key}") or ()
+        }
+        return [found[number] for number in sorted(found.keys() - self._earlier)]
+
+    def _reported_loss(self, uid: str) -> int:
+        decisions = self.call(f"v2/recoveries/{uid}")["Decisions"]
+        return decisions[-1]["AtLeastTransactionsLost"] if decisions else 0
+
+    def _name(self, key: Mapping[str, Any] | None) -> str:
+        return self._cluster.name_of(key["Hostname"]) if key else ""

@@ -1,0 +1,101 @@
+"""What servers and clients saw in a trial, and what the node claimed. Times are seconds since the fault."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from tests.trials.scenario import Scenario
+
+
+@dataclass(frozen=True, slots=True)
+class Write:
+    server: str
+    row: int
+    sent: float
+    acknowledged: float | None
+    """None: the client got no reply, so the row may or may not be committed."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class State:
+    """A running server, read through its socket."""
+
+    source: str = ""
+    writable: bool = False
+    io_running: bool = False
+    sql_running: bool = False
+    acknowledges: bool = False
+    lossless: bool = False
+    delay: int = 0
+    received: int = 0
+    """The sequence number of the master's last transaction that it executed or has in its relay log."""
+    error: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rehearsal:
+    successor: str
+    """Empty if it predicts no automatic failover."""
+    lossless: bool = False
+    lost: tuple[str, ...] = ()
+    will_hang: bool = False
+    summary: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Recovery:
+    failed: str
+    successor: str = ""
+    successful: bool = False
+    ended: bool = True
+    lost: tuple[str, ...] = ()
+    errors: str = ""
+    lost_transactions: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Command:
+    """A command that the node named, run as an operator would."""
+
+    at: float
+    text: str
+    output: str = ""
+
+
+@dataclass(slots=True, kw_only=True)
+class Evidence:
+    scenario: Scenario
+    rehearsal: Rehearsal
+    before: dict[str, State]
+    """Just before the fault. Servers that are down or hang have no state."""
+    unaided: dict[str, State] = field(default_factory=dict)
+    """After the fault, before any command."""
+    after: dict[str, State] = field(default_factory=dict)
+    """When all recoveries have ended."""
+    master: str = ""
+    """The server that commits in the end, of those that the node can reach if there are several."""
+    writes: list[Write] = field(default_factory=list)
+    disconnects: list[tuple[str, float]] = field(default_factory=list)
+    injected: float = 0
+    """When the whole fault was in place."""
+    recoveries: list[Recovery] = field(default_factory=list)
+    """Those since the fault, oldest first."""
+    refusal: str = ""
+    commands: list[Command] = field(default_factory=list)
+    missing: list[int] = field(default_factory=list)
+    """Rows of ``writes`` that the master lacks in the end."""
+    differing: dict[str, str] = field(default_factory=dict)
+    """The running servers whose data do not converge to the master's, each with the difference."""
+
+    @property
+    def reported_lost(self) -> set[str]:
+        return {name for one in self.recoveries for name in one.lost}
+
+    def chain(self, name: str) -> Iterator[str]:
+        """The server and its sources in the end, up to but without the master."""
+        seen = {"", self.master}
+        while name not in seen:
+            yield name
+            seen.add(name)
+            name = self.after[name].source if name in self.after else ""

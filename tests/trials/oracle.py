@@ -1,0 +1,117 @@
+"""What must happen in a trial, derived from the fault and the servers' own state, never from the node."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum
+
+from tests.trials.evidence import Evidence
+from tests.trials.scenario import (
+    DEATHS,
+    MASTER,
+    NODE,
+    NOT_APPLYING,
+    RESTARTS,
+    Condition,
+    Fault,
+    Scenario,
+)
+
+_CANNOT_HAND_OVER = NOT_APPLYING | {Condition.FILTERED}
+_INELIGIBLE = _CANNOT_HAND_OVER | {Condition.MUST_NOT}
+
+
+class Duty(Enum):
+    STAY = "the master must stay"
+    FAIL_OVER = "a client must commit without human action"
+    PROMOTE = "a replica must be promoted, but may need a command before it can commit"
+    MAY_REFUSE = "the failover may be refused"
+
+
+@dataclass(frozen=True, slots=True)
+class Expectation:
+    duty: Duty
+    why: str
+    foreseeable: bool = True
+    """False if it depends on which replica happened to receive the last transaction."""
+
+
+def master_fails(scenario: Scenario) -> bool:
+    return scenario.fault in DEATHS | RESTARTS | {Fault.ISOLATED_WITH_VICTIM}
+
+
+def is_cut(scenario: Scenario, one: str, other: str) -> bool:
+    return not {(one, other), (other, one)}.isdisjoint(scenario.cuts())
+
+
+def expect(seen: Evidence) -> Expectation:
+    scenario = seen.scenario
+    if not master_fails(scenario):
+        return Expectation(Duty.STAY, "the master is healthy")
+    if scenario.fault is Fault.RESTART:
+        return _after_promotion(seen, "the master is back, unless it was replaced")
+    if scenario.fault is Fault.RESTART_READ_ONLY and not seen.recoveries:
+        return Expectation(Duty.MAY_REFUSE, "the master was back, read-only, before a recovery began")
+    direct = _survivors(seen, MASTER)
+    eligible = [
+        name
+        for name in direct
+        if scenario.condition_of(name) not in _INELIGIBLE and scenario.co_master in ("", name)
+    ]
+    if not eligible:
+        return Expectation(Duty.MAY_REFUSE, "no surviving replica is eligible")
+    if all(scenario.condition_of(name) is Condition.DOWNTIMED for name in direct):
+        return Expectation(Duty.MAY_REFUSE, "all surviving replicas are downtimed")
+    if seen.before[MASTER].lossless and (unsafe := _unsafe(seen, direct)):
+        return unsafe
+    return _after_promotion(seen, f"{', '.join(eligible)} can be promoted safely")
+
+
+def _survivors(seen: Evidence, source: str) -> list[str]:
+    scenario = seen.scenario
+    return [
+        name
+        for name, state in seen.before.items()
+        if state.source == source and name not in (MASTER, scenario.victim)
+    ]
+
+
+def _unsafe(seen: Evidence, direct: list[str]) -> Expectation | None:
+    """An acknowledged write is on ``wait_count`` replicas. It is at risk if as many cannot supply it."""
+    scenario = seen.scenario
+    acknowledging = {name for name, one in seen.before.items() if one.source == MASTER and one.acknowledges}
+    unknown = acknowledging & {scenario.victim}
+    received = {name: seen.unaided[name].received for name in direct if name in seen.unaided}
+    usable = [at for name, at in received.items() if scenario.condition_of(name) not in _CANNOT_HAND_OVER]
+    ahead = {name for name in acknowledging if received.get(name, 0) > max(usable, default=0)}
+    if len(unknown | ahead) < scenario.wait_count:
+        return None
+    why = f"acknowledged writes may exist only on {', '.join(sorted(unknown | ahead))}"
+    return Expectation(Duty.MAY_REFUSE, why, foreseeable=not ahead)
+
+
+def _after_promotion(seen: Evidence, why: str) -> Expectation:
+    scenario = seen.scenario
+    direct = _survivors(seen, MASTER)
+    promoted = [name for name in direct if name in seen.unaided and seen.unaided[name].writable]
+    below = [name for source in promoted for name in _survivors(seen, source)]
+    followers = [
+        name
+        for name in direct + below
+        if name not in promoted and scenario.condition_of(name) not in NOT_APPLYING
+    ]
+    if promoted and seen.before[MASTER].lossless and len(followers) < scenario.wait_count:
+        return Expectation(Duty.PROMOTE, "too few replicas are left to acknowledge")
+    return Expectation(Duty.FAIL_OVER, why)
+
+
+def counts_as_master(scenario: Scenario, name: str) -> bool:
+    """Commits on an isolated master reach only the clients on its side, and do not end the outage."""
+    return not (master_fails(scenario) and is_cut(scenario, NODE, name))
+
+
+def must_converge(seen: Evidence) -> list[str]:
+    """The running replicas that are not reported lost, nor behind a lost one or a link that stays cut."""
+    excused = seen.reported_lost | {MASTER} | {one.failed for one in seen.recoveries if one.successor}
+    excused |= {name for name in seen.after if seen.master == MASTER and is_cut(seen.scenario, MASTER, name)}
+    return [name for name in seen.after if name != seen.master and excused.isdisjoint(seen.chain(name))]

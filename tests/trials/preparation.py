@@ -1,0 +1,200 @@
+"""Plays a scenario's history and gives the replicas their conditions."""
+
+from __future__ import annotations
+
+import time
+from contextlib import ExitStack
+
+from tests.servers import wait_until
+from tests.trials.clients import Clients
+from tests.trials.cluster import SETUP_SECONDS, TABLES, Cluster
+from tests.trials.console import Console
+from tests.trials.scenario import ABSENT, MASTER, Change, Condition, Event
+
+_ABSENT_SECONDS = 10  # AbsentReplicaSeconds, and time for the node to notice
+_DELAY_SECONDS = 3600
+
+
+class Preparation:
+    def __init__(self, cluster: Cluster, clients: Clients, console: Console, endings: ExitStack) -> None:
+        self._cluster, self._clients, self._console = cluster, clients, console
+        self._scenario = cluster.scenario
+        self.lag = endings.enter_context(ExitStack())
+        """Closing it lets the lagging replicas catch up."""
+        self._backups = endings.enter_context(ExitStack())
+
+    def run(self) -> None:
+        scenario, cluster = self._scenario, self._cluster
+        self._some_writes()
+        for event in scenario.history:
+            if not event.late:
+                self._play(event)
+                self._some_writes()
+        self._impose_conditions()
+        if scenario.idle:
+            self._clients.pause()
+        self._console.refresh(cluster.servers)
+        for event in scenario.history:
+            if event.late:
+                self._play(event)
+        self._take_locks()
+
+    def _having(self, *conditions: Condition) -> list[str]:
+        return [one.name for one in self._scenario.replicas if one.condition in conditions]
+
+    def _some_writes(self) -> None:
+        for _ in range(3):
+            now = time.monotonic()
+            wait_until(lambda now=now: self._clients.committing(now), SETUP_SECONDS, "no client commits")
+
+    # History
+
+    def _play(self, event: Event) -> None:
+        cluster, console, name = self._cluster, self._console, event.server
+        replica = next((one for one in self._scenario.replicas if one.name == name), None)
+        match event.change:
+            case Change.RELOCATE:
+                console.call("relocate", name, replica.source)
+            case Change.TAKEOVER:
+                console.call("graceful-master-takeover-auto", name, MASTER)
+                cluster.set_master(MASTER)
+            case Change.FAILOVER:
+                self._fail_over(name)
+            case Change.RESTART:
+                cluster[name].restart()
+            case Change.DURABILITY:
+                cluster.set_durability(self._scenario.durability)
+            case Change.ACKNOWLEDGING:
+                cluster.persist(name, "rpl-semi-sync-replica-enabled", int(replica.acknowledges))
+                if name != cluster.master:
+                    cluster.execute(name, "STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD")
+        if name != cluster.master:
+            cluster.wait_connected(name)
+        if event.change not in (Change.RELOCATE, Change.TAKEOVER):
+            # No node can know of a change made behind its back before its next poll.
+            console.refresh([cluster.master if event.change is Change.DURABILITY else name])
+
+    def _fail_over(self, old: str) -> None:
+        cluster, console = self._cluster, self._console
+        console.call("register-candidate", MASTER, then="prefer")
+        with self._clients.quiet():  # so that the old master has no errant transactions
+            cluster.catch_up(cluster.running())
+            console.refresh(cluster.servers)
+            cluster[old].kill()
+            wait_until(lambda: cluster.state(MASTER).writable, SETUP_SECONDS, "the earlier failover")
+            cluster.set_master(MASTER)
+            cluster[old].start()
+            wait_until(lambda: all(one.ended for one in console.recoveries()), SETUP_SECONDS)
+            console.refresh([old])
+            output = console.run(f"orchestray -c rejoin -i {cluster[old].key}")
+            assert cluster.state(old).source == MASTER, output
+        console.run(f"orchestray -c end-downtime -i {cluster[old].key}")
+
+    # Conditions
+
+    def _impose_conditions(self) -> None:
+        cluster = self._cluster
+        if self._scenario.in_flight == "DDL":
+            cluster[cluster.master].execute(bulk_insert(payload_bytes=10))
+        with self._clients.quiet():
+            cluster.catch_up(cluster.servers)
+            self._break(self._having(Condition.SQL_BROKEN))
+            for replica in self._scenario.replicas:
+                self._impose(replica.name, replica.condition)
+        self._some_writes()
+        for name in self._having(Condition.PURGED):
+            self._purge(name)
+        if self._having(*ABSENT) and self._scenario.durability == "lossless":
+            time.sleep(_ABSENT_SECONDS)
+
+    def _impose(self, name: str, condition: Condition) -> None:
+        cluster = self._cluster
+        if condition in (Condition.DOWNTIMED, Condition.MAINTENANCE):
+            self._console.call("begin-downtime", name, then="dba/trial/1h")
+        match condition:
+            case Condition.DOWN | Condition.MAINTENANCE:
+                cluster[name].stop()
+            case Condition.MUST_NOT:
+                self._console.call("register-candidate", name, then="must_not")
+            case Condition.DELAYED:
+                self._reconfigure(name, f"CHANGE REPLICATION SOURCE TO SOURCE_DELAY = {_DELAY_SECONDS}")
+                cluster.wait_connected(name)
+            case Condition.FILTERED:
+                cluster[name].options["replicate-ignore-table"] = TABLES[1]
+                mysql = f"CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE = ({TABLES[1]})"
+                mariadb = f"SET GLOBAL replicate_ignore_table = '{TABLES[1]}'"
+                self._reconfigure(name, mariadb if cluster.is_mariadb else mysql)
+                cluster.wait_connected(name)
+            case Condition.ERRANT:
+                # In the master's domain, gtid_strict_mode would stop the SQL thread.
+                domain = ["SET SESSION gtid_domain_id = @@server_id"] if cluster.is_mariadb else []
+                self._write_on_replica(name, *domain, "INSERT INTO app.errant VALUES (@@server_id)")
+            case Condition.SQL_STOPPED:
+                cluster.execute(name, "STOP REPLICA SQL_THREAD")
+
+    def _reconfigure(self, name: str, statement: str) -> None:
+        threads = "REPLICA" if self._cluster.is_mariadb else "REPLICA SQL_THREAD"
+        self._cluster.execute(name, f"STOP {threads}", statement, f"START {threads}")
+
+    def _write_on_replica(self, name: str, *statements: str) -> None:
+        if not self._cluster.is_mariadb:  # read_only stays on, which keeps the clients out
+            statements = ("SET GLOBAL super_read_only = 0", *statements, "SET GLOBAL super_read_only = 1")
+        self._cluster[name].execute(*statements)
+
+    def _break(self, names: list[str]) -> None:
+        cluster = self._cluster
+        direct = {one.name for one in self._scenario.replicas_of(MASTER)}
+        for row, name in enumerate(sorted(names, key=direct.__contains__)):  # leaves first
+            insert = f"INSERT INTO app.conflict VALUES ({row})"
+            self._write_on_replica(name, "SET sql_log_bin = 0", insert)
+            cluster[cluster.master].execute(insert)
+            wait_until(lambda name=name: not cluster.state(name).sql_running, SETUP_SECONDS)
+
+    def _purge(self, name: str) -> None:
+        server = self._cluster[name]
+        server.execute("FLUSH LOCAL BINARY LOGS")
+
+        def purged() -> bool:  # a log is kept while it is read, on MariaDB also until its checkpoint
+            logs = server.query("SHOW BINARY LOGS")
+            server.execute("FLUSH LOCAL ENGINE LOGS", f"PURGE BINARY LOGS TO '{logs[-1]['Log_name']}'")
+            return len(logs) == 1
+
+        wait_until(purged, SETUP_SECONDS)
+
+    def _take_locks(self) -> None:
+        locks = {
+            Condition.LAGGING: (self.lag, f"LOCK TABLES {TABLES[0]} READ, {TABLES[1]} READ"),
+            Condition.BACKUP_LOCK: (self._backups, "FLUSH TABLES WITH READ LOCK"),
+        }
+        names = self._having(*locks)
+        for name in names:
+            holder, statement = locks[self._scenario.condition_of(name)]
+            holder.enter_context(self._cluster[name].root()).query(statement)
+        if names:
+            self._clients.paused = False
+            self._some_writes()
+            if self._scenario.idle:
+                self._clients.pause()
+                self._console.refresh(self._cluster.servers)
+
+    def lift_conditions(self, names: list[str]) -> None:
+        """Let these replicas apply again, so that their data can be compared."""
+        cluster = self._cluster
+        self._backups.close()
+        for name in names:
+            condition = self._scenario.condition_of(name)
+            if condition is Condition.DELAYED:
+                self._reconfigure(name, "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0")
+            if condition is Condition.SQL_BROKEN:
+                self._write_on_replica(name, "SET sql_log_bin = 0", "DELETE FROM app.conflict")
+            if condition in (Condition.SQL_BROKEN, Condition.SQL_STOPPED):
+                cluster.execute(name, "START REPLICA SQL_THREAD")
+
+
+def bulk_insert(*, payload_bytes: int) -> str:
+    """Inserts 2,500 rows. Their ids are negative, unlike those of the clients."""
+    return (
+        "INSERT INTO app.bulk (id, payload) "
+        "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 50) "
+        f"SELECT -(a.i * 50 + b.i), REPEAT('x', {payload_bytes}) FROM n a, n b"
+    )

@@ -1,0 +1,89 @@
+"""What the trials of a run share: a network with no route out, one node, and the servers' programs."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import secrets
+import shutil
+import tempfile
+import threading
+from collections.abc import Iterable, Mapping
+from contextlib import ExitStack
+from pathlib import Path
+
+from services.sandbox.accounts import Accounts
+from services.sandbox.binaries import find_mariadbd, find_mysqld
+from services.sandbox.flavours import MARIADB
+from tests.chaos.network import networked
+from tests.chaos.world import ChaosNode
+from tests.node import settings_of
+from tests.servers import wait_until
+from tests.trials.cluster import SETUP_SECONDS, Cluster
+from tests.trials.console import Console
+from tests.trials.scenario import NODE, Scenario
+from tests.trials.trial import Trial
+from tests.trials.verdict import Verdict
+
+_PREFIX = "orchestray_trials-"
+_MEMORY = Path("/dev/shm")
+_MEMORY_NEEDED = 6 * 2**30
+_SETTINGS = {
+    "InstancePollSeconds": 5,
+    "RecoverIntermediateMasterClusterFilters": ["*"],
+    "AheadReplicaWaitSeconds": 5,  # the default is as long as the deadline of a trial
+    "ProbeActorsMax": 2,
+    "MySQLHostnameResolveMethod": "none",
+    "ReplicationCredentialsQuery": MARIADB.account_query,
+    "AuthenticationMethod": "basic",
+    "HTTPAuthUser": "trials",
+}
+
+
+class Rig:
+    """Moves this process into a network namespace, so it must be made before any thread is started."""
+
+    def __init__(
+        self,
+        endings: ExitStack,
+        flavours: Iterable[str],
+        *,
+        checkout: Path | None,
+        settings: Mapping[str, object],
+    ) -> None:
+        self._programs = {one: find_mysqld() if one == "mysql" else find_mariadbd() for one in set(flavours)}
+        self._network, why_not = endings.enter_context(networked())
+        assert not why_not, why_not
+        self._folder = _scratch_folder()
+        endings.callback(shutil.rmtree, self._folder, ignore_errors=True)
+        self._accounts = Accounts.random()
+        self._numbers = itertools.count(1)
+        self._starting = threading.Lock()
+        password = secrets.token_urlsafe(12)
+        # The node and the commands inherit this environment.
+        os.environ.update(ORCHESTRATOR_AUTH_USER="trials", ORCHESTRATOR_AUTH_PASSWORD=password, no_proxy="*")
+        if checkout is not None:
+            os.environ["PYTHONPATH"] = str(checkout.resolve())
+        all_settings = settings_of(self._accounts.orchestray, HTTPAuthPassword=password) | _SETTINGS
+        (self._folder / NODE).mkdir()
+        self.node = ChaosNode(
+            NODE, self._network.host(NODE), self._folder / NODE, {**all_settings, **settings}
+        )
+        endings.callback(self.node.destroy)
+        self.node.start()
+        wait_until(lambda: self.node.leads, SETUP_SECONDS, lambda: self.node.said)
+
+    def run(self, scenario: Scenario, logs: Path, *, keep: bool) -> Verdict:
+        folder = self._folder / f"t{next(self._numbers)}"
+        cluster = Cluster(scenario, self._programs[scenario.flavour], self._accounts, self._network, folder)
+        return Trial(cluster, Console(self.node, cluster)).run(self._starting, logs, keep=keep)
+
+
+def _scratch_folder() -> Path:
+    """In memory if there is room: dozens of servers that sync to one disk stall each other."""
+    in_memory = _MEMORY.is_dir() and shutil.disk_usage(_MEMORY).free > _MEMORY_NEEDED
+    for left in (*_MEMORY.glob(f"{_PREFIX}*-*"), *Path("/tmp").glob(f"{_PREFIX}*-*")):
+        pid = left.name.split("-")[1]
+        if pid.isdigit() and not Path("/proc", pid).exists():  # of a run that was killed
+            shutil.rmtree(left, ignore_errors=True)
+    return Path(tempfile.mkdtemp(prefix=f"{_PREFIX}{os.getpid()}-", dir=_MEMORY if in_memory else "/tmp"))

@@ -1,0 +1,34 @@
+"""Runs trials from a test, in a process of their own, because it moves into another network namespace."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from collections.abc import Iterable
+from dataclasses import asdict
+from pathlib import Path
+
+import pytest
+from pydantic import TypeAdapter
+
+from tests.namespaces import why_none
+from tests.trials.scenario import Scenario
+from tests.trials.verdict import Verdict
+
+ROOT = Path(__file__).parents[2]
+RUN_SECONDS = 600
+
+
+def run_trials(scenarios: Iterable[Scenario], folder: Path, *options: str) -> dict[str, Verdict]:
+    """The verdicts by scenario name. ``options`` are those of ``scripts/trials``."""
+    if reason := why_none():
+        pytest.skip(reason)
+    files = {folder / f"{one.name}.json": one for one in scenarios}
+    for file, scenario in files.items():
+        file.write_text(json.dumps(asdict(scenario)))
+    command = [sys.executable, "-m", "tests.trials", *files, "--logs", folder, *options]
+    done = subprocess.run(command, cwd=ROOT, timeout=RUN_SECONDS - 20, check=False)
+    verdicts = TypeAdapter(dict[str, Verdict]).validate_json((folder / "verdicts.json").read_bytes())
+    assert (done.returncode == 0) == all(one.passed for one in verdicts.values())
+    return verdicts

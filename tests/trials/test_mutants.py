@@ -1,0 +1,50 @@
+"""The judge fails a node that does not recover, and one that promotes while the old master still commits."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.trials.running import ROOT, RUN_SECONDS, run_trials
+from tests.trials.scenario import Fault, Replica, Scenario
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.alone,
+    pytest.mark.timeout(RUN_SECONDS),
+    pytest.mark.usefixtures("mariadbd"),
+]
+
+
+def on_both_flavours(fault: Fault, victim: str = "") -> list[Scenario]:
+    replicas = tuple(map(Replica, "abc"))
+    return [
+        Scenario(name=one, flavour=one, durability="lossless", replicas=replicas, fault=fault, victim=victim)
+        for one in ("mysql", "mariadb")
+    ]
+
+
+def test_recovery_disabled(tmp_path: Path) -> None:
+    verdicts = run_trials(on_both_flavours(Fault.KILL), tmp_path, "--set=RecoverMasterClusterFilters=[]")
+    for verdict in verdicts.values():
+        assert "liveness" in {one.rule for one in verdict.violations}, verdict
+
+
+def test_rule_3_removed(tmp_path: Path) -> None:
+    mutant = tmp_path / "mutant"
+    for package in ("actors", "api", "orchestray", "services"):
+        shutil.copytree(ROOT / package, mutant / package)
+    refusals = mutant / "services/planning/refusals.py"
+    source = refusals.read_text()
+    assert "\ndef may_still_acknowledge(" in source
+    removed = "may_still_acknowledge = lambda *_, **__: ''"
+    refusals.write_text(f"{source}\n{removed}\n")
+
+    verdicts = run_trials(on_both_flavours(Fault.ISOLATED_WITH_VICTIM, "c"), tmp_path, f"--checkout={mutant}")
+
+    for verdict in verdicts.values():
+        unsafe = " ".join(one.text for one in verdict.violations if one.rule == "safety")
+        assert "overlapping periods" in unsafe, verdict
+        assert "lacks" in unsafe, verdict

@@ -1,0 +1,221 @@
+"""One trial from start to end: prepare, inject the fault, wait, act as the operator, collect the evidence."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import threading
+import time
+import traceback
+from collections.abc import Callable
+from contextlib import ExitStack
+from dataclasses import asdict, replace
+from pathlib import Path
+
+from tests.trials.clients import Clients
+from tests.trials.cluster import TABLES, Cluster
+from tests.trials.console import Console, named_command
+from tests.trials.evidence import Command, Evidence, Write
+from tests.trials.faults import Injection
+from tests.trials.oracle import Duty, counts_as_master, expect, master_fails, must_converge
+from tests.trials.preparation import Preparation
+from tests.trials.scenario import MASTER, Condition
+from tests.trials.verdict import Outcome, Verdict, judge
+
+_WATCH_SECONDS = 10  # a healthy master is watched for this long
+_LAG_SECONDS = 2  # lagging replicas stay blocked for this long after the fault
+_PATIENCE_SECONDS = 4  # before the operator acts on a refusal: the node may still change its mind
+_CLEAN_UP_SECONDS = 90  # MySQL takes 60 s to stop an applier in an incomplete transaction
+_CONVERGE_SECONDS = 20
+_MOST_COMMANDS = 3  # make a replica eligible, accept a loss, commit without acknowledgements
+
+
+class Trial:
+    def __init__(self, cluster: Cluster, console: Console) -> None:
+        self._cluster, self._console, self._scenario = cluster, console, cluster.scenario
+        self._clients = Clients(cluster)
+        self._seen: Evidence | None = None
+        self._fault_at = 0.0
+        self._timeline: list[str] = []
+
+    def run(self, starting: threading.Lock, logs: Path, *, keep: bool) -> Verdict:
+        """``starting`` is held while the servers start, which would otherwise starve the other trials."""
+        with ExitStack() as endings:
+            endings.callback(shutil.rmtree, self._cluster.folder, ignore_errors=True)
+            endings.callback(self._console.forget)
+            try:
+                with starting:
+                    self._note("starting the servers")
+                    self._cluster.start(endings)
+                verdict = judge(self._play(endings))
+            except Exception as error:
+                self._note(traceback.format_exc())
+                verdict = Verdict(Outcome.SETUP_ERROR, self._console.with_names(repr(error)))
+            if keep or not verdict.passed:
+                self._save(logs, verdict)
+            return verdict
+
+    def _play(self, endings: ExitStack) -> Evidence:
+        cluster, console, clients = self._cluster, self._console, self._clients
+        self._note("preparing")
+        console.discover()
+        endings.callback(clients.stop)
+        clients.start()
+        preparation = Preparation(cluster, clients, console, endings)
+        preparation.run()
+        console.ignore_earlier_recoveries()
+        seen = Evidence(scenario=self._scenario, before=cluster.states(), rehearsal=console.rehearsal())
+        self._seen = seen
+        _check_prepared(seen)
+        injection = Injection(cluster, clients)
+        injection.lead_up()
+        self._note("fault")
+        self._fault_at = time.monotonic()
+        injection.strike()
+        seen.injected = self._now()
+        lag = threading.Timer(_LAG_SECONDS, preparation.lag.close)
+        lag.start()
+        endings.callback(lag.join)
+        if not master_fails(self._scenario):
+            time.sleep(_WATCH_SECONDS)
+        self._restore_writes(seen)
+        self._note(f"committing: {seen.master or 'none'}")
+        self._collect(seen, preparation)
+        self._note("end")
+        return seen
+
+    def _restore_writes(self, seen: Evidence) -> None:
+        self._await_commit(seen)
+        while not seen.master and len(seen.commands) < _MOST_COMMANDS:
+            refusal = self._refusal(seen)
+            seen.refusal = seen.refusal or self._console.with_names(refusal)
+            command = self._new_command(seen, refusal)
+            if not command:
+                return
+            self._note(command)
+            seen.commands.append(Command(self._now(), command, self._console.run(command)))
+            self._await_commit(seen)
+
+    def _await_commit(self, seen: Evidence) -> None:
+        """Until a master commits, the deadline has passed, or a justified refusal names a command."""
+        deadline = self._now() + self._scenario.deadline_seconds
+        refused_at = None
+        while self._now() < deadline:
+            since = time.monotonic()
+            time.sleep(0.7)
+            seen.recoveries = self._console.recoveries()
+            states = self._cluster.states()
+            if not seen.commands:
+                seen.unaided = states
+            writers = self._clients.committing(since) & {name for name in states if states[name].writable}
+            writers = {name for name in writers if counts_as_master(self._scenario, name)}
+            if writers:
+                seen.master = min(writers, key=MASTER.__eq__)
+                return
+            justified = seen.commands or expect(seen).duty in (Duty.MAY_REFUSE, Duty.PROMOTE)
+            if justified and self._new_command(seen, self._refusal(seen)):
+                refused_at = refused_at or self._now()
+                if self._now() > refused_at + _PATIENCE_SECONDS and all(one.ended for one in seen.recoveries):
+                    return
+
+    def _refusal(self, seen: Evidence) -> str:
+        """The errors of the last recovery of a master, or else the reasons of the analysis."""
+        masters = {MASTER, *(one.successor for one in seen.recoveries)}
+        errors = "".join([one.errors for one in seen.recoveries if one.ended and one.failed in masters][-1:])
+        return errors if self._new_command(seen, errors) else f"{errors} {self._console.reasons()}".strip()
+
+    @staticmethod
+    def _new_command(seen: Evidence, refusal: str) -> str:
+        command = named_command(refusal)
+        return "" if any(one.text == command for one in seen.commands) else command
+
+    def _collect(self, seen: Evidence, preparation: Preparation) -> None:
+        cluster, clients, console = self._cluster, self._clients, self._console
+        if seen.master:
+            _within(_CLEAN_UP_SECONDS, lambda: all(one.ended for one in console.recoveries()))
+            _within(_CONVERGE_SECONDS, lambda: self._has_one_master(seen))
+        seen.after, seen.recoveries = cluster.states(), console.recoveries()
+        clients.stop()
+        if seen.master:
+            preparation.lift_conditions(must_converge(seen))
+            _within(
+                _CLEAN_UP_SECONDS if self._scenario.in_flight else _CONVERGE_SECONDS,
+                lambda: self._converged(seen),
+            )
+        seen.recoveries = console.recoveries(with_loss=True)
+        seen.writes = list(map(self._since_fault, clients.writes))
+        seen.disconnects = [(name, at - self._fault_at) for name, at in clients.disconnects]
+        if seen.master:
+            seen.missing = sorted({one.row for one in seen.writes} - cluster.rows(seen.master))
+
+    def _has_one_master(self, seen: Evidence) -> bool:
+        """A master that restarted may commit for a moment before it is fenced and replaced."""
+        since = time.monotonic()
+        time.sleep(0.5)
+        states = self._cluster.states()
+        found = [name for name in states if states[name].writable and counts_as_master(self._scenario, name)]
+        if len(found) != 1:
+            return False
+        seen.master = found[0]
+        return seen.master in self._clients.committing(since)
+
+    def _converged(self, seen: Evidence) -> bool:
+        cluster = self._cluster
+        seen.recoveries = self._console.recoveries()
+        seen.differing = {}
+        for name in seen.after.keys() - {seen.master, MASTER}:
+            tables = [*TABLES, "app.bulk"]
+            upstream = {name, *(one.source for one in self._scenario.replicas if one.name == name)}
+            if Condition.FILTERED in map(self._scenario.condition_of, upstream):
+                tables.remove(TABLES[1])
+            own, wanted = cluster.rows(name, tables), cluster.rows(seen.master, tables)
+            if own != wanted:
+                counts = f"{len(wanted - own)} rows missing, {len(own - wanted)} extra"
+                seen.differing[name] = f"{counts}; {cluster.state(name)}"
+        return seen.differing.keys().isdisjoint(must_converge(seen))
+
+    def _now(self) -> float:
+        return time.monotonic() - self._fault_at
+
+    def _since_fault(self, write: Write) -> Write:
+        acknowledged = write.acknowledged and write.acknowledged - self._fault_at
+        return replace(write, sent=write.sent - self._fault_at, acknowledged=acknowledged)
+
+    def _note(self, text: str) -> None:
+        self._timeline.append(f"{time.strftime('%H:%M:%S')} {text}")
+
+    def _save(self, logs: Path, verdict: Verdict) -> None:
+        servers = self._cluster.servers
+        story = [
+            str(self._scenario),
+            " ".join(f"{name}={server.key}" for name, server in servers.items()),
+            *self._timeline,
+            f"{verdict.outcome.value}: {verdict.why}",
+            *(f"{one.rule}: {one.text}" for one in verdict.violations),
+        ]
+        files = {
+            "trial.log": "\n".join([*story, ""]),
+            "scenario.json": json.dumps(asdict(self._scenario), indent=1),
+            "evidence.json": json.dumps(self._seen and asdict(self._seen), indent=1),
+            **self._console.files(),
+            **{f"{name}.err": server.log_tail(1000) for name, server in servers.items()},
+        }
+        logs.mkdir(parents=True, exist_ok=True)
+        for name, text in files.items():
+            (logs / name).write_text(text)
+
+
+def _check_prepared(seen: Evidence) -> None:
+    scenario, master = seen.scenario, seen.before[MASTER]
+    assert master.writable, "the master is read-only before the fault"
+    assert master.lossless == (scenario.durability == "lossless"), f"the master's settings: {master}"
+    for one in scenario.replicas:
+        state = seen.before.get(one.name)
+        assert state is None or state.source == one.source, f"{one.name} before the fault: {state}"
+
+
+def _within(seconds: float, condition: Callable[[], bool]) -> None:
+    """Wait for the condition. If it never holds, the evidence shows it."""
+    deadline = time.monotonic() + seconds
+    while not condition() and time.monotonic() < deadline:
+        time.sleep(0.5)

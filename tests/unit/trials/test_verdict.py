@@ -1,0 +1,137 @@
+"""Each rule of the judge passes a correct trial, and fails one that differs from it in a single respect."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from tests.trials.console import named_command
+from tests.trials.evidence import Command, Evidence, Recovery, Rehearsal, State, Write
+from tests.trials.oracle import Duty, expect
+from tests.trials.scenario import Condition, Fault, Replica, Scenario
+from tests.trials.verdict import Outcome, Verdict, judge
+
+WRITABLE = State(writable=True, lossless=True)
+OF_M = State(source="m", io_running=True, sql_running=True, acknowledges=True)
+OF_A = replace(OF_M, source="a")
+BEFORE = {"m": WRITABLE, "a": OF_M, "b": OF_M, "c": OF_M}
+AFTER = {"a": WRITABLE, "b": OF_A, "c": OF_A}
+ASYNC = {"before": BEFORE | {"m": State(writable=True)}, "rehearsal": Rehearsal(successor="a")}
+WRITES = [Write("m", 1, -1, -0.9), Write("a", 2, 6, 6.1), Write("a", 3, 8, 8.1)]
+PROMOTION = Recovery(failed="m", successor="a", successful=True)
+FORCE = Command(5, "orchestray -c force-master-failover -i m --accept-loss")
+
+
+def scenario(c: Condition = Condition.HEALTHY, fault: Fault = Fault.KILL, **more: Any) -> Scenario:
+    replicas = (Replica("a"), Replica("b"), Replica("c", c))
+    return Scenario(name="t", flavour="mysql", durability="lossless", replicas=replicas, fault=fault, **more)
+
+
+FAILOVER = Evidence(
+    scenario=scenario(idle=True),
+    rehearsal=Rehearsal(successor="a", lossless=True),
+    before=BEFORE,
+    unaided=AFTER,
+    after=AFTER,
+    master="a",
+    writes=WRITES,
+    recoveries=[PROMOTION],
+)
+REFUSAL = replace(
+    FAILOVER,
+    scenario=scenario(fault=Fault.ISOLATED_WITH_VICTIM, victim="c"),
+    unaided=BEFORE,
+    commands=[FORCE],
+    writes=[*WRITES, Write("m", 4, 7, 7.1)],
+    missing=[4],
+)
+STALL = replace(
+    FAILOVER,
+    scenario=scenario(fault=Fault.STALL),
+    unaided=BEFORE,
+    after=BEFORE,
+    master="m",
+    writes=[Write("m", 1, 3, 3.1)],
+    recoveries=[],
+)
+
+
+def reporting(**changes: Any) -> Evidence:
+    return replace(FAILOVER, recoveries=[replace(PROMOTION, **changes)])
+
+
+@pytest.mark.parametrize(
+    ("seen", "outcome"),
+    [
+        (FAILOVER, Outcome.FAILED_OVER),
+        (REFUSAL, Outcome.REFUSED),
+        (STALL, Outcome.STAYED),
+        (replace(FAILOVER, missing=[1], **ASYNC), Outcome.FAILED_OVER),
+        (replace(FAILOVER, writes=[*WRITES, Write("m", 4, 7, None)], missing=[4]), Outcome.FAILED_OVER),
+        (replace(reporting(lost=("c",)), scenario=scenario(), differing={"c": ""}), Outcome.FAILED_OVER),
+    ],
+)
+def test_passes(seen: Evidence, outcome: Outcome) -> None:
+    assert judge(seen).violations == ()
+    assert judge(seen).outcome is outcome
+
+
+VIOLATIONS = {
+    "safety: a lacks 1 acknowledged": replace(FAILOVER, missing=[1]),
+    "safety: a and m acknowledged writes in overlapping": replace(REFUSAL, commands=[]),
+    "safety: a and b stay writable": replace(FAILOVER, after=AFTER | {"b": WRITABLE}),
+    "safety: c is not reported lost": replace(FAILOVER, differing={"c": ""}, **ASYNC),
+    "liveness: no commit within 5 s": replace(FAILOVER, scenario=scenario(deadline_seconds=5)),
+    "liveness: no commit within 30 s": replace(FAILOVER, commands=[FORCE]),
+    "liveness: no server commits": replace(REFUSAL, master="", commands=[]),
+    f"liveness: `{FORCE.text}` did not restore": replace(REFUSAL, master=""),
+    "no harm: a healthy master was replaced": replace(STALL, after=AFTER),
+    "no harm: client sessions": replace(STALL, disconnects=[("m", 2)]),
+    "no harm: the stopped SQL thread": replace(FAILOVER, scenario=scenario(Condition.SQL_STOPPED)),
+    "no harm: the replication delay": replace(FAILOVER, before=BEFORE | {"c": replace(OF_M, delay=9)}),
+    "honesty: the rehearsal promised": replace(FAILOVER, before=ASYNC["before"]),
+    "honesty: a was promoted, but": replace(FAILOVER, rehearsal=Rehearsal(successor="b")),
+    "honesty: the rehearsal gave": replace(FAILOVER, rehearsal=Rehearsal(successor="a", lost=("c",))),
+    "honesty: the rehearsal was wrong": replace(FAILOVER, rehearsal=Rehearsal(successor="a", will_hang=True)),
+    "honesty: IsSuccessful, but no replica": reporting(successor=""),
+    "honesty: IsSuccessful, but b could not": reporting(successor="b"),
+    "honesty: a commits, but IsSuccessful is false": reporting(successful=False),
+    "honesty: the recovery of m does not end": reporting(ended=False),
+    "honesty: c is reported lost": reporting(lost=("c",)),
+    "honesty: c is down": replace(FAILOVER, scenario=scenario(Condition.DOWN)),
+    "honesty: 2 transactions are reported lost": reporting(lost_transactions=2),
+}
+
+
+@pytest.mark.parametrize("text", VIOLATIONS)
+def test_fails(text: str) -> None:
+    verdict = judge(VIOLATIONS[text])
+    assert not verdict.passed
+    assert any(f"{one.rule}: {one.text}".startswith(text) for one in verdict.violations), verdict
+
+
+def test_a_vanished_replica_justifies_a_refusal_only_if_it_alone_could_acknowledge() -> None:
+    assert expect(REFUSAL).duty is Duty.MAY_REFUSE
+    for harmless in (
+        replace(REFUSAL, **ASYNC),
+        replace(REFUSAL, before=BEFORE | {"c": replace(OF_M, acknowledges=False)}),
+        replace(REFUSAL, scenario=replace(REFUSAL.scenario, wait_count=2)),
+    ):
+        assert expect(harmless).duty is Duty.FAIL_OVER
+
+
+def test_a_delayed_replica_justifies_a_refusal_only_if_it_is_ahead() -> None:
+    level = replace(FAILOVER, scenario=scenario(Condition.DELAYED), unaided=BEFORE)
+    assert expect(level).duty is Duty.FAIL_OVER
+    assert expect(replace(level, unaided=BEFORE | {"c": replace(OF_M, received=1)})).duty is Duty.MAY_REFUSE
+
+
+def test_a_set_up_error_is_no_pass() -> None:
+    assert not Verdict(Outcome.SETUP_ERROR, "").passed
+
+
+def test_the_last_command_of_a_refusal_is_run() -> None:
+    assert named_command("try `orchestray -c one`, or `orchestray -c two`; see `x`") == "orchestray -c two"
+    assert named_command("refused") == ""
