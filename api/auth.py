@@ -33,6 +33,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from api.access_tokens import COOKIE, token_in
 from services.config import Settings
+from services.host.lookups import Lookups
 from services.node.interface import Node
 from services.requests.errors import NodeError
 from services.topology.addresses import is_address, is_loopback
@@ -50,6 +51,7 @@ _PERMITTING_KEYS = (
 )
 PAGE_HEADER = "x-orchestray"
 """Must be in each POST. Browsers let another site send it only if we agree, which we never do."""
+_GROUP_LOOKUPS = Lookups("groups", threads=8)
 _GROUP_LOOKUP_SECONDS = 2.0
 _READONLY_USER = "readonly"
 
@@ -209,8 +211,8 @@ async def _has_power(settings: Settings, user: str) -> bool:
         return False
     try:
         # The name service may query a directory over the network.
-        groups = await asyncio.wait_for(asyncio.to_thread(_unix_groups, user), _GROUP_LOOKUP_SECONDS)
-    except asyncio.TimeoutError:
+        groups = await asyncio.wait_for(_GROUP_LOOKUPS.run(_unix_groups, user), _GROUP_LOOKUP_SECONDS)
+    except (asyncio.TimeoutError, OSError):
         return False
     return not groups.isdisjoint(settings.PowerAuthGroups)
 

@@ -80,12 +80,12 @@ def etcd(folder: Path) -> Iterator[str]:
 
 
 @contextmanager
-def zookeeper(folder: Path) -> Iterator[str]:
+def zookeeper(folder: Path, *, port: int = 0) -> Iterator[str]:
     """Its address."""
     java, jar = shutil.which("java"), Path("/usr/share/java/zookeeper.jar")
     if java is None or not jar.exists():
         pytest.skip("ZooKeeper is not here: install zookeeper and default-jre-headless")
-    port = free_port()
+    port = port or free_port()
     configuration = folder / "zoo.cfg"
     configuration.write_text(
         f"dataDir={folder / 'zookeeper'}\nclientPort={port}\nclientPortAddress=127.0.0.1\n"

@@ -17,6 +17,7 @@ from api.wire.codecs import key_to_wire
 from api.wire.instances import INSTANCE_TYPE
 from api.wire.json_types import Key
 from services.config import Settings, endpoint_matches
+from services.host.lookups import Lookups
 from services.requests.errors import UnknownInstanceError
 from services.topology.coordinates import (
     BinlogCoordinates,
@@ -128,13 +129,24 @@ async def downtimed(call: ToCall) -> Response:
     return bare(call.instances(sorted(_where(call, fits), key=order)))
 
 
+_LOOKUPS = Lookups("resolve-api", threads=4)
+
+
+async def _connect(host: str, port: int) -> asyncio.StreamWriter:
+    *others, last = [address[0] for _, address in await _LOOKUPS.addresses(host, port)]
+    for address in others:
+        with contextlib.suppress(OSError):
+            return (await asyncio.open_connection(address, port))[1]
+    return (await asyncio.open_connection(last, port))[1]
+
+
 @route(reads, "resolve/:host/:port", reply=Enveloped(Key))
 async def resolve(call: ToCall, host: str, port: str) -> Response:
     """Resolve the name and open a TCP connection."""
     key = call.key(host, port)
     limit_seconds = call.settings.MySQLConnectTimeoutSeconds
     try:
-        _, writer = await asyncio.wait_for(asyncio.open_connection(key.hostname, key.port), limit_seconds)
+        writer = await asyncio.wait_for(_connect(key.hostname, key.port), limit_seconds)
     except asyncio.TimeoutError:
         return call.error(f"{key} did not accept a connection within {limit_seconds} s")
     except (OSError, ValueError) as error:  # ValueError: the text is not a host name

@@ -194,8 +194,10 @@ async def _session(target: Target) -> AsyncIterator[aiohttp.ClientSession]:
     """
     import aiohttp
 
+    from services.host.http_connector import http_connector
+
     async with aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(force_close=True, ssl=target.tls or True),
+        connector=http_connector("forwarding", force_close=True, ssl=target.tls or True),
         headers={"User-Agent": "orchestray", "Accept-Encoding": "identity"},
         cookie_jar=aiohttp.DummyCookieJar(),
     ) as session:

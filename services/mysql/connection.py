@@ -15,10 +15,9 @@ import ssl
 import threading
 import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 import pymysql
 from pymysql.constants import CLIENT
@@ -26,7 +25,14 @@ from pymysql.cursors import DictCursor
 
 from services.mysql.errors import ConnectError, LostError, StatementError, connect_outcome
 from services.mysql.exchange import Exchange, NoReplyError
-from services.mysql.server_socket import await_greeting, connected_socket, ignore_outcome, os_error_text
+from services.mysql.server_socket import (
+    SERVER_THREADS,
+    Threads,
+    await_greeting,
+    connected_socket,
+    ignore_outcome,
+    os_error_text,
+)
 from services.mysql.text_protocol import PING, MalformedError, Refusal, Result, query_packet
 from services.topology.instance import CheckOutcome
 from services.topology.keys import InstanceKey
@@ -36,7 +42,6 @@ __all__ = ["Connection", "Login", "Row", "TlsFiles", "tls_context"]
 Row = dict[str, Any]
 T = TypeVar("T")
 
-_THREADS = ThreadPoolExecutor(max_workers=256, thread_name_prefix="mysql")
 _SECURE_TRANSPORT_REQUIRED = 3159
 _ACCESS_DENIED = 1045
 """Also returned for an account with REQUIRE SSL, whatever the password."""
@@ -81,6 +86,8 @@ def tls_context(files: TlsFiles) -> ssl.SSLContext:
 class Connection:
     """A logged-in connection. Not for concurrent use: one operation at a time."""
 
+    threads: ClassVar[Threads] = SERVER_THREADS
+
     def __init__(self, key: InstanceKey, raw: socket.socket, driver: Any) -> None:
         self.key = key
         self._raw = raw
@@ -119,7 +126,7 @@ class Connection:
         cls, key: InstanceKey, login: Login, tls: TlsFiles | None, deadline: float, timeout: float
     ) -> Connection:
         loop = asyncio.get_running_loop()
-        raw = await connected_socket(key, deadline, timeout)
+        raw = await connected_socket(key, deadline, timeout, cls.threads)
         try:
             await await_greeting(key, raw, deadline, timeout)
             options: dict[str, Any] = {"ssl": tls_context(tls)} if tls else {"ssl_disabled": True}
@@ -213,7 +220,7 @@ class Connection:
             with contextlib.suppress(OSError):  # it was closed: the driver will notice
                 self._socket().setblocking(True)
         self._busy = True
-        future = asyncio.get_running_loop().run_in_executor(_THREADS, self._in_thread, work)
+        future = asyncio.get_running_loop().run_in_executor(self.threads.driver, self._in_thread, work)
         future.add_done_callback(ignore_outcome)
         try:
             done, _ = await asyncio.wait({future}, timeout=timeout)

@@ -8,11 +8,10 @@ import secrets
 import socket
 import time
 from collections.abc import AsyncIterator, Callable
-from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 
 import structlog
 
+from services.host.lookups import Lookups
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError, StatementError
 from services.topology.instance import Instance
@@ -23,7 +22,7 @@ __all__ = ["OwnName", "is_other_server", "is_same_server", "resolved_name", "why
 
 _log = structlog.get_logger(__name__)
 
-_LOOKUPS = ThreadPoolExecutor(max_workers=16, thread_name_prefix="names")
+_LOOKUPS = Lookups("names", threads=16)
 _COMPARED_AGAIN_SECONDS = 600.0
 _UPTIME_SECONDS = 2
 _IDENTITY = (
@@ -39,14 +38,9 @@ async def resolved_name(host: str, method: str, *, timeout: float) -> str | None
     None if there is none, or no answer within ``timeout`` seconds.
     """
     work: Callable[[str], str | None] = {"cname": _canonical, "ip": _address}[method]
-    future = asyncio.get_running_loop().run_in_executor(_LOOKUPS, partial(work, host))
-    done, _ = await asyncio.wait({future}, timeout=timeout)
-    if not done:
-        future.add_done_callback(lambda late: late.cancelled() or late.exception())
-        return None
     try:
-        return future.result()
-    except (OSError, UnicodeError):
+        return await asyncio.wait_for(_LOOKUPS.run(work, host), timeout)
+    except (asyncio.TimeoutError, OSError, UnicodeError):
         return None
 
 

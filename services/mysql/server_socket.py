@@ -8,21 +8,39 @@ import ipaddress
 import os
 import socket
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from typing import Any
 
+from services.host.lookups import Lookups
 from services.mysql.errors import ConnectError
 from services.topology.instance import CheckOutcome
 from services.topology.keys import InstanceKey
 
-__all__ = ["await_greeting", "connected_socket", "ignore_outcome", "os_error_text", "speaks_http"]
+__all__ = [
+    "SERVER_THREADS",
+    "Threads",
+    "await_greeting",
+    "connected_socket",
+    "ignore_outcome",
+    "os_error_text",
+    "speaks_http",
+]
 
-_RESOLVERS = ThreadPoolExecutor(max_workers=16, thread_name_prefix="resolve")
-_DOUBTFUL_RESOLVERS = ThreadPoolExecutor(max_workers=8, thread_name_prefix="resolve-again")
-_doubtful: set[str] = set()
-"""Names that did not resolve. They have threads of their own, so that they do not delay the others."""
 _GREETING_PEEK_BYTES = 64
 _GREETING_VERSIONS = (0x09, 0x0A, 0xFF)  # protocol 9, 10, or an error packet
+
+
+class Threads:
+    """The threads for one kind of server, so that hanging proxies cannot use up those of MySQL servers."""
+
+    def __init__(self, name: str) -> None:
+        self.driver = ThreadPoolExecutor(max_workers=256, thread_name_prefix=name)
+        self.names = Lookups(f"resolve-{name}", threads=16)
+        self.doubtful_names = Lookups(f"resolve-{name}-again", threads=8)
+        self.doubtful: set[str] = set()
+        """Names that did not resolve. They have their own threads, so that they do not delay the others."""
+
+
+SERVER_THREADS = Threads("mysql")
 
 
 def ignore_outcome(future: asyncio.Future[Any]) -> None:
@@ -35,18 +53,22 @@ def os_error_text(error: OSError) -> str:
     return error.strerror or str(error) or type(error).__name__
 
 
-async def _addresses(key: InstanceKey, deadline: float) -> list[tuple[int, Any]]:
+async def _addresses(
+    key: InstanceKey, deadline: float, threads: Threads
+) -> list[tuple[socket.AddressFamily, Any]]:
     with contextlib.suppress(ValueError):
         ip = ipaddress.ip_address(key.hostname)
         family = socket.AF_INET if ip.version == 4 else socket.AF_INET6
         return [(family, (key.hostname, key.port))]
     loop = asyncio.get_running_loop()
-    lookup = partial(socket.getaddrinfo, key.hostname, key.port, type=socket.SOCK_STREAM)
-    resolvers = _DOUBTFUL_RESOLVERS if key.hostname in _doubtful else _RESOLVERS
-    future = loop.run_in_executor(resolvers, lookup)
+    resolvers = threads.doubtful_names if key.hostname in threads.doubtful else threads.names
+    future = asyncio.ensure_future(resolvers.addresses(key.hostname, key.port))
     future.add_done_callback(ignore_outcome)
-    done, _ = await asyncio.wait({future}, timeout=max(0.001, deadline - loop.time()))
-    _doubtful.add(key.hostname)
+    try:
+        done, _ = await asyncio.wait({future}, timeout=max(0.001, deadline - loop.time()))
+    finally:
+        future.cancel()
+    threads.doubtful.add(key.hostname)
     if not done:
         raise ConnectError(
             key, CheckOutcome.UNRESOLVED, f"the name {key.hostname!r} was not resolved in time: check the DNS"
@@ -58,14 +80,16 @@ async def _addresses(key: InstanceKey, deadline: float) -> list[tuple[int, Any]]
         raise ConnectError(
             key, CheckOutcome.UNRESOLVED, f"the name {key.hostname!r} does not resolve: {reason}"
         ) from None
-    _doubtful.discard(key.hostname)
-    return [(family, address) for family, _, _, _, address in found]
+    threads.doubtful.discard(key.hostname)
+    return found
 
 
-async def connected_socket(key: InstanceKey, deadline: float, timeout: float) -> socket.socket:
+async def connected_socket(
+    key: InstanceKey, deadline: float, timeout: float, threads: Threads = SERVER_THREADS
+) -> socket.socket:
     loop = asyncio.get_running_loop()
     failure: ConnectError | None = None
-    for family, address in await _addresses(key, deadline):
+    for family, address in await _addresses(key, deadline, threads):
         raw = socket.socket(family, socket.SOCK_STREAM)
         raw.setblocking(False)
         raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -11,6 +11,7 @@ from dataclasses import replace
 from services.config import Settings
 from services.mysql.connection import Connection, Login, Row, TlsFiles
 from services.mysql.errors import ConnectError, LostError, MySQLError, StatementError
+from services.mysql.server_socket import Threads
 from services.proxies.hostgroups import ONLINE, ServerRow
 from services.topology.instance import CheckOutcome
 from services.topology.keys import InstanceKey
@@ -24,6 +25,10 @@ _NAMED = ("hostgroup_id", "hostname", "port", "status", "weight", "comment")
 
 class ProxySQLError(Exception):
     """The text says what failed, and follows the proxy's name."""
+
+
+class _ProxyConnection(Connection):
+    threads = Threads("proxysql")
 
 
 class ProxySQLAdmin:
@@ -84,7 +89,9 @@ class ProxySQLAdmin:
         try:
             if self._connection is None or self._connection.closed:
                 is_kept = False
-                self._connection = await Connection.open(self._address, self._login(), timeout=_CALL_SECONDS)
+                self._connection = await _ProxyConnection.open(
+                    self._address, self._login(), timeout=_CALL_SECONDS
+                )
             return (await self._connection.query(sql, timeout=_CALL_SECONDS))[0]
         except StatementError as error:
             if may_be_missing and "no such table" in error.text:  # all of its errors have one number

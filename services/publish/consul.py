@@ -25,9 +25,11 @@ class Consul:
     async def _call(self, method: str, path: str, missing: Any = None, **more: Any) -> Any:
         import aiohttp
 
+        from services.host.http_connector import http_connector
+
         if self._session is None:
             headers = {"X-Consul-Token": self._token} if self._token else {}
-            self._session = aiohttp.ClientSession(headers=headers)
+            self._session = aiohttp.ClientSession(connector=http_connector("consul"), headers=headers)
         params = {**self._where, **more.pop("params", {})}
         return await call_json(
             self._session, method, f"{self._url}/v1/{path}", missing=missing, params=params, **more

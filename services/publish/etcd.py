@@ -32,8 +32,10 @@ class Etcd:
     async def _call(self, path: str, body: Mapping[str, Any]) -> Any:
         import aiohttp
 
+        from services.host.http_connector import http_connector
+
         if self._session is None:
-            self._session = aiohttp.ClientSession()
+            self._session = aiohttp.ClientSession(connector=http_connector("etcd"))
         failures = []
         for url in self._urls:
             try:

@@ -14,6 +14,7 @@ import signal
 import tempfile
 import time
 from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -22,6 +23,8 @@ __all__ = ["Limits", "ScriptResult", "StopReason", "never", "run_shell_text"]
 StopReason = Callable[[], str]
 """Called again and again while a script runs: why it is to end now; "" while it may go on."""
 
+_THREADS = ThreadPoolExecutor(max_workers=4, thread_name_prefix="hook-files")
+_WRITE_SECONDS = 10.0
 _GRACE_SECONDS = 1.0
 _KILLED_SECONDS = 5.0
 _CHECK_SECONDS = 0.02
@@ -124,13 +127,16 @@ async def run_shell_text(
     began, kept = time.monotonic(), _LimitedOutput(limits.output_bytes)
     script: Path | None = None
     try:
-        script = await asyncio.to_thread(_script, text)
+        writing = asyncio.get_running_loop().run_in_executor(_THREADS, _script, text)
+        script = await asyncio.wait_for(writing, _WRITE_SECONDS)
         output = _Output(kept)
         try:
             command = (interpreter, str(script), *arguments)
             failure = await _run(command, environment, limits, output)
         finally:
             output.close()
+    except asyncio.TimeoutError:
+        failure = f"cannot be started: its temporary file was not written within {_WRITE_SECONDS:g} s"
     except OSError as error:
         failure = f"cannot be started: {error.filename or interpreter}: {error.strerror}"
     finally:

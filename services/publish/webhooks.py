@@ -111,6 +111,8 @@ async def _post(address: str, message_id: str, body: bytes, policy: WebhookPolic
     """Why it failed, "" if it did not; and whether another try may succeed."""
     import aiohttp
 
+    from services.host.http_connector import http_connector
+
     host = _host_of(address)
     if not host:
         return "the address is no http:// or https:// URL", False
@@ -119,7 +121,7 @@ async def _post(address: str, message_id: str, body: bytes, policy: WebhookPolic
     limit = aiohttp.ClientTimeout(total=_TRY_SECONDS)
     try:
         async with (
-            aiohttp.ClientSession(timeout=limit) as session,
+            aiohttp.ClientSession(connector=http_connector("webhooks"), timeout=limit) as session,
             session.post(address, data=body, headers=headers, allow_redirects=False) as response,
         ):
             if 200 <= response.status < 300:
