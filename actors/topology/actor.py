@@ -128,6 +128,7 @@ class TopologyActor:
         """No witness could connect to this server, or that is withdrawn: analyse at once."""
         running = self._running
         running.servers.inventory.evidence.witnessed(master, time.monotonic(), failed=failed)
+        running.findings.remind(str(master))
         running.analyse()
 
     async def disputed(self, master: InstanceKey, facts: tuple[str, ...]) -> None:

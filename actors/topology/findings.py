@@ -86,6 +86,11 @@ class Findings:
         self._urgent.clear()
         self._reported = -1
 
+    def remind(self, cluster: str) -> None:
+        """Report this cluster's problems with the next analysis, even if they have not changed."""
+        if cluster in self._urgent:
+            self._urgent[cluster] = 0.0, self._urgent[cluster][1]
+
     def report(self, inventory: Inventory) -> None:
         """Report each cluster in which something is to be done to the Leader, at once and each second."""
         now = time.monotonic()
@@ -153,6 +158,8 @@ class Findings:
             if code == _NO_PROBLEM:
                 gap = finding.semi_sync_gap if finding is not None else ""
                 message = f"{key}: the failure is over, but {gap}" if gap else f"{key}: no problem any more"
+                if finding is not None and AnalysisCode.NO_WRITEABLE_MASTER in finding.structure_analysis:
+                    message = f"{key} is reachable, but read-only{reasons}"
             self._event("analysis", message, key, cluster.name)
 
     def _report_semi_sync(

@@ -133,9 +133,7 @@ class Coordinator:
         self._operations = Operations(self._states, observer.poll_again)
         self._ready = ReadySessions(settings)
         self._witnesses = Witnesses(store, settings, mandate, observer.event, self._states)
-        self._silent = SilentMasters(
-            SilenceContext(store, settings, observer, self._states, self._witnesses, self.consider)
-        )
+        self._silent = SilentMasters(SilenceContext(store, settings, observer, self._states, self._witnesses))
         runner = HookRunner(
             lambda: hook_policy(settings()),
             lambda name, alias: hook_policy(settings_for(settings(), name, alias)),

@@ -44,7 +44,9 @@ _HEAD_START_SECONDS = 0.15
 """Of the first witness: if it connects, the others are left alone."""
 _MARGIN_SECONDS = 0.1
 _PAUSE_SECONDS = 5.0
-"""Between tests by witnesses, and between renewals of their result."""
+"""After a witness has connected, and between renewals of a result."""
+_RETRY_SECONDS = 1.5
+"""After a test that gave no evidence."""
 _STALE_SECONDS = 5.0
 """Topology reports a silent master each second."""
 
@@ -55,7 +57,7 @@ class SilenceObserver(Protocol):
     def poll_again(self, key: InstanceKey) -> None: ...
 
     def witnessed(self, master: InstanceKey, failed: bool = True) -> None:
-        """No witness could connect to this master; ``failed=False`` withdraws that."""
+        """Record whether the witnesses of this master failed, and have its cluster considered at once."""
         ...
 
 
@@ -66,7 +68,6 @@ class SilenceContext:
     observer: SilenceObserver
     states: ClusterStates
     witnesses: Witnesses
-    reconsider: Callable[[ClusterView], object]
 
 
 class Silence:
@@ -146,8 +147,7 @@ class Silence:
             self._concluded_at = time.monotonic()
             if self._is_confirmed:
                 self._report(f"{self.master.key} is dead: no replica receives from it or can connect to it")
-                context.observer.witnessed(self.master.key)
-            context.reconsider(self._view)
+            context.observer.witnessed(self.master.key, self._is_confirmed)
 
     def _alive(self, sign: str) -> None:
         self._since, self._concluded_at = time.monotonic(), -math.inf
@@ -214,7 +214,7 @@ class Silence:
         )
         failed = [report for report in reports if report.found is Found.DEAD]
         self._is_confirmed = any(report.was_restarted or not is_contested for report in failed)
-        self._not_before = time.monotonic() + (0.0 if self._is_confirmed else _PAUSE_SECONDS)
+        self._not_before = time.monotonic() + (0.0 if self._is_confirmed else _RETRY_SECONDS)
         self._concluded_at, self._was_alive = -math.inf, False
         found = "; ".join(report.text for report in reports) or "no reachable replica has a running IO thread"
         self._report(f"{self.master.key} is unreachable, testing whether it hangs: {found}")
