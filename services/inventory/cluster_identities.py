@@ -21,7 +21,7 @@ from services.store.clusters import ClusterRecord
 from services.store.errors import StoreError
 from services.store.store import Store
 from services.store.times import utc_now
-from services.topology.external_changes import has_another_master, has_rejoined
+from services.topology.external_changes import another_master, has_rejoined
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import AuditEntry, DeposedMaster, ReportEvent
 from services.topology.tree import ClusterIdentity, Topology, roots_without_identity
@@ -162,8 +162,9 @@ class ClusterIdentities:
                 await self._end_deposal(one, record.master_key)
         for cluster in topology.clusters:
             record = self._records.get(cluster.id)
-            if record is not None and has_another_master(topology, cluster, record.master_key):
-                await self._change_master(record, cluster.master_key)
+            master = another_master(topology, cluster, record.master_key) if record is not None else None
+            if record is not None and master is not None and master not in self.deposed_keys:
+                await self._change_master(record, master)
 
     async def _end_deposal(self, deposed: DeposedMaster, master: InstanceKey) -> None:
         message = f"{deposed.key} replicates from {master} and is read-only: it is not deposed any more"

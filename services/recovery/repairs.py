@@ -83,7 +83,7 @@ class Repairs:
     def _why_not(self, view: ClusterView, finding: ReplicationAnalysis) -> WhyNot | None:
         if not view.cluster.id:
             return _NO_ID
-        if any(one.actionable and replaces_master(view, one) for one in view.findings):
+        if _master_has_failed(view):
             return _MASTER_FIRST
         settings = settings_for(self._settings(), view.cluster.name, view.cluster.alias)
         why = (
@@ -227,12 +227,24 @@ def _switched_off(finding: ReplicationAnalysis, settings: Settings) -> WhyNot | 
     )
 
 
+def _master_has_failed(view: ClusterView) -> bool:
+    """Also if co-masters swapped roles so recently that the read-only one is still recorded as the master."""
+    master = view.instance(view.cluster.master_key)
+    is_passive = master is not None and master.read_only
+    return any(
+        replaces_master(view, one)
+        or (is_passive and one.recovery is RecoveryKind.DEAD_CO_MASTER and not one.is_read_only)
+        for one in view.findings
+        if one.actionable
+    )
+
+
 def _still(view: ClusterView, finding: ReplicationAnalysis) -> ReplicationAnalysis:
     """The same failure as it is seen now."""
     key = finding.analyzed_instance_key
+    if _master_has_failed(view):
+        raise RecoveryRefusedError(str(_MASTER_FIRST))
     for one in view.findings:
-        if one.actionable and replaces_master(view, one):
-            raise RecoveryRefusedError(str(_MASTER_FIRST))
         if one.analyzed_instance_key == key and one.actionable and one.recovery is finding.recovery:
             return one
     raise RecoveryRefusedError(f"{finding.analysis} of {key} is over")

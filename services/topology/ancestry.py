@@ -46,9 +46,9 @@ def trees(
 ) -> Iterator[list[TreePlace]]:
     """Each known instance in exactly one tree; the top first, sources before those below them.
 
-    A ring is a tree too. Its top is the first of it that is one of ``masters``, else the one that it
-    was named after before, else the smallest key. An unread server that no server replicates from is
-    below the one that lists it among its replicas.
+    A ring is a tree too. Its top is the first of it that is one of ``masters``, else a writable one: the
+    one that it was named after before, else the smallest key. An unread server that no server replicates from
+    is below the one that lists it among its replicas.
     """
     parents = {key: _parent(instance, known) for key, instance in known.items()}
     parents.update(_listed(known, {*masters, *parents.values()}))
@@ -115,8 +115,7 @@ def _top_of_ring(
     ring: tuple[InstanceKey, ...], known: Mapping[InstanceKey, Instance], masters: Collection[InstanceKey]
 ) -> InstanceKey:
     names = {known[key].cluster_name for key in ring}
-    before = (key for key in ring if str(key) in names)
-    return next((key for key in ring if key in masters), None) or next(before, ring[0])
+    return min(ring, key=lambda key: (key not in masters, known[key].read_only, str(key) not in names, key))
 
 
 def ancestry_of(place: TreePlace, ancestries: Mapping[InstanceKey, tuple[str, ...]]) -> tuple[str, ...]:

@@ -1,7 +1,8 @@
 """Changes of a cluster that people or other tools made, as its topology shows them. Pure.
 
 A deposed master has *rejoined* when it replicates, directly or not, from the cluster's master, and is
-read-only. A cluster has *another master* when the one that it had was made a replica below it.
+read-only. A cluster has *another master* when the one that it had was made a replica below it, or when
+co-masters have swapped roles.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.tree import Cluster, Topology
 
-__all__ = ["has_another_master", "has_rejoined"]
+__all__ = ["another_master", "has_rejoined"]
 
 
 def has_rejoined(topology: Topology, key: InstanceKey, master: InstanceKey) -> bool:
@@ -19,7 +20,29 @@ def has_rejoined(topology: Topology, key: InstanceKey, master: InstanceKey) -> b
     return instance is not None and instance.read_only and _receives_from(topology, instance, master)
 
 
-def has_another_master(topology: Topology, cluster: Cluster, master: InstanceKey) -> bool:
+def another_master(topology: Topology, cluster: Cluster, master: InstanceKey) -> InstanceKey | None:
+    """The server that has taken the place of the recorded ``master``, if any."""
+    if _was_made_a_replica(topology, cluster, master):
+        return cluster.master_key
+    return _writable_co_master(topology, master) if cluster.master_key == master else None
+
+
+def _writable_co_master(topology: Topology, master: InstanceKey) -> InstanceKey | None:
+    """The only writable server in the ring of a read-only master. It may have died since its last poll."""
+    ring: dict[InstanceKey, Instance] = {}
+    here = topology.instances.get(master)
+    if here is None or not here.read_only:
+        return None
+    while here is not None and here.key not in ring:
+        ring[here.key] = here
+        here = topology.instances.get(here.master_key)
+    if here is None or here.key != master or not any(one.is_last_check_valid for one in ring.values()):
+        return None
+    writable = [key for key, one in ring.items() if not one.read_only]
+    return writable[0] if len(writable) == 1 else None
+
+
+def _was_made_a_replica(topology: Topology, cluster: Cluster, master: InstanceKey) -> bool:
     """Whether ``master``, which the cluster had, replicates now from one that is reachable and writable."""
     top, had = topology.instances.get(cluster.master_key), topology.instances.get(master)
     if top is None or had is None or top.key == master or cluster.is_fragment:

@@ -6,8 +6,8 @@
 Names, depths, aliases, ancestry and problems are those of orchestrator, except for this:
 
 * The whole tree is computed at once; in orchestrator a change moves down one level with each poll.
-* In a ring of any length the top is the server that an identity names as master, else the one
-  that the ring was named after before, else the smallest key.
+* In a ring of any length the top is the server that an identity names as master, else a writable one: the
+  one that the ring was named after before, else the smallest key.
 * Several replicas of one unknown master are one cluster, named after that master.
 * A cluster has an identity that it keeps when its master changes. The servers that stay below a deposed
   master are a *fragment*: a cluster of its own, with the same id.
