@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 
+from services.execution.applier_progress import Progress
 from services.execution.environment import Environment
 from services.execution.errors import NoProgressError, StepFailedError
 from services.execution.relay_logs import TORN_STOP_SECONDS, channel_of, is_torn
@@ -29,6 +30,7 @@ _PAGES = 40
 async def wait_relay_log_executed(step: Step, env: Environment, session: ActingSession) -> None:
     """Until all that is complete in the relay log is executed, as long as the applier makes progress."""
     started, progress_at, last, pause = False, time.monotonic(), "", env.timing.poll
+    progress = Progress(session, env.timing.no_progress)
     while True:
         channel = await channel_of(session)
         if channel is None:
@@ -47,7 +49,7 @@ async def wait_relay_log_executed(step: Step, env: Environment, session: ActingS
             last, progress_at = applied, now
         elif now - progress_at > _STANDS_STILL_SECONDS and not await _transaction_left(session, channel):
             return
-        elif now - progress_at > env.timing.no_progress:
+        if await progress.has_ended(applied):
             raise NoProgressError(step, f"its applier made no progress for {env.timing.no_progress:g} s")
         await asyncio.sleep(pause)
         pause = min(pause * 1.5, env.timing.poll * 10)

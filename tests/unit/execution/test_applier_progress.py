@@ -15,22 +15,23 @@ from services.mysql.session import ActingSession
 PATIENCE = 0.05
 
 
-class Changing:
-    """A session on a server whose rows change all the time."""
+class Busy:
+    """A session on a server with a busy applier. A hanging disk cannot be had from a real one."""
 
-    def __init__(self, *, several_sources: bool) -> None:
+    def __init__(self, *, several_sources: bool, step: int) -> None:
         self.several_sources = several_sources
-        self._rows = count()
+        self._work = count(step=step)
 
-    async def read(self, _: str) -> list[dict[str, Any]]:
-        return [{"Value": next(self._rows)}]
+    async def read_all(self, *_: str) -> list[list[dict[str, Any]]]:
+        thread = {"Id": 1, "User": "system user", "Command": "Query", "State": "updating"}
+        return [[thread], [], [{"Value": next(self._work)}]]
 
 
-@pytest.mark.parametrize(("several", "ends"), [(False, False), (True, True)])
-async def test_rows_that_another_source_may_change_count_for_some_time_only(
-    several: bool, ends: bool
+@pytest.mark.parametrize(("several", "step", "ends"), [(False, 1, False), (True, 1, True), (False, 0, True)])
+async def test_a_thread_that_may_hang_or_be_another_channels_counts_for_some_time_only(
+    several: bool, step: int, ends: bool
 ) -> None:
-    progress = Progress(cast("ActingSession", Changing(several_sources=several)), PATIENCE)
+    progress = Progress(cast("ActingSession", Busy(several_sources=several, step=step)), PATIENCE)
     began, ended = time.monotonic(), False
     while not ended and time.monotonic() - began < PATIENCE * 20:
         ended = await progress.has_ended("binlog.000001:4")
