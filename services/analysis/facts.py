@@ -122,6 +122,15 @@ class Facts:
         return self.is_master and self.is_valid
 
     @property
+    def is_read_only_master(self) -> bool:
+        """Of co-masters: the cluster's master, if no reachable one is writable."""
+        if not self.instance.is_co_master:
+            return self.is_master and self.instance.read_only
+        others = (one for one in self.replicas if one.is_co_master and one.is_last_check_valid)
+        is_top = self.instance.replication_depth == 0
+        return is_top and self.instance.read_only and all(one.read_only for one in others)
+
+    @property
     def is_lost_co_master(self) -> bool:
         return self.is_co_master and not self.is_valid
 

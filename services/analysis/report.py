@@ -10,6 +10,7 @@ from services.analysis.codes import AnalysisCode, Emergency, RecoveryKind
 from services.analysis.evidence import weigh
 from services.analysis.facts import Facts, observe
 from services.analysis.living_masters import more_exact
+from services.analysis.outages import way_out
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.problems import NO_PROBLEM, Problem, as_disputed, problem_of
 from services.analysis.semi_sync import semi_sync_gap
@@ -300,6 +301,8 @@ def _entry(
     instance = facts.instance
     details = _cluster_details(instance, topology, policy)
     verdict = weigh(problem, facts, failed_witness, details.is_fragment)
+    is_top = str(instance.key) == details.cluster_name and not details.is_fragment
+    way = way_out(facts) if is_top and not verdict.actionable and not facts.is_group_member else ""
     is_replicas_downtimed = problem.is_skipped_with_replicas and facts.count_downtimed == facts.count_replicas
     return ReplicationAnalysis(
         analyzed_instance_key=instance.key,
@@ -354,7 +357,7 @@ def _entry(
         max_replica_gtid_errant=facts.max_gtid_errant,
         is_read_only=instance.read_only,
         actionable=verdict.actionable,
-        reasons=(*verdict.reasons, *problem.facts, *gaps.texts),
+        reasons=(*verdict.reasons, *problem.facts, *gaps.texts, *filter(None, [way])),
         emergency=problem.emergency,
         is_detected=problem.is_detected and not instance.maintenance,
         recovery=problem.recovery,

@@ -49,7 +49,7 @@ STRUCTURE_PROBLEMS: tuple[tuple[AnalysisCode, Callable[[Facts], bool]], ...] = (
         lambda f: f.count_replicas > 0 and not f.min_gtid_mode == f.instance.gtid_mode == f.max_gtid_mode,
     ),
     (AnalysisCode.ERRANT_GTID, lambda f: f.max_gtid_errant != ""),
-    (AnalysisCode.NO_WRITEABLE_MASTER, lambda f: f.is_master and f.instance.read_only),
+    (AnalysisCode.NO_WRITEABLE_MASTER, lambda f: f.is_read_only_master),
     (
         AnalysisCode.NOT_ENOUGH_VALID_SEMI_SYNC_REPLICAS,
         lambda f: (

@@ -48,7 +48,7 @@ def test_other_failures_of_a_check_are_no_evidence(outcome: CheckOutcome) -> Non
     entry = finding("m", master, server("a", "m", CANNOT_CONNECT))
     assert entry.analysis.value == "DeadMaster"
     assert not entry.actionable
-    assert entry.reasons[-1] == (
+    assert entry.reasons[-2] == (
         "not acted upon: a connection that is refused or goes unanswered was not seen"
         f" (last check: {outcome.value})"
     )
@@ -65,7 +65,7 @@ def test_a_receiver_that_was_answered_is_evidence_of_nothing(errno: int) -> None
     entry = finding("m", server("m", "", LOST), server("a", "m", CANNOT_CONNECT, last_io_errno=errno))
     assert entry.analysis.value == "DeadMaster"
     assert not entry.actionable
-    assert "not acted upon: no replica seen since has its receiver in a network error" in entry.reasons[-1]
+    assert "not acted upon: no replica seen since has its receiver in a network error" in entry.reasons[-2]
 
 
 @pytest.mark.parametrize("misfortune", [RECEIVER_STOPPED, APPLIER_STOPPED])
@@ -111,7 +111,7 @@ def test_a_receiver_that_receives_means_alive_though_its_applier_is_stopped() ->
     entry = finding("m", *servers)
     assert entry.analysis.value == "DeadMaster"
     assert not entry.actionable
-    assert entry.reasons[-1] == "not acted upon: b:3306 still receives"
+    assert entry.reasons[-2] == "not acted upon: b:3306 still receives"
 
 
 def test_a_failed_witness_stands_for_receivers_that_still_believe() -> None:
