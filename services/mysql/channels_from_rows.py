@@ -23,6 +23,7 @@ __all__ = [
     "apply_replica_status",
     "channel_of",
     "default_channel",
+    "filters_in",
 ]
 
 _FILTERS = (
@@ -96,6 +97,8 @@ def _shown(channels: list[Row]) -> Row | None:
 def channel_of(row: Row, own_id: int | None = None) -> Channel:
     """From one row with modern column names. ``own_id`` is the server's id if it has no other channel."""
     behind = row.get("Seconds_Behind_Source")
+    by_server = ("Replicate_Ignore_Server_Ids",) if _ignores_servers(row, own_id) else ()
+    filters = filters_in(row, (*_FILTERS, *by_server))
     return Channel(
         name=_name(row),
         master_key=InstanceKey(str(row["Source_Host"]), int(row["Source_Port"])),
@@ -116,7 +119,8 @@ def channel_of(row: Row, own_id: int | None = None) -> Channel:
         gtid_io_pos=text(row.get("Gtid_IO_Pos")),
         using_oracle_gtid=str(row.get("Auto_Position", 0)) == "1",
         using_mariadb_gtid=str(row.get("Using_Gtid", "No")) != "No",
-        has_replication_filters=any(row.get(name) for name in _FILTERS) or _ignores_servers(row, own_id),
+        has_replication_filters=bool(filters),
+        replication_filters=filters,
         seconds_behind_master=None if behind is None else max(0, int(behind)),
         sql_delay_seconds=int(row.get("SQL_Delay") or 0),
         allow_tls=row.get("Source_SSL_Allowed") == "Yes",
@@ -165,6 +169,12 @@ def apply_gtid_assignment(instance: Instance, names: Collection[str]) -> Instanc
 
 def _name(row: Row) -> str:
     return text(row.get("Channel_Name", row.get("Connection_name")))
+
+
+def filters_in(row: Row, columns: Sequence[str]) -> str:
+    """The rules in these columns, as a text that does not depend on their order."""
+    rules = ((name, re.findall(r"\([^)]*\)|[^,]+", text(row[name]))) for name in columns if row.get(name))
+    return "; ".join(f"{name}={','.join(sorted(map(str.strip, values)))}" for name, values in rules)
 
 
 def _ignores_servers(row: Row, own_id: int | None) -> bool:

@@ -7,7 +7,12 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from services.mysql.channels_from_rows import apply_ciphersuites, apply_gtid_assignment, apply_replica_status
+from services.mysql.channels_from_rows import (
+    apply_ciphersuites,
+    apply_gtid_assignment,
+    apply_replica_status,
+    filters_in,
+)
 from services.mysql.column_values import named_values, text
 from services.mysql.connection import Row
 from services.mysql.instance_from_rows import apply_group, apply_semi_sync, apply_settings, apply_variables
@@ -111,7 +116,8 @@ def _only_uptime(before: list[Row], after: list[Row]) -> int | None:
 def with_log(instance: Instance, log: list[Row]) -> Instance:
     """``instance`` with the end of its binary log."""
     end = BinlogCoordinates(str(log[0]["File"]), int(log[0]["Position"])) if log else NO_COORDINATES
-    return with_fields(instance, {"self_coordinates": end})
+    filters = filters_in(log[0], ("Binlog_Do_DB", "Binlog_Ignore_DB")) if log else ""
+    return with_fields(instance, {"self_coordinates": end, "binlog_filters": filters})
 
 
 def _replicas(key: InstanceKey, answers: Answers, policy: DiscoveryPolicy) -> dict[str, Any]:

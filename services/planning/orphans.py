@@ -110,8 +110,39 @@ def _can_adopt(sibling: Instance, failed: Instance, servers: Servers) -> bool:
         and sibling.log_replica_updates_enabled
         and sibling.promotion_rule != "must_not"
         and not servers.ignores(sibling.key)
-        and sibling.has_replication_filters == failed.has_replication_filters
+        and not sibling.is_downtimed
+        and (sibling.replication_lag_seconds or 0) <= servers.policy.reasonable_maintenance_lag_seconds
     )
+
+
+def _check_passes_on(target: Instance, failed: Instance) -> None:
+    """The target must apply what it receives. The master's own channel, to a co-master, does not matter."""
+    is_partner = (target.master_key, failed.master_key) == (failed.key, target.key)
+    is_master = not target.is_replica or is_partner or (target.is_co_master and not target.read_only)
+    if is_master or target.is_group_member:
+        return
+    if target.sql_delay_seconds:
+        raise RefusedError(f"{target.key} is a delayed replica")
+    if target.applier_state is not ThreadState.RUNNING or target.receiver_state is ThreadState.STOPPED:
+        raise RefusedError(f"replication is stopped or broken on {target.key}")
+
+
+def _check_filters(orphan: Instance, failed: Instance, target: Instance) -> None:
+    """The orphan must get the same data as before, whatever ``VerifyReplicationFilters`` says.
+
+    With less it silently misses rows. With more it breaks on tables that it does not have.
+    """
+    is_upstream = target.key == failed.master_key
+    rules, logged = _filters(failed), failed.binlog_filters
+    gets_no_less = is_upstream or (_filters(target) in ("", rules) and target.binlog_filters in ("", logged))
+    gets_no_more = rules in ("", _filters(target), _filters(orphan)) and logged in ("", target.binlog_filters)
+    if not (gets_no_less and gets_no_more):
+        raise RefusedError(f"{target.key} and {failed.key} have different replication filters")
+
+
+def _filters(one: Instance) -> str:
+    """Filters that were stored without their rules equal no others."""
+    return (one.replication_filters or f"unknown on {one.key}") if one.has_replication_filters else ""
 
 
 def _preference(sibling: Instance, failed: Instance, servers: Servers) -> tuple[object, ...]:
@@ -132,6 +163,10 @@ def _plan(failed: Instance, servers: Servers, targets: _Targets, before: Rounds)
     for orphan in _orphans(failed, servers):
         if not orphan.is_last_check_valid:
             reasons[orphan.key] = f"it does not answer: {orphan.last_check_error or 'not polled yet'}"
+        elif orphan.last_sql_errno:
+            reasons[orphan.key] = f"its SQL thread stopped with error {orphan.last_sql_errno}"
+        elif orphan.receiver_state is ThreadState.STOPPED and not orphan.last_io_errno:
+            reasons[orphan.key] = "its IO thread was stopped"
         elif isinstance(step := round_.move(orphan, targets.near), Step):
             steps.append(step)
         else:
@@ -187,8 +222,11 @@ class _Round:
         reason = self.before.failed.get((orphan.key, target.key))
         if reason is not None:
             raise RefusedError(f"it could not follow {target.key}: {reason}")
+        _check_passes_on(target, self.failed)
+        _check_filters(orphan, self.failed, target)
         if uses_gtid(orphan) or self.failed.is_last_check_valid:
-            return single_move(orphan, target, self.servers.how(orphan, target))
+            step = single_move(orphan, target, self.servers.how(orphan, target))
+            return step if orphan.applier_state is ThreadState.RUNNING else replace(step, threads="receiver")
         return _by_position(orphan, self.failed, target, self.servers.policy)
 
     def first_of(self, orphans: Sequence[Instance], targets: Sequence[Instance]) -> Step | None:

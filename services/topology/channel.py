@@ -74,6 +74,7 @@ class Channel:
     using_oracle_gtid: bool = False
     using_mariadb_gtid: bool = False
     has_replication_filters: bool = False
+    replication_filters: str = ""  # in a normal form, for comparison
     numbers_anonymous: bool = False
     """It assigns GTIDs to transactions that have none (ASSIGN_GTIDS_TO_ANONYMOUS_TRANSACTIONS)."""
     seconds_behind_master: int | None = None

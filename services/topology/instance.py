@@ -136,6 +136,8 @@ class Instance:
     using_mariadb_gtid: bool = False
     using_pseudo_gtid: bool = False
     has_replication_filters: bool = False
+    replication_filters: str = ""  # in a normal form, for comparison
+    binlog_filters: str = ""  # the same for binlog-do-db and binlog-ignore-db
     seconds_behind_master: int | None = None
     replication_lag_seconds: int | None = None
     sql_delay_seconds: int = 0

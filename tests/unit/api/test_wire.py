@@ -76,6 +76,8 @@ NOT_ON_THE_WIRE = {
     "gtid_slave_pos",
     "gtid_io_pos",
     "master_server_id",
+    "replication_filters",
+    "binlog_filters",
     "semi_sync_master_wait_point",
     "semi_sync_master_wait_no_replica",
     "semi_sync_master_no_tx",

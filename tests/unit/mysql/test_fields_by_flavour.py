@@ -60,6 +60,7 @@ SERVERS_OF_FIELD: dict[str, frozenset[str] | set[str]] = {
     "master_uuid": EVERYWHERE,
     "master_server_id": EVERYWHERE,
     "has_replication_filters": EVERYWHERE,
+    "replication_filters": EVERYWHERE,
     "master_key": EVERYWHERE,
     "source_host": EVERYWHERE,
     "seconds_behind_master": EVERYWHERE,

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from services.planning.move_checks import Servers, nobody
 from services.planning.operation import OperationPlan
 from services.planning.orphans import (
@@ -28,7 +30,7 @@ DEAD: dict[str, Any] = {
 
 def orphan(name: str, executed: str = "m:1-5", **facts: Any) -> Instance:
     """A replica of the dead ``x``."""
-    return replica(name, executed, **{"master_key": key("x"), **facts})
+    return replica(name, executed, **{"master_key": key("x"), "receiver_state": ThreadState.OTHER, **facts})
 
 
 def intermediate(**facts: Any) -> Instance:
@@ -202,3 +204,45 @@ def test_those_of_a_group_member_go_to_another_that_is_online() -> None:
     assert told(plan) == ["move d > a"]
     none = plan_for_group_member(key("x"), servers(member("x", **DEAD), orphan("d")))
     assert left(none) == {"d": "no server can take the place of x:3306"}
+
+
+def filtered(rules: str) -> dict[str, Any]:
+    return {"has_replication_filters": bool(rules), "replication_filters": rules}
+
+
+@pytest.mark.parametrize(
+    ("dead", "sibling", "own", "source"),
+    [
+        ("app", "mail", "app", "m"),
+        ("app", "app", "", "a"),
+        ("app", "", "app", "a"),
+        ("", "app", "", "m"),
+        ("app", "", "", ""),
+    ],
+)
+def test_an_orphan_gets_the_same_data_as_before(dead: str, sibling: str, own: str, source: str) -> None:
+    family = intermediate(**filtered(dead)), replica("a", **RUNNING, **filtered(sibling))
+    plan = plan_for_intermediate(key("x"), servers(master(), *family, orphan("c", **filtered(own))))
+    assert told(plan) == ([f"move c > {source}"] if source else [])
+    assert source or "different replication filters" in left(plan)["c"]
+
+
+@pytest.mark.parametrize(
+    "flaw",
+    [
+        filtered("app"),
+        {"binlog_filters": "app"},
+        {"sql_delay_seconds": 5},
+        {"applier_state": ThreadState.STOPPED},
+    ],
+)
+def test_no_orphan_follows_a_sibling_or_an_orphan_that_holds_data_back(flaw: dict[str, Any]) -> None:
+    flawed = replica("a", **RUNNING, **flaw), orphan("b", **flaw), orphan("c", **flaw)
+    plan = plan_for_intermediate(key("x"), servers(master(), intermediate(), *flawed))
+    assert told(plan) == ["move b > m", "move c > m"]
+
+
+@pytest.mark.parametrize("flaw", [{"last_sql_errno": 1062}, {"receiver_state": ThreadState.STOPPED}])
+def test_a_broken_or_stopped_orphan_is_reported(flaw: dict[str, Any]) -> None:
+    plan = plan_for_intermediate(key("x"), servers(master(), intermediate(), orphan("c", **flaw)))
+    assert (told(plan), list(left(plan))) == ([], ["c"])
