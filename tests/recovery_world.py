@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -20,6 +20,7 @@ from services.mysql.connection import Login
 from services.mysql.dialect import modern_columns
 from services.mysql.poll import PolledServer
 from services.planning.candidates import PromotionPolicy
+from services.planning.frozen import indirect_replicas
 from services.planning.plan import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
@@ -220,6 +221,22 @@ class World:
     def stop_appliers(self, *servers: MySQLServer) -> None:
         side_by_side(lambda server: server.execute("STOP REPLICA SQL_THREAD"), servers or self.replicas)
 
+    @staticmethod
+    def block_applier(server: MySQLServer, lock: str = "LOCK TABLES app.t READ") -> ExitStack:
+        """Its SQL thread runs, but waits until the result is closed."""
+        held = ExitStack()
+        held.enter_context(server.root()).query(lock)
+        return held
+
+    def lag_until_drained(self, server: MySQLServer) -> None:
+        """What it receives stays in its relay log until a recovery waits for it."""
+        held = self.block_applier(server)
+
+        async def release() -> None:
+            held.close()
+
+        self.journal.at(StepKind.DRAIN, JournalPhase.INTENT, release)
+
     def only_receives(self, chosen: MySQLServer) -> None:
         """From now on the master's transactions reach one replica only."""
         others = [server for server in self.replicas if server is not chosen]
@@ -241,7 +258,9 @@ class World:
             await polled.connection.close()
         observation = Observation(key=server.key, outcome=CheckOutcome.OK, instance=instance)
         known = self.seen.get(server.key)
-        return merge(known, observation, now=100.0, utc="2026-11-23T08:00:00Z")
+        return replace(
+            merge(known, observation, now=100.0, utc="2026-11-23T08:00:00Z"), is_last_check_valid=True
+        )
 
     def register(self, server: MySQLServer, **registrations: Any) -> None:
         self.seen[server.key] = replace(self.seen[server.key], **registrations)
@@ -275,7 +294,8 @@ class World:
         env = self.environment()
         try:
             work = DeadMasterRecovery(env, "c", self.master.key)
-            running = work.run(failed, replicas, policy or PromotionPolicy())
+            below = indirect_replicas(failed, self.seen.values())
+            running = work.run(failed, replicas, policy or PromotionPolicy(), below=below)
             return await asyncio.wait_for(running, patience_seconds)
         finally:
             await env.sessions.close()
@@ -309,6 +329,7 @@ class World:
         *,
         rows: Iterable[int] = (),
         lost: Iterable[MySQLServer] = (),
+        stopped: Iterable[MySQLServer] = (),
         patience_seconds: float = 10,
     ) -> MySQLServer:
         """One server is writable, all others that are not lost replicate from it, nothing is missing."""
@@ -320,6 +341,10 @@ class World:
         assert promoted.query("SHOW REPLICA STATUS") == []
         left = lost_keys | {promoted.key}
         others = [server for server in self.replicas if server.key not in left]
+        for server in stopped:
+            if server is not promoted:
+                assert state_of(server)["applies"] == "No", f"the SQL thread of {server} was started"
+                server.execute("START REPLICA SQL_THREAD")
         for server in others:
             wait_until(lambda server=server: follows(server, promoted), describe=f"{server} follows")
         if rows:

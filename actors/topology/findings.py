@@ -12,6 +12,7 @@ from actors.packed import packed
 from services.analysis import AnalysisCode, AnalysisPolicy, ReplicationAnalysis
 from services.analysis.excluded_clusters import uncovered
 from services.inventory.inventory import Inventory
+from services.planning.acknowledgers import still_connected
 from services.recovery.cluster_view import ClusterView
 from services.requests.errors import NodeError
 from services.topology.earlier_failover import possible_successors
@@ -126,6 +127,9 @@ class Findings:
         silent = master is not None and master.last_check_outcome.is_silence
         if master is not None and silent and topology.replicas_of(master.key):
             urgent = (*urgent, (master.key, master.last_check_outcome.value))
+        if master is not None and master.departures:
+            absent = still_connected(master, topology.replicas_of(master.key))
+            urgent = (*urgent, *((one.key, "absent") for one in absent))
         reported_at, reported = self._urgent.get(cluster.name, (0.0, ()))
         if urgent == reported and (not urgent or now - reported_at < _REMIND_SECONDS):
             return
@@ -157,6 +161,13 @@ class Findings:
             message = f"{code}: {key}{reasons}"
             if code == _NO_PROBLEM:
                 gap = finding.semi_sync_gap if finding is not None else ""
+                if (
+                    finding is not None
+                    and finding.is_master
+                    and finding.is_read_only
+                    and not cluster.is_fragment
+                ):
+                    gap = f"it is read-only: allow writes with `orchestray -c set-writeable -i {key}`"
                 message = f"{key}: the failure is over, but {gap}" if gap else f"{key}: no problem any more"
                 if finding is not None and AnalysisCode.NO_WRITEABLE_MASTER in finding.structure_analysis:
                     message = f"{key} is reachable, but read-only{reasons}"
@@ -170,6 +181,8 @@ class Findings:
         if master is None or not master.is_last_check_valid:
             return
         gap = finding.semi_sync_gap if finding is not None else ""
+        if not gap and master.semi_sync_master_enabled and not master.semi_sync_unbroken:
+            return  # it is not lossless before the replicas have caught up
         state = gap or (_LOSSLESS if master.semi_sync_master_enabled else "")
         before = self._semi_sync.reported(master.key)
         if self._semi_sync.changed(master.key, state, time.monotonic()) is None:

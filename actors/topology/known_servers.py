@@ -123,7 +123,7 @@ class KnownServers:
                 await asyncio.wait_for(self._polled.wait(), left)
 
     async def act_on(self, changes: Changes) -> None:
-        self.store_sync.save(changes.polled, moved=changes.moved)
+        self.store_sync.save((*changes.polled, *changes.tracked), moved=changes.moved)
         for key, note in changes.messages:
             cluster = self.now().cluster_of(key)
             self._event("check", note, key, cluster.name if cluster is not None else "")
@@ -136,6 +136,8 @@ class KnownServers:
         await self._follow_names(changes)
         if changes.poll_now:  # the reporting probe does not wait for others, one of which may hang
             self._spawn(self.polling.probes.poll(changes.poll_now, burst=True, light=True))
+        if changes.recheck:
+            self._spawn(self.polling.probes.poll(changes.recheck, burst=False))
         if changes.discovered:
             for key in sorted(changes.discovered):
                 self._event("discovered", f"found {key}", key, "")

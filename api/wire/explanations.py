@@ -114,7 +114,7 @@ def _decision(recorded: RecordedDecision) -> RecoveryDecision:
     return {
         "SuccessorKey": key_to_wire(recorded.candidate),
         "Refusal": recorded.refusal,
-        "AtLeastTransactionsLost": loss_of(frozen.failed, frozen.reachable).at_least,
+        "AtLeastTransactionsLost": loss_of(frozen.failed, frozen.reachable, recorded.abandoned).at_least,
         "Candidates": ranking_to_wire(recorded.ranking),
         "LostReplicas": lost_to_wire(recorded.lost),
         "Notes": list(recorded.notes),

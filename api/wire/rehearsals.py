@@ -160,7 +160,7 @@ def rehearsal_to_wire(outlook: Outlook, topology: Topology, names: Names) -> Reh
             }
             for step in (rehearsal.steps if rehearsal is not None else ())
         ],
-        "Notes": list(plan.notes) if plan is not None else [],
+        "Notes": [*(plan.notes if plan is not None else ()), *(rehearsal.caveats if rehearsal else ())],
         "Successor": succession_to_wire(short),
         "Headline": verdict(short),
         "LossSentence": losing(outlook, short),
@@ -189,15 +189,16 @@ def summary(outlook: Outlook) -> str:
     """One line: who would take over and what would be lost, or why nobody would."""
     supposed, prevented_by = outlook.supposed, outlook.prevented_by
     rehearsal, has_successor = supposed.rehearsal, outlook.successor.names_a_server
-    refusal = rehearsal.decided if rehearsal is not None else None
+    decided = rehearsal.decided if rehearsal is not None else None
     if prevented_by:
         more = f" (and {len(prevented_by) - 1} more)" if len(prevented_by) > 1 else ""
         could = f"; {outlook.successor} could take over" if has_successor else ""
         return f"no recovery: {prevented_by[0].text}{more}{could}"
-    if isinstance(refusal, Refusal):
-        return f"no replica would take over: {refusal.reason}"
+    if isinstance(decided, Refusal):
+        return f"no replica would take over: {decided.reason}"
     loss = loss_to_wire(rehearsal.loss if rehearsal is not None else None, supposed.master)
-    return f"{outlook.successor} would take over; lost: {loss['Message']}"
+    warning = f"; but {decided.warning}" if isinstance(decided, Plan) and decided.warning else ""
+    return f"{outlook.successor} would take over; lost: {loss['Message']}{warning}"
 
 
 def loss_to_wire(loss: Loss | None, master: Instance | None) -> ExpectedLoss:

@@ -2,38 +2,32 @@
 
 from __future__ import annotations
 
-import asyncio
-import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
+from functools import partial
 
-from services.execution.applier_progress import Progress
-from services.execution.by_position import point_to_place, see_log_end, wait_relay_log_executed
+from services.execution.appliers import abort_applier, pin_relay_log, stop_both_threads
+from services.execution.by_position import see_log_end
 from services.execution.detaching import detach
+from services.execution.draining import drain, wait_executed
 from services.execution.environment import Environment
-from services.execution.errors import MasterAnswersError, NoProgressError, StepFailedError
+from services.execution.errors import MasterAnswersError, StepFailedError
 from services.execution.fencing import accounts_not_bound, fence
+from services.execution.pointing import point_and_start, wait_receiving
 from services.execution.receivers import issue_stop
 from services.execution.recovery_record import remark
 from services.execution.relay_logs import (
-    TORN_STOP_SECONDS,
-    channel_and_executed,
     channel_of,
     executed_on,
-    is_torn,
     keep_applier_running,
-    keep_nothing_unexecuted,
     read_text,
+    replicates_by_gtid,
 )
-from services.execution.source_names import source_host
-from services.mysql.channels_from_rows import default_channel
 from services.mysql.column_values import flag
-from services.mysql.connection import Row
 from services.mysql.errors import ConnectError, LostError, StatementError
 from services.mysql.instance_from_rows import apply_semi_sync
-from services.mysql.literals import quoted_host
 from services.mysql.poll_queries import SEMI_SYNC_VARIABLES
 from services.mysql.session import ActingSession, MandateOverError
-from services.planning.plan import SemiSync, Step, StepKind
+from services.planning.plan import EVEN_IF_STALLED, START_APPLIER, SemiSync, Step, StepKind
 from services.topology.instance import Instance
 from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.topology.transactions import TransactionSet
@@ -42,10 +36,7 @@ __all__ = [
     "ACTIONS",
     "apply_semi_sync_source",
     "fence_and_read",
-    "point_and_start",
     "semi_sync_replica_on",
-    "wait_executed",
-    "wait_receiving",
 ]
 
 Action = Callable[[Step, Environment], Awaitable[None]]
@@ -58,7 +49,17 @@ _DIALS = 3
 async def stop_receiver(step: Step, env: Environment) -> None:
     """Having issued the STOP is enough: a receiver that hangs in a connect cannot acknowledge."""
     session = await env.sessions.on(step.instance)
-    await keep_applier_running(step, session)
+    if step.argument == START_APPLIER:
+        await keep_applier_running(step, session)
+    elif session.dialect.mariadb and step.argument != EVEN_IF_STALLED:
+        channel = await channel_of(session)
+        if (
+            channel is not None
+            and channel["Replica_SQL_Running"] == "No"
+            and replicates_by_gtid(session, channel)
+        ):
+            remark("postponed until a promotion is possible: its SQL thread is stopped")
+            return
     if step.may_hang:
         await issue_stop(step, env)
         return
@@ -74,57 +75,16 @@ async def stop_receiver(step: Step, env: Environment) -> None:
             raise StepFailedError(step, "its receiver still runs after STOP") from None
 
 
-async def drain(step: Step, env: Environment) -> None:
-    session = await env.sessions.on(step.instance)
-    if step.by_position:
-        await wait_relay_log_executed(step, env, session)
-    elif step.gtid_set:
-        await wait_executed(step, env, session)
-
-
-async def wait_executed(step: Step, env: Environment, session: ActingSession) -> None:
-    """Until the server has executed ``step.gtid_set``, as long as its applier makes progress (rule 1)."""
-    started, began, pause = False, time.monotonic(), env.timing.poll
-    missing: int | None = None
-    progress = Progress(session, env.timing.no_progress)
-    wanted = read_text(session, step.gtid_set)
-    while True:
-        executed = await executed_on(session)
-        missing = (wanted - executed).count if missing is None else missing
-        if executed >= wanted:
-            remark(f"{missing} transactions were executed" if missing else "it had executed all before")
-            return
-        channel = await channel_of(session)
-        if channel is None:
-            raise StepFailedError(step, "it has no replication channel any more")
-        covering = step.kind is StepKind.COVER
-        if covering and channel["Replica_IO_Running"] == "No" and int(channel["Last_IO_Errno"]):
-            raise StepFailedError(step, f"it cannot read from {step.source}: {channel['Last_IO_Error']!r}")
-        if int(channel["Last_SQL_Errno"]):
-            raise NoProgressError(step, f"its applier stopped with {channel['Last_SQL_Error']!r}")
-        if channel["Replica_SQL_Running"] != "Yes" and not started:
-            await env.sessions.stopped(step.instance)  # a START waits for a STOP
-            await session.act(session.dialect.start_applier, step=str(step.number))
-            started = True
-        if not covering and time.monotonic() - began > env.timing.drain_within:
-            late = f"its relay log is not consumed after {env.timing.drain_within:g} s"
-            raise NoProgressError(step, f"{late} (FailMasterPromotionIfSQLThreadNotUpToDate)")
-        applied = f"{executed} {channel['Relay_Log_File']}:{channel['Relay_Log_Pos']}"
-        received = f"{channel['Source_Log_File']}:{channel['Read_Source_Log_Pos']}"
-        if await progress.has_ended(f"{applied} {received}"):
-            patience = f"for {env.timing.no_progress:g} s"
-            if covering and channel["Replica_IO_Running"] != "Yes":
-                raise StepFailedError(step, f"it could not connect to {step.source} {patience}")
-            raise NoProgressError(step, f"its applier made no progress {patience}")
-        await asyncio.sleep(pause)
-        pause = min(pause * 1.5, env.timing.poll * 10)
-
-
 async def cover(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     await point_and_start(step, env, session)
-    await wait_executed(step, env, session)
-    await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.statement)
+    stop = partial(session.act, session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
+    try:
+        await wait_executed(step, env, session)
+    except StepFailedError:
+        await stop()  # it may still be promoted, without these transactions
+        raise
+    await stop()
 
 
 async def dial_old_master(step: Step, env: Environment) -> None:
@@ -145,12 +105,18 @@ async def dial_old_master(step: Step, env: Environment) -> None:
             continue  # it answered a moment ago: it is dead only if it does not answer when dialled again
         except StatementError as error:
             raise MasterAnswersError(step, f"it answers and cannot be fenced: {error.text}") from None
+        is_read_only = env.before[step.instance].read_only
+        if step.by_position and is_read_only:
+            await env.journal.note(
+                f"{step.instance} is back, read-only; without GTID, its last transactions are not fetched"
+            )
+            return
         if step.by_position:
             raise MasterAnswersError(step, "it answers again, and without GTID it is unknown what it has")
         ahead = executed - read_text(session, step.gtid_set)
         if ahead:
             reason = f"it answers again and has {ahead.count} transactions more: {ahead}"
-            raise MasterAnswersError(step, reason)
+            raise MasterAnswersError(step, reason, surplus=str(ahead) if is_read_only else "")
         text = f"{step.instance} answers again: it is read-only now and has nothing of its own"
         await env.journal.note(text)
         return
@@ -236,8 +202,7 @@ async def forget_source(step: Step, env: Environment) -> None:
     channel = await channel_of(session)
     if channel is None:
         return
-    patience = TORN_STOP_SECONDS if is_torn(channel) else env.timing.stop
-    await session.act(session.dialect.stop_replica, step=str(step.number), timeout=patience)
+    await stop_both_threads(step, env, session)
     await session.act(session.dialect.reset_replica_all, step=str(step.number), timeout=env.timing.statement)
 
 
@@ -245,7 +210,8 @@ async def repoint(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     if step.semi_sync_replica:
         await semi_sync_replica_on(step, session)
-    await wait_receiving(step, env, session, await point_and_start(step, env, session))
+    await point_and_start(step, env, session)
+    await wait_receiving(step, env, session)
 
 
 async def semi_sync_replica_on(step: Step, session: ActingSession) -> None:
@@ -257,19 +223,6 @@ async def semi_sync_replica_on(step: Step, session: ActingSession) -> None:
         await session.act(f"SET GLOBAL {OLD_NAMES.replica_enabled} = 1", step=str(step.number))
 
 
-async def wait_receiving(step: Step, env: Environment, session: ActingSession, channel: Row | None) -> None:
-    deadline, pause = time.monotonic() + env.timing.connect_replica, env.timing.poll
-    while True:
-        if channel is not None and channel["Replica_IO_Running"] == "Yes":
-            return
-        if time.monotonic() > deadline:
-            why = channel["Last_IO_Error"] if channel is not None else "it has no channel"
-            raise StepFailedError(step, f"it does not receive from {step.source}: {why or 'no reason given'}")
-        await asyncio.sleep(pause)
-        pause = min(pause * 1.5, env.timing.poll * 10)
-        channel = await channel_of(session)
-
-
 async def verify(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     if step.place:
@@ -278,63 +231,6 @@ async def verify(step: Step, env: Environment) -> None:
     if await session.is_read_only():
         raise StepFailedError(step, "it is read-only")
     remark("it takes writes")
-
-
-async def _stop_replica(step: Step, env: Environment, session: ActingSession) -> None:
-    await env.sessions.stopped(step.instance)
-    await session.act(session.dialect.stop_replica, step=str(step.number), timeout=env.timing.stop)
-
-
-async def point_and_start(
-    step: Step, env: Environment, session: ActingSession, options: Mapping[str, str] | None = None
-) -> Row | None:
-    """To ``step.source``. A channel that has auto-position keeps its applier running, and its relay log.
-
-    ``options`` as for ``Dialect.change_source_to``. Returns the channel as it is then.
-    """
-    name = await source_host(step, env)
-    try:
-        host = quoted_host(name)
-    except ValueError as error:
-        raise StepFailedError(step, str(error)) from None
-    await env.sessions.stopped(step.instance)
-    channel, executed = await channel_and_executed(session)
-    if channel is None:
-        raise StepFailedError(step, "it has no replication channel any more")
-    dialect, statements = session.dialect, [session.dialect.start_replica]
-    if step.place:
-        await point_to_place(step, env, session, name, channel)
-    else:
-        by_gtid = _by_gtid(session, channel)
-        if dialect.mariadb:
-            await _stop_mariadb(step, env, session, channel)
-        elif not by_gtid:
-            await _stop_replica(step, env, session)
-        elif channel["Replica_IO_Running"] != "No":
-            await session.act(dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
-        if step.kind is StepKind.REPOINT and not dialect.mariadb:
-            await keep_nothing_unexecuted(step, env, session, channel, executed)
-        change = dialect.change_source_to(host, step.source.port, auto_position=not by_gtid, options=options)
-        statements.insert(0, change)
-    timeout = env.timing.statement
-    rows = await session.act(*statements, step=str(step.number), then=dialect.replica_status, timeout=timeout)
-    return default_channel(rows, dialect.channel)
-
-
-def _by_gtid(session: ActingSession, channel: Row) -> bool:
-    if session.dialect.mariadb:
-        return channel.get("Using_Gtid") != "No"
-    return str(channel.get("Auto_Position", 0)) == "1"
-
-
-async def _stop_mariadb(step: Step, env: Environment, session: ActingSession, channel: Row) -> None:
-    """The CHANGE throws the relay log away: the applier goes on until nothing is lost with it."""
-    if channel["Replica_IO_Running"] != "No":
-        await keep_applier_running(step, session)
-        await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
-    now, executed = await channel_and_executed(session)
-    await keep_nothing_unexecuted(step, env, session, now or channel, executed)
-    await _stop_replica(step, env, session)
 
 
 ACTIONS: dict[StepKind, Action] = {
@@ -350,4 +246,6 @@ ACTIONS: dict[StepKind, Action] = {
     StepKind.FORGET_SOURCE: forget_source,
     StepKind.REPOINT: repoint,
     StepKind.VERIFY: verify,
+    StepKind.KEEP_RELAY_LOG: pin_relay_log,
+    StepKind.ABORT_APPLIER: abort_applier,
 }

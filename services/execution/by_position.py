@@ -10,9 +10,10 @@ import asyncio
 import time
 
 from services.execution.applier_progress import Progress
+from services.execution.appliers import stop_both_threads
 from services.execution.environment import Environment
 from services.execution.errors import NoProgressError, StepFailedError
-from services.execution.relay_logs import TORN_STOP_SECONDS, channel_of, is_torn
+from services.execution.relay_logs import channel_of, is_torn
 from services.mysql.connection import Row
 from services.mysql.literals import quoted_file, quoted_host
 from services.mysql.session import ActingSession
@@ -79,8 +80,8 @@ async def point_to_place(
         raise StepFailedError(step, f"it stands at {at}, and its new place is known for {step.argument} only")
     if is_torn(channel):
         # A transaction without an end, and the next one would wait for it for ever: with both threads
-        # stopped, the relay log is thrown away. An applier in the middle of something takes a minute for it.
-        await session.act(session.dialect.stop_replica, step=str(step.number), timeout=TORN_STOP_SECONDS)
+        # stopped, the relay log is thrown away.
+        await stop_both_threads(step, env, session)
     statement = session.dialect.change_position_to(
         quoted_host(host), step.source.port, quoted_file(place.log_file), place.log_pos
     )

@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Callable
 
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
-from services.execution.relay_logs import channel_of
-from services.execution.retrieved import execute_retrieved, replicates_by_gtid
+from services.execution.relay_logs import channel_of, replicates_by_gtid
+from services.execution.retrieved import execute_retrieved
 from services.execution.takeover_checks import NO_ACCOUNT
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError, StatementError

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from services.execution.environment import Environment
@@ -19,28 +19,34 @@ from services.execution.errors import (
     MasterAnswersError,
     NoProgressError,
     RecoveryInterruptedError,
+    ServerFailedError,
     StepFailedError,
 )
 from services.execution.executor import Executor, steps_from_json
+from services.execution.interrupted_promotion import promoted_candidate
 from services.execution.journalled_plan import PLAN_KIND, lost_from_json, plan_to_json
 from services.execution.living_master import as_closed
 from services.execution.recovery_record import Decision
+from services.execution.replica_reads import read_again, why_commits_hang, with_progress
 from services.execution.saved_state import BEFORE_KIND, state_from_json
-from services.execution.source_names import named_as_known, names_of
-from services.mysql.errors import ConnectError, LostError
+from services.execution.source_names import names_of
 from services.planning.candidates import PromotionPolicy
+from services.planning.followers import with_their_replicas
 from services.planning.frozen import Frozen
-from services.planning.hanging_writes import hanging_writes
 from services.planning.living_master import closed_first
-from services.planning.master_recovery import plan_drain, plan_freeze, plan_promotion
+from services.planning.master_recovery import plan_drain, plan_freeze, plan_last_stops, plan_promotion
 from services.planning.plan import Plan, Refusal, Step, StepKind, turning_point
-from services.topology.instance import CheckOutcome, Instance, ThreadState
+from services.planning.replanning import after_failure, is_dispensable, plan_fetch
+from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import JournalEntry, JournalPhase
 
 __all__ = ["DeadMasterRecovery", "RecoveryResult"]
 
-_RESUME_PATIENCE_SECONDS = 5.0
+_FORCED_WAIT_SECONDS = 2.0
+"""How long a forced failover waits for a slow replica if another one is ready."""
+_CLEAN_UP_SECONDS = 1.0
+"""A promotion is announced when the other replicas have been re-pointed, or after this time."""
 _NOT_OPENED = (
     "ApplyMySQLPromotionAfterMasterFailover is false; it stays read-only and keeps its replication channel, "
     "stopped, for a hook or a person to open it"
@@ -61,7 +67,9 @@ class RecoveryResult:
     opened: bool = True
     """False: the successor was left read-only, as configured."""
     warning: str = ""
-    """What an operator has to do at once, or clients are affected."""
+    """Why the successor cannot commit, and what to do about it."""
+    abandoned: str = ""
+    """Transactions that the successor lacks although they may have been acknowledged."""
 
     @property
     def succeeded(self) -> bool:
@@ -69,14 +77,33 @@ class RecoveryResult:
 
 
 class DeadMasterRecovery:
-    """One recovery. ``run`` does it; ``resume`` takes up what an earlier term left."""
+    """One recovery. ``run`` does it; ``resume`` takes up what an earlier term left.
 
-    def __init__(self, env: Environment, cluster_id: str, failed: InstanceKey) -> None:
-        self._env = env
+    ``announce`` gets the result so far if the steps after the promotion are slow.
+    """
+
+    def __init__(
+        self,
+        env: Environment,
+        cluster_id: str,
+        failed: InstanceKey,
+        announce: Callable[[RecoveryResult], Awaitable[None]] | None = None,
+    ) -> None:
+        self._env = replace(env, reconsider=self._reconsider)
         self._cluster_id = cluster_id
         self._failed = failed
-        self._executor = Executor(env)
+        self._announce = announce
+        self._executor = Executor(self._env)
         self._touched: list[Step] = []
+        self._frozen = Frozen(
+            cluster_id=cluster_id, failed=Instance(key=failed), reachable=(), unreachable=()
+        )
+        self._policy = PromotionPolicy()
+        self._reconsidered: dict[int, float] = {}
+
+    def accept_loss(self, designated: InstanceKey) -> None:
+        """An operator forces the failover while it runs: further decisions are made as a forced one's."""
+        self._policy = replace(self._policy, forced=True, designated=designated)
 
     async def run(
         self,
@@ -85,12 +112,14 @@ class DeadMasterRecovery:
         policy: PromotionPolicy,
         *,
         is_alive: bool = False,
+        below: Sequence[Instance] = (),
     ) -> RecoveryResult:
         """Freeze, read, decide, promote. A master that ``is_alive`` is closed first.
 
         Raises MandateOverError, RecoveryInterruptedError or a journal's error: then it is to be resumed.
         """
-        note = self._env.journal.note
+        self._policy = policy
+        self._env.sessions.know(below)
         self._remember({replica.key: replica for replica in replicas})
         self._env.names.update(names_of((failed, *replicas)))
         freeze = plan_freeze(self._cluster_id, failed, replicas)
@@ -104,39 +133,90 @@ class DeadMasterRecovery:
             return await self._abandon(error=str(error))
         if is_alive:
             failed = as_closed(failed, self._env.decided[freeze.steps[0].number])
-        frozen = await self._frozen(failed, replicas, unstopped)
-        frozen, policy = await self._drained(frozen, policy)
-        for _ in range(len(replicas) + 1):
-            first = self._next_step()
-            plan = plan_promotion(frozen, policy, first_step=first)
-            decision = Decision(frozen=frozen, policy=policy, first_step=first, decided=plan)
-            self._env.record.decisions.append(decision)
+        seen = tuple(one for one in replicas if one.seen_at)
+        frozen = replace(
+            self._frozen, failed=failed, reachable=tuple(replicas), seen=seen, below=tuple(below)
+        )
+        self._frozen = await read_again(self._env, frozen, unstopped)
+        await self._drain_by_position()
+        return await self._promote_the_best()
+
+    async def _promote_the_best(self) -> RecoveryResult:
+        # A replica can fail to apply, to serve and to be prepared; the old master can return.
+        for _ in range(3 * len(self._frozen.reachable) + 2):
+            plan = await self._decide()
             if isinstance(plan, Refusal):
-                await note(f"no server is promoted: {plan}")
+                await self._env.journal.note(f"no server is promoted: {plan}")
                 return await self._abandon(refusal=plan)
-            for remark in plan.notes:
-                await note(remark)
-            for ranked in plan.ranking:
-                verdict = "may be promoted" if ranked.promotable else "may not be promoted"
-                await note(f"candidate {ranked.key} {verdict}: {', '.join(ranked.reasons)}")
+            before = self._frozen
             try:
                 return await self._promote(plan)
-            except NoProgressError as error:
-                await note(f"next candidate, because {error}")
-                slow = error.step.instance
-                policy = replace(
-                    policy,
-                    undrainable=policy.undrainable | {slow},
-                    unfit={**policy.unfit, slow: error.reason},
-                )
             except MasterAnswersError as error:
-                return await self._abandon(error=f"the master is not dead: {error}")
+                if why := await self._fetch_from_old_master(plan.candidate, error):
+                    return await self._abandon(error=why)
+                self._frozen = await with_progress(self._env, before)
             except StepFailedError as error:
-                if error.step.instance != plan.candidate:
+                if error.step.instance == self._failed:
                     return await self._abandon(error=str(error))
-                await note(f"next candidate, because {error}")
-                policy = replace(policy, unfit={**policy.unfit, plan.candidate: error.reason})
+                await self._env.journal.note(f"next candidate, because {error}")
+                self._frozen = await with_progress(self._env, before)
+                is_slow, is_down = isinstance(error, NoProgressError), isinstance(error, ServerFailedError)
+                self._policy = after_failure(
+                    self._policy, error.step, error.reason, is_slow=is_slow, is_own_fault=is_down
+                )
         return await self._abandon(error="no candidate could be prepared")
+
+    async def _decide(self) -> Plan | Refusal:
+        first = self._next_step()
+        plan = plan_promotion(self._frozen, self._policy, first_step=first)
+        if isinstance(plan, Plan) and (stops := plan_last_stops(self._frozen, plan, first_step=first)):
+            self._frozen = await read_again(self._env, self._frozen, await self._run(stops))
+            first = self._next_step()
+            plan = plan_promotion(self._frozen, self._policy, first_step=first)
+        decision = Decision(frozen=self._frozen, policy=self._policy, first_step=first, decided=plan)
+        self._env.record.decisions.append(decision)
+        if isinstance(plan, Plan):
+            for remark in plan.notes:
+                await self._env.journal.note(remark)
+            for ranked in plan.ranking:
+                verdict = "may be promoted" if ranked.promotable else "may not be promoted"
+                await self._env.journal.note(f"candidate {ranked.key} {verdict}: {', '.join(ranked.reasons)}")
+        return plan
+
+    async def _run(self, plan: Plan) -> dict[InstanceKey, str]:
+        self._journal_plan(plan)
+        self._touched += plan.steps
+        return await self._executor.run(plan.steps)
+
+    async def _reconsider(self, step: Step, waited: float) -> None:
+        """Stop waiting for a slow replica once another one can be promoted without it."""
+        patience = _FORCED_WAIT_SECONDS if self._policy.forced else self._env.timing.no_progress
+        if step.kind is not StepKind.DRAIN or waited < self._reconsidered.get(step.number, patience - 1) + 1:
+            return
+        self._reconsidered[step.number] = waited
+        if is_dispensable(step.instance, await with_progress(self._env, self._frozen), self._policy):
+            raise NoProgressError(
+                step, f"it has not applied its relay log after {waited:.0f} s, and another replica is ready"
+            )
+
+    async def _fetch_from_old_master(self, candidate: InstanceKey, back: MasterAnswersError) -> str:
+        """A master that restarted read-only takes no writes, so the failover goes on with all that it has.
+
+        Returns why the failover must be abandoned instead, or "".
+        """
+        if not back.surplus:
+            return f"the master is not dead: {back}"
+        await self._env.journal.note(
+            f"{self._failed} is back, read-only: {candidate} fetches {back.surplus} from it"
+        )
+        try:
+            await self._run(plan_fetch(self._frozen, candidate, back.surplus, number=self._next_step()))
+        except StepFailedError as error:
+            return (
+                f"{self._failed} is back, read-only, with transactions that could not be fetched ({error}): "
+                f"make it writable with `orchestray -c set-writeable -i {self._failed}`"
+            )
+        return ""
 
     async def resume(self, entries: Sequence[JournalEntry]) -> RecoveryResult:
         """Take up a journal: complete it if its candidate is open, put the replicas back otherwise.
@@ -153,7 +233,7 @@ class DeadMasterRecovery:
         for detail in details:  # not in the journals of earlier versions
             names = [InstanceKey(*name) for name in detail.get("names", ())]
             self._env.names.update(dict.fromkeys(names, self._failed))
-        opened = await self._promoted_candidate(entries, steps)
+        opened = await promoted_candidate(self._env, entries, steps)
         if opened is None:
             begun = {entry.step_no for entry in entries if entry.phase is JournalPhase.INTENT}
             self._touched = [step for step in steps if step.number in begun]
@@ -164,113 +244,25 @@ class DeadMasterRecovery:
         await self._env.journal.note(f"{opened} was {what} before the interruption: completing the recovery")
         lost = lost_from_json(details[-1])
         outcome = await self._complete(opened, turning, rest, lost)
-        return replace(outcome, warning=hanging_writes(steps, outcome.lost))
+        return replace(outcome, warning=await why_commits_hang(self._env, opened, steps, ""))
 
     def _remember(self, before: Mapping[InstanceKey, Instance]) -> None:
         self._env.before.update(before)
         self._env.sessions.know(before.values())
 
-    async def _promoted_candidate(
-        self, entries: Sequence[JournalEntry], steps: Sequence[Step]
-    ) -> InstanceKey | None:
-        if any(entry.kind == StepKind.OPEN.value for entry in entries):
-            return await self._opened_candidate(entries)
-        if not any(entry.kind == StepKind.DEPOSE.value for entry in entries):
-            return None
-        candidate = turning_point(steps).source
-        return candidate if await self._env.is_master(candidate) else None
-
-    async def _opened_candidate(self, entries: Sequence[JournalEntry]) -> InstanceKey | None:
-        """The server that was to be opened, if it is open. One that does not answer is polled for a while."""
-        opening = [entry for entry in entries if entry.kind == StepKind.OPEN.value]
-        if not opening:
-            return None
-        key = opening[-1].instance
-        if opening[-1].phase is JournalPhase.DONE:
-            return key
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + _RESUME_PATIENCE_SECONDS
-        while True:
-            try:
-                # The session ends that of the earlier term: what it had sent cannot take effect any more.
-                session = await self._env.sessions.on(key)
-                is_closed = await session.is_read_only()
-            except (ConnectError, LostError) as error:
-                if loop.time() > deadline:
-                    await self._unanswered(key, error)
-                    return None
-                await asyncio.sleep(0.1)
-            else:
-                return None if is_closed else key
-
-    async def _unanswered(self, key: InstanceKey, error: ConnectError | LostError) -> None:
-        """It was about to be opened, and it is unknown whether it is open.
-
-        A server that refuses connections takes no writes, and no replica replicates from this one yet: it
-        counts as one more dead server. One that hangs may wake up open: nothing is done before it answers.
-        """
-        if error.outcome is CheckOutcome.REFUSED:
-            await self._env.journal.note(f"{key} was about to be opened and refuses connections now: {error}")
-            return
-        text = f"{key} was about to be opened, and whether it is open is unknown: {error}"
-        await self._env.journal.note(f"{text}; no server is promoted before it answers or is stopped")
-        raise RecoveryInterruptedError(text)
-
-    async def _frozen(
-        self, failed: Instance, replicas: Sequence[Instance], unstopped: dict[InstanceKey, str]
-    ) -> Frozen:
-        stopped = [replica for replica in replicas if replica.key not in unstopped]
-        reads = await asyncio.gather(*(self._read(replica) for replica in stopped), return_exceptions=True)
-        reachable, why = [], dict(unstopped)
-        for replica, read in zip(stopped, reads, strict=True):
-            if not isinstance(read, Instance):
-                why[replica.key] = f"it was stopped and cannot be read: {read}"
-            elif read.receiver_state is ThreadState.RUNNING:
-                why[replica.key] = "its receiver was started again by another program or person"
-            else:
-                reachable.append(read)
-        unreachable = tuple(replica for replica in replicas if replica.key in why)
-        for replica in unreachable:
-            await self._env.journal.note(f"{replica.key} is left out: {why[replica.key]}")
-        return Frozen(
-            cluster_id=self._cluster_id,
-            failed=failed,
-            reachable=tuple(reachable),
-            unreachable=unreachable,
-            seen=tuple(replica for replica in replicas if replica.seen_at),
-            why=why,
-        )
-
-    async def _drained(self, frozen: Frozen, policy: PromotionPolicy) -> tuple[Frozen, PromotionPolicy]:
-        """Without GTID every replica executes what it retrieved before anything is compared."""
-        plan = plan_drain(frozen, first_step=self._next_step())
+    async def _drain_by_position(self) -> None:
+        """Without GTID the replicas execute what they retrieved before anything is compared."""
+        plan = plan_drain(self._frozen, self._policy, first_step=self._next_step())
         if plan is None:
-            return frozen, policy
-        self._journal_plan(plan)
-        self._touched += plan.steps
-        undrained = await self._executor.run(plan.steps)
+            return
+        undrained = await self._run(plan)
         for key, reason in undrained.items():
             await self._env.journal.note(f"{key} did not execute all that it retrieved: {reason}")
-        reads = await asyncio.gather(*(self._read(one) for one in frozen.reachable), return_exceptions=True)
-        reachable, why = [], dict(frozen.why)
-        for known, read in zip(frozen.reachable, reads, strict=True):
-            if isinstance(read, Instance):
-                reachable.append(read)
-            else:
-                why[known.key] = f"it was stopped and cannot be read any more: {read}"
-        gone = tuple(one for one in frozen.reachable if one.key not in {read.key for read in reachable})
-        drained = frozenset(read.key for read in reachable) - undrained.keys()
-        policy = replace(policy, drained=drained, undrainable=policy.undrainable | undrained.keys())
-        unreachable = (*frozen.unreachable, *gone)
-        return replace(frozen, reachable=tuple(reachable), unreachable=unreachable, why=why), policy
-
-    async def _read(self, replica: Instance) -> Instance:
-        session = await self._env.sessions.on(replica.key)
-        read = await session.read_replica(replica, timeout=self._env.timing.statement)
-        # ReplicationLagQuery is not run again here, and a stopped channel reports no lag.
-        lags = [lag for lag in (replica.replication_lag_seconds, read.replication_lag_seconds) if lag]
-        read = replace(read, replication_lag_seconds=max(lags, default=None))
-        return named_as_known(read, self._env)
+        self._frozen = await read_again(self._env, self._frozen, {})
+        drained = frozenset(step.instance for step in plan.steps) - undrained.keys()
+        self._policy = replace(
+            self._policy, drained=drained, undrainable=self._policy.undrainable | undrained.keys()
+        )
 
     async def _promote(self, plan: Plan) -> RecoveryResult:
         self._journal_plan(plan)
@@ -278,7 +270,7 @@ class DeadMasterRecovery:
         opening = turning.stage
         self._touched += [step for step in plan.steps if step.stage < opening]
         try:
-            unfenced = await self._executor.run([step for step in plan.steps if step.stage <= opening])
+            failures = await self._executor.run([step for step in plan.steps if step.stage <= opening])
         except StepFailedError as error:
             if error.step.kind is not StepKind.OPEN:
                 raise
@@ -291,9 +283,16 @@ class DeadMasterRecovery:
         await self._env.journal.note(text)
         rest = [step for step in plan.steps if step.stage > opening]
         outcome = await self._complete(plan.candidate, turning, rest, dict(plan.lost))
-        not_fenced = tuple(f"{key} was not fenced: {why}" for key, why in unfenced.items())
-        warning = hanging_writes(plan.steps, outcome.lost)
-        return replace(outcome, errors=(*not_fenced, *outcome.errors), warning=warning)
+        errors = (
+            f"{key} was not fenced: {why}" if key == self._failed else f"{key}: {why}"
+            for key, why in failures.items()
+        )
+        return replace(
+            outcome,
+            errors=(*errors, *outcome.errors),
+            warning=await why_commits_hang(self._env, plan.candidate, plan.steps, plan.warning),
+            abandoned=plan.abandoned,
+        )
 
     async def _complete(
         self, successor: InstanceKey, turning: Step, rest: Sequence[Step], lost: dict[InstanceKey, str]
@@ -301,21 +300,31 @@ class DeadMasterRecovery:
         """From the opening on the recovery is completed: what fails is reported, and the rest is done."""
         errors: list[str] = []
         verified = True
+        completing = asyncio.ensure_future(self._executor.run(rest))
         try:
-            await self._executor.run(rest)
+            await asyncio.wait({completing}, timeout=_CLEAN_UP_SECONDS)
+            if not completing.done() and self._announce is not None:
+                await self._announce(RecoveryResult(successor=successor, lost=dict(lost)))
+            await completing
         except StepFailedError as error:
             verified = False
             errors.append(str(error))
+        finally:
+            completing.cancel()
         await self._executor.flush()
         for key, reason in self._executor.failures.items():
             if key == successor:
                 errors.append(f"{key}: {reason}")
             else:
                 lost[key] = reason
+        lost = with_their_replicas(lost, self._frozen.below)
         for key, reason in sorted(lost.items()):
             await self._env.journal.note(f"{key} is lost: {reason}")
-        if self._env.detach_lost and lost:
-            await self._detach(sorted(lost), max(step.number for step in (turning, *rest)) + 1)
+        # A replica that was unreachable a moment ago would only cost another connect timeout.
+        silent = {one.key for one in self._frozen.unreachable if one.last_check_outcome.is_unanswered}
+        attached = sorted(lost.keys() - silent - {one.key for one in self._frozen.below})
+        if self._env.detach_lost and attached:
+            await self._detach(attached, max(step.number for step in (turning, *rest)) + 1)
         participants = {step.instance for step in rest if step.instance not in lost} - {self._failed}
         return RecoveryResult(
             successor=successor,

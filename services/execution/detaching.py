@@ -1,9 +1,9 @@
 """Detaching a replica as orchestrator does: ``//`` before its source's host.
 
 It cannot connect then, so that it does not follow the old master when that comes back; the place at which it
-goes on stays, and removing the two characters attaches it again. With MySQL's auto-position the applier and
-the relay log stay too. Everywhere else the change throws the relay log away: there a replica is detached only
-once it has executed what it retrieved.
+goes on stays, and removing the two characters attaches it again. With MySQL's auto-position a running applier
+and the relay log stay too. Everywhere else the change throws the relay log away: there a replica is detached
+only once it has executed what it retrieved.
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ async def detach(step: Step, env: Environment) -> None:
     host, number = f"'//{quoted_host(str(channel['Source_Host']))[1:]}", str(step.number)
     by_gtid = session.dialect.change_source_to(host, step.source.port, auto_position=False)
     has_auto_position = str(channel.get("Auto_Position", 0)) == "1"
-    if not has_auto_position:
+    applies = channel["Replica_SQL_Running"] == "Yes"
+    if not has_auto_position or not applies:
         _refuse_if_torn(step, channel)
     await session.act(session.dialect.stop_receiver, step=number, timeout=env.timing.stop)
     if has_auto_position:
@@ -46,7 +47,8 @@ async def detach(step: Step, env: Environment) -> None:
     await session.act(session.dialect.stop_replica, step=number, timeout=env.timing.stop)
     uses_gtid = channel.get("Using_Gtid", "No") != "No"
     change = by_gtid if uses_gtid else _at_its_place(step, session, host, channel)
-    await session.act(change, session.dialect.start_replica, step=number)
+    start = session.dialect.start_replica if applies else session.dialect.start_receiver
+    await session.act(change, start, step=number)
 
 
 def _at_its_place(step: Step, session: ActingSession, host: str, channel: Row) -> str:

@@ -91,6 +91,9 @@ class Sessions:
                 session.use_channel_of(self._known[key])
             return session
 
+    def has_reached(self, key: InstanceKey) -> bool:
+        return key in self._open
+
     async def prepare(self, instances: Iterable[Instance]) -> None:
         """Open sessions on all of them side by side. An error is raised only when the session is needed.
 
@@ -145,6 +148,10 @@ async def _is_not(_key: InstanceKey) -> bool:
     return False
 
 
+async def _keep_waiting(_step: Step, _seconds: float) -> None:
+    return
+
+
 def _nobody_held(_old: InstanceKey, _new: InstanceKey) -> AbstractAsyncContextManager[None]:
     return nullcontext()
 
@@ -178,6 +185,8 @@ class Environment:
     """Gives the account by which that replica reads from its source."""
     hold_clients: Callable[[InstanceKey, InstanceKey], AbstractAsyncContextManager[None]] = _nobody_held
     """As ``Clients.held``, for (old master, new one)."""
+    reconsider: Callable[[Step, float], Awaitable[None]] = _keep_waiting
+    """Gets the seconds that a step has waited for an applier. Raises NoProgressError to end the wait."""
     detach_lost: bool = False
     names: dict[InstanceKey, InstanceKey] = field(default_factory=dict)
     """Other names that replicas may use for a server, and that server."""

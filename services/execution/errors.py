@@ -2,6 +2,7 @@
 
 ExecutionError
 ├── StepFailedError      the step's aim was not reached; what it did may have to be undone
+│   ├── ServerFailedError    the server refused a statement, or is gone
 │   ├── NoProgressError      the applier does not execute what was retrieved (rule 1: next candidate)
 │   └── MasterAnswersError   the master was dialled once more and answers (rule 12)
 └── (MandateOverError of services.mysql.session: the right to act has ended; nothing more is done)
@@ -16,6 +17,7 @@ __all__ = [
     "MasterAnswersError",
     "NoProgressError",
     "RecoveryInterruptedError",
+    "ServerFailedError",
     "StepFailedError",
 ]
 
@@ -33,12 +35,20 @@ class StepFailedError(ExecutionError):
         self.reason = reason
 
 
+class ServerFailedError(StepFailedError):
+    """The server refused a statement, or the connection to it failed."""
+
+
 class NoProgressError(StepFailedError):
     """A replica does not execute what it retrieved."""
 
 
 class MasterAnswersError(StepFailedError):
-    """The failed master is alive."""
+    """The failed master is alive. ``surplus``: it came back read-only, with these additional transactions."""
+
+    def __init__(self, step: Step, reason: str, *, surplus: str = "") -> None:
+        super().__init__(step, reason)
+        self.surplus = surplus
 
 
 class RecoveryInterruptedError(ExecutionError):

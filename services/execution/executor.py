@@ -17,7 +17,7 @@ from itertools import groupby
 from typing import Any
 
 from services.execution.environment import Environment
-from services.execution.errors import StepFailedError
+from services.execution.errors import ServerFailedError, StepFailedError
 from services.execution.operation_actions import ALL_ACTIONS
 from services.execution.undoing import restore
 from services.mysql.errors import LostError, MySQLError
@@ -96,7 +96,7 @@ class Executor:
 
     @staticmethod
     def _as_step_failure(step: Step, error: BaseException) -> BaseException:
-        return StepFailedError(step, str(error)) if isinstance(error, MySQLError) else error
+        return ServerFailedError(step, str(error)) if isinstance(error, MySQLError) else error
 
     def announce(self, entry: JournalEntry) -> None:
         """Have ``entry`` journalled together with the intents of the next stage."""

@@ -7,9 +7,10 @@ is read from that replica: by ``ReplicationCredentialsQuery`` if it is configure
 
 from __future__ import annotations
 
-from services.execution.actions import semi_sync_replica_on, wait_receiving
+from services.execution.actions import semi_sync_replica_on
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
+from services.execution.pointing import wait_receiving
 from services.execution.relay_logs import channel_of, executed_on
 from services.execution.source_names import source_host, source_of
 from services.execution.takeover_checks import NO_ACCOUNT
@@ -48,7 +49,7 @@ async def follow(step: Step, env: Environment, like: InstanceKey = NO_KEY) -> No
             await session.act(session.dialect.start_replica, step=str(step.number))
     else:
         await _point(step, env, session, channel, like=step.source if like == NO_KEY else like)
-    await wait_receiving(step, env, session, await channel_of(session))
+    await wait_receiving(step, env, session)
 
 
 async def _point(

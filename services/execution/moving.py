@@ -8,11 +8,10 @@ replica that cannot follow the new source goes on with its present one, with the
 from __future__ import annotations
 
 import asyncio
-import math
 import time
 from dataclasses import dataclass
 
-from services.execution.actions import point_and_start, semi_sync_replica_on
+from services.execution.actions import semi_sync_replica_on
 from services.execution.channel_settings import (
     ChannelSettings,
     check_settings,
@@ -21,7 +20,8 @@ from services.execution.channel_settings import (
 )
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
-from services.execution.moving_by_position import STEADY_SECONDS, connect_again
+from services.execution.moving_by_position import connect_again
+from services.execution.pointing import point_and_start, wait_receiving
 from services.execution.relay_logs import (
     channel_and_executed,
     channel_of,
@@ -71,7 +71,7 @@ async def move(step: Step, env: Environment) -> None:
                 # With both threads stopped, the CHANGE discards the relay log.
                 await keep_nothing_unexecuted(step, env, session, now, executed)
         await point_and_start(step, env, session, forgotten_by_change(before.settings))
-        await _wait_accepted(step, env, session)
+        await wait_receiving(step, env, session)
         await check_settings(step, session, before.settings)
     except (StepFailedError, MySQLError) as error:
         await _go_back(step, env, before, error)
@@ -132,27 +132,6 @@ async def _go_back(step: Step, env: Environment, before: _Before, error: Excepti
     except MySQLError as second:
         there = f"{before.host}:{before.port}"
         raise StepFailedError(step, f"{error}; and it could not go on with {there}: {second}") from None
-
-
-async def _wait_accepted(step: Step, env: Environment, session: ActingSession) -> None:
-    """Until the source has begun to send: it may refuse a replica that is connected already.
-
-    MySQL shows the name of the source's binary log from then on. MariaDB shows an earlier one before.
-    """
-    deadline, pause, since = time.monotonic() + env.timing.connect_replica, env.timing.poll, math.inf
-    steady = STEADY_SECONDS if session.dialect.mariadb else 0.0
-    while True:
-        channel, now = await channel_of(session), time.monotonic()
-        if channel is None:
-            raise StepFailedError(step, "it has no replication channel any more")
-        state, why = channel["Replica_IO_Running"], channel["Last_IO_Error"]
-        since = min(since, now) if state == "Yes" and channel["Source_Log_File"] else math.inf
-        if now - since >= steady:
-            return
-        if (state == "No" and int(channel["Last_IO_Errno"])) or now > deadline:
-            raise StepFailedError(step, f"it does not receive from {step.source}: {why or 'no reason given'}")
-        await asyncio.sleep(pause)
-        pause = min(pause * 1.5, env.timing.poll * 10)
 
 
 async def _wait_until_source_has_all(step: Step, env: Environment, session: ActingSession) -> None:

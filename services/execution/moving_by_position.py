@@ -19,6 +19,7 @@ from functools import partial
 from services.execution.channel_settings import check_settings, forgotten_by_change, settings_of
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
+from services.execution.pointing import STEADY_SECONDS
 from services.execution.relay_logs import channel_of
 from services.execution.source_names import source_host, source_of
 from services.mysql.connection import Row
@@ -29,11 +30,9 @@ from services.planning.plan import Step
 from services.topology.coordinates import BinlogCoordinates
 from services.topology.keys import InstanceKey
 
-__all__ = ["STEADY_SECONDS", "connect_again", "move_below", "move_up"]
+__all__ = ["connect_again", "move_below", "move_up"]
 
 _TRIES = 5
-STEADY_SECONDS = 0.1
-"""A receiver that runs for this time was not refused by its source."""
 
 
 async def move_below(step: Step, env: Environment) -> None:

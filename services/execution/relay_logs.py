@@ -1,8 +1,7 @@
 """What a server has executed and what its relay log still holds, in its flavour's terms (rule 1).
 
 MariaDB by GTID throws the relay log away at any START while both threads are stopped, and at every CHANGE
-MASTER. So a receiver is not stopped under a stopped applier: that is started first. And where both were
-found stopped with something left between them, nothing is started.
+MASTER. MySQL does so at a CHANGE while both threads are stopped.
 """
 
 from __future__ import annotations
@@ -14,26 +13,26 @@ from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
 from services.mysql.channels_from_rows import default_channel
 from services.mysql.connection import Row
+from services.mysql.instance_from_answers import binlog_start_of
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
 from services.topology.gtid_text import parse_gtids
 from services.topology.transactions import TransactionSet
 
 __all__ = [
-    "TORN_STOP_SECONDS",
     "channel_and_executed",
     "channel_of",
     "executed_on",
     "is_torn",
     "keep_applier_running",
     "keep_nothing_unexecuted",
+    "purged_on",
     "read_text",
+    "replicates_by_gtid",
     "retrieved_by",
     "start_would_discard",
 ]
 
-TORN_STOP_SECONDS = 70.0
-"""An applier of MySQL that has begun a transaction without an end takes 60 s to stop (seen on 9.7)."""
 _APPLIER_SECONDS = 0.5
 
 
@@ -74,10 +73,22 @@ async def keep_nothing_unexecuted(
             raise StepFailedError(step, f"it does not use GTID, and executed up to {at} of {to} only")
         return
     left = read_text(session, retrieved_by(channel)) - executed
-    if left:
-        left = left - await executed_on(await env.sessions.on(step.source))
-    if left:
-        raise StepFailedError(step, f"its relay log holds what {step.source} does not have: {left}")
+    if not left:
+        return
+    source = await env.sessions.on(step.source)
+    if lacking := left - await executed_on(source):
+        raise StepFailedError(step, f"its relay log holds what {step.source} does not have: {lacking}")
+    is_discarded = session.dialect.mariadb or channel["Replica_SQL_Running"] != "Yes"
+    if is_discarded and (purged := left & await purged_on(source)):
+        raise StepFailedError(step, f"its relay log holds what {step.source} has purged: {purged}")
+
+
+async def purged_on(session: ActingSession) -> TransactionSet:
+    """What the server has executed and can no longer send to a replica."""
+    if session.dialect.mariadb:
+        return read_text(session, binlog_start_of(await session.read(session.dialect.binary_log_start)))
+    (row,) = await session.read("SELECT @@global.gtid_purged AS purged")
+    return read_text(session, row["purged"])
 
 
 async def keep_applier_running(step: Step, session: ActingSession) -> None:
@@ -122,3 +133,9 @@ def _places(channel: Row) -> tuple[str, str]:
 
 def retrieved_by(channel: Row) -> object:
     return channel.get("Retrieved_Gtid_Set") or channel.get("Gtid_IO_Pos")
+
+
+def replicates_by_gtid(session: ActingSession, channel: Row) -> bool:
+    if session.dialect.mariadb:
+        return channel.get("Using_Gtid") != "No"
+    return str(channel.get("Auto_Position", 0)) == "1"

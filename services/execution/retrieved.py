@@ -9,8 +9,8 @@ from __future__ import annotations
 import contextlib
 from dataclasses import replace
 
-from services.execution.actions import wait_executed
 from services.execution.by_position import wait_relay_log_executed
+from services.execution.draining import wait_executed
 from services.execution.environment import Environment
 from services.execution.errors import NoProgressError, StepFailedError
 from services.execution.relay_logs import (
@@ -20,25 +20,19 @@ from services.execution.relay_logs import (
     is_torn,
     keep_applier_running,
     read_text,
+    replicates_by_gtid,
     retrieved_by,
 )
 from services.execution.source_names import source_of
-from services.mysql.connection import Row
 from services.mysql.errors import MySQLError
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
 from services.topology.keys import InstanceKey
 
-__all__ = ["execute_retrieved", "replicates_by_gtid", "why_not_retrieved_again"]
+__all__ = ["execute_retrieved", "why_not_retrieved_again"]
 
 ALL = "all"
 """As the step's argument: all is executed, also if the source still has it."""
-
-
-def replicates_by_gtid(session: ActingSession, channel: Row) -> bool:
-    if session.dialect.mariadb:
-        return channel.get("Using_Gtid") != "No"
-    return str(channel.get("Auto_Position", 0)) == "1"
 
 
 async def execute_retrieved(step: Step, env: Environment) -> None:

@@ -15,8 +15,8 @@ from itertools import islice
 from services.execution.by_position import next_relay_log
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
-from services.execution.relay_logs import channel_and_executed, channel_of, executed_on
-from services.execution.retrieved import replicates_by_gtid, why_not_retrieved_again
+from services.execution.relay_logs import channel_and_executed, channel_of, executed_on, replicates_by_gtid
+from services.execution.retrieved import why_not_retrieved_again
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.literals import quoted_file, quoted_text

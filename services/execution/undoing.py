@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from services.execution.actions import apply_semi_sync_source
 from services.execution.environment import Environment
 from services.execution.relay_logs import start_would_discard
+from services.execution.retrieved import why_not_retrieved_again
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_host
 from services.mysql.session import ActingSession
@@ -69,7 +70,7 @@ async def _threads(
     await env.sessions.stopped(before.key)
     starts = before.receiver_state is not ThreadState.STOPPED or before.applier_state is ThreadState.RUNNING
     held = await start_would_discard(session) if starts else ""
-    if held:
+    if held and await why_not_retrieved_again(env, session):
         raise ValueError(
             f"both its threads are stopped, and a start would throw away what it retrieved: {held}"
         )

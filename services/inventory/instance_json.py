@@ -14,6 +14,7 @@ from operator import attrgetter
 from typing import Any
 
 from services.topology.channel import Channel
+from services.topology.departure import Departure, DepartureCause
 from services.topology.instance import CheckOutcome, Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.poll_reports import MOVING_FIELDS
@@ -35,10 +36,15 @@ _ENUMS: dict[str, type[Enum]] = {
     "receiver_state": ThreadState,
     "applier_state": ThreadState,
     "last_check_outcome": CheckOutcome,
+    "cause": DepartureCause,
 }
 _STORED = tuple(field.name for field in fields(Instance) if field.name not in _NOT_STORED)
 _DEFAULTS = Instance(key=InstanceKey("", 0))
-_LISTED: dict[str, Any] = {"channels": Channel(), "registered_replicas": ReportedReplica()}
+_LISTED: dict[str, Any] = {
+    "channels": Channel(),
+    "registered_replicas": ReportedReplica(),
+    "departures": Departure(),
+}
 """Tuples of data classes; all other tuples hold instance keys."""
 
 _MOVING = MOVING_FIELDS | {"channels", "last_discovery_latency_ns", "last_seen_timestamp"} | _NOT_STORED

@@ -21,9 +21,10 @@ from services.inventory.poll_changes import (
     partial_failure,
     privileges_message,
 )
+from services.inventory.semi_sync_tracker import SemiSyncTracker
 from services.topology.change_log import ChangeLog
 from services.topology.earlier_failover import origins_of
-from services.topology.instance import CheckOutcome, Instance, Observation
+from services.topology.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.merging import as_promoted, merge, merge_difference
 from services.topology.name_table import with_known_names
@@ -47,6 +48,7 @@ class Inventory(NamedInstances):
         self._unsettled: dict[InstanceKey, bool] = {}
         self._deposed: frozenset[InstanceKey] = frozenset()
         self.evidence = DeathEvidence(self._instances)
+        self.semi_sync = SemiSyncTracker(self._known, self._absent_seconds)
         self._origins: tuple[float, Mapping[str, Collection[InstanceKey]]] = (0.0, {})
         """Until when they count, and the origins of transactions."""
 
@@ -104,6 +106,10 @@ class Inventory(NamedInstances):
         """Only servers on which a probe has reported are analysed, not those polled once on request."""
         return self.polls.has_report(key) and not self.policy.ignores_host(key)
 
+    def _absent_seconds(self, master: InstanceKey, now: float) -> float:
+        cluster = self.topology(now).cluster_of(master)
+        return self.policy.absent_seconds(cluster.name, cluster.alias) if cluster is not None else 0.0
+
     def identity(self, cluster_id: str) -> ClusterIdentity | None:
         return self._identities.get(cluster_id)
 
@@ -138,7 +144,9 @@ class Inventory(NamedInstances):
             is_own_name = self._names.resolve(instance.key) == instance.key
             if instance.key not in self._instances and is_own_name:
                 self.polls.add(instance.key, now)
-                self._set(instance)
+                # The stored times are of another process's clock.
+                departures = tuple(replace(one, since=now) for one in instance.departures)
+                self._set(replace(instance, departures=departures) if departures else instance)
 
     def forget(self, keys: Collection[InstanceKey], now: float) -> None:
         until = now + _FORGOTTEN_POLLS * self.policy.poll_seconds
@@ -183,7 +191,8 @@ class Inventory(NamedInstances):
         read = self._reports.read(reports)
         changes = self.observe(read.whole, now=now, utc=utc)
         moved = (self._merge_difference(key, report, now, utc) for key, report in read.differences)
-        return replace(changes, moved=tuple(one for one in moved if one is not None)), read.lacking
+        changes = replace(changes, moved=tuple(one for one in moved if one is not None))
+        return self.semi_sync.settle(changes, now), read.lacking
 
     def _look_again_for_forgotten(self, now: float) -> None:
         """Servers that link to one that may be discovered again have nothing new: they report whole."""
@@ -204,6 +213,7 @@ class Inventory(NamedInstances):
         if report.changes and not self._names.is_empty:  # channels name their sources
             merged = with_known_names(merged, self._names)
         self._known.put(merged)
+        self.semi_sync.moved(merged)
         self._has_reported(key, now)
         return merged if merged.last_check_outcome is CheckOutcome.OK else None
 
@@ -249,9 +259,10 @@ class Inventory(NamedInstances):
                 dropped.add(seen.key)
                 messages += self._ignored(seen.instance, now)
                 continue
-            merged = merge(known, seen, now=now, utc=utc)
+            merged = self._without_deposed_source(merge(known, seen, now=now, utc=utc))
             failed = self._new_partial_failure(merged)
             merged = self._put(merged)
+            self.semi_sync.observed(known, merged, now)
             ended = outcome_message(known, merged)
             texts = ended, privileges_message(known, merged), failed
             messages += [(seen.key, text) for text in texts if text]
@@ -262,7 +273,7 @@ class Inventory(NamedInstances):
             if seen.instance is not None:
                 polled.append(merged)
                 discovered |= self._add_linked(merged, now)
-        return Changes(
+        changes = Changes(
             discovered=frozenset(discovered),
             dropped=frozenset(dropped),
             renamed=tuple(renamed),
@@ -271,6 +282,15 @@ class Inventory(NamedInstances):
             polled=tuple(polled),
             messages=tuple(messages),
         )
+        return self.semi_sync.settle(changes, now)
+
+    def _without_deposed_source(self, instance: Instance) -> Instance:
+        """A promoted server is the master even before its stopped replication channel has been removed."""
+        if instance.master_key not in self._deposed or instance.read_only:
+            return instance
+        is_promoted = any(one.master_key == instance.key for one in self._identities.values())
+        is_stopped = instance.receiver_state is not ThreadState.RUNNING
+        return as_promoted(instance, None) if is_promoted and is_stopped else instance
 
     def _new_partial_failure(self, merged: Instance) -> str:
         """Each text is reported once, for the first server that has it, until no server has it any more."""

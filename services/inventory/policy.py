@@ -29,6 +29,10 @@ def _no_user(_user: str) -> bool:
     return False
 
 
+def _never_absent(_name: str, _alias: str) -> float:
+    return 0.0
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InventoryPolicy:
     tree: TreePolicy = field(default_factory=TreePolicy)
@@ -42,6 +46,8 @@ class InventoryPolicy:
     ignores_user: UserFilter = _no_user
     """Servers that replicate as such a user are not kept."""
     logs_ignored_users: bool = True
+    absent_seconds: Callable[[str, str], float] = _never_absent
+    """``AbsentReplicaSeconds`` of the cluster with this name and alias."""
 
     @property
     def missed_seconds(self) -> float:

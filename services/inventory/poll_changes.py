@@ -29,6 +29,10 @@ class Changes:
     """Servers that are not polled any more: they replicate as a user that is ignored."""
     poll_now: frozenset[InstanceKey] = frozenset()
     """Source and replicas of servers that have just failed: they may show why."""
+    recheck: frozenset[InstanceKey] = frozenset()
+    """Servers that need a full poll now, because the semi-sync clients of a master have changed."""
+    tracked: tuple[Instance, ...] = ()
+    """Masters whose record of acknowledging replicas has changed and must be stored."""
     affects_analysis: bool = False
     polled: tuple[Instance, ...] = ()
     """Servers that answered, as they are known now."""

@@ -33,4 +33,8 @@ class UndecidedServers:
         self._since = {one: self._since.get(one, now) for one in undecided}
         keys = {key for (key, _), since in self._since.items() if now - since < _SECONDS}
         topology = inventory.topology(now)
-        return keys | {replica.key for key in keys for replica in topology.replicas_of(key)}
+        return (
+            inventory.semi_sync.undecided(now)
+            | keys
+            | {replica.key for key in keys for replica in topology.replicas_of(key)}
+        )

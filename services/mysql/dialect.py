@@ -175,6 +175,11 @@ class Dialect:
         )
 
     @property
+    def binary_log_start(self) -> str:
+        """MariaDB has no ``gtid_purged``: the header of its oldest binary log has the same information."""
+        return "SHOW BINLOG EVENTS LIMIT 3" if self.mariadb else ""
+
+    @property
     def net_timeout(self) -> str:
         """The variable that limits how long a receiver connects and waits for its source. It is read at
         connect."""
@@ -243,6 +248,8 @@ class Dialect:
         return self._change(", ".join(f"{self._option(name)}={literal}" for name, literal in options.items()))
 
     def _option(self, name: str) -> str:
+        if name.startswith("RELAY_LOG_"):
+            return name
         return (
             f"GET_{self.source_option}PUBLIC_KEY" if name == "GET_PUBLIC_KEY" else self.source_option + name
         )
@@ -345,6 +352,9 @@ _SETTINGS = {
     "version_comment": "@@global.version_comment",
     "log_bin": "@@global.log_bin",
     "binlog_row_image": "@@global.binlog_row_image",
+    "relay_log_recovery": "@@global.relay_log_recovery",
+    "sync_relay_log": "@@global.sync_relay_log",
+    "sync_binlog": "@@global.sync_binlog",
 }
 _ORACLE_SETTINGS = {**_SETTINGS, "server_uuid": "@@global.server_uuid"}
 _MARIADB_EXECUTED = "CONCAT_WS(',', @@global.gtid_binlog_state, @@global.gtid_slave_pos)"

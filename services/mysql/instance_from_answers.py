@@ -24,7 +24,7 @@ from services.topology.instance import Instance
 from services.topology.instance_fields import with_fields
 from services.topology.keys import InstanceKey
 
-__all__ = ["Answers", "DiscoveryPolicy", "instance_of", "with_log"]
+__all__ = ["Answers", "DiscoveryPolicy", "binlog_start_of", "instance_of", "with_log"]
 
 Answers = Mapping[Topic, list[Row]]
 _DUMP = "Binlog Dump"
@@ -97,6 +97,8 @@ def _with_answers(
         instance = apply_group(instance, rows(Topic.PLUGINS), rows(Topic.GROUP))
     if changed(Topic.LOG):
         instance = with_log(instance, answers[Topic.LOG])
+    if changed(Topic.LOG_START):
+        instance = with_fields(instance, {"gtid_binlog_start": binlog_start_of(rows(Topic.LOG_START))})
     if changed(Topic.REGISTERED, Topic.REGISTERED_SINCE, Topic.DUMPS):
         instance = with_fields(instance, _replicas(instance.key, answers, policy))
     if changed(Topic.SOURCES, Topic.GRANTS, Topic.PLUGINS, Topic.SETTINGS):
@@ -118,6 +120,11 @@ def with_log(instance: Instance, log: list[Row]) -> Instance:
     end = BinlogCoordinates(str(log[0]["File"]), int(log[0]["Position"])) if log else NO_COORDINATES
     filters = filters_in(log[0], ("Binlog_Do_DB", "Binlog_Ignore_DB")) if log else ""
     return with_fields(instance, {"self_coordinates": end, "binlog_filters": filters})
+
+
+def binlog_start_of(events: list[Row]) -> str:
+    """The GTID state before MariaDB's oldest binary log, from the first events of that file."""
+    return next((text(row["Info"]).strip("[]") for row in events if row["Event_type"] == "Gtid_list"), "")
 
 
 def _replicas(key: InstanceKey, answers: Answers, policy: DiscoveryPolicy) -> dict[str, Any]:

@@ -58,6 +58,8 @@ def apply_settings(instance: Instance, row: Row) -> Instance:
             "binlog_row_image": text(row.get("binlog_row_image")),
             "log_bin_enabled": flag(row["log_bin"]),
             "log_replica_updates_enabled": flag(row["log_replica_updates"]),
+            "relay_log_recovery": flag(row.get("relay_log_recovery", 0)),
+            **{name: int(row[name]) for name in ("sync_relay_log", "sync_binlog") if name in row},
         },
     )
 

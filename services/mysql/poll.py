@@ -11,8 +11,9 @@ from services.mysql.connection import Connection, Login, Row
 from services.mysql.dialect import Dialect, dialect_for
 from services.mysql.errors import StatementError
 from services.mysql.instance_from_answers import DiscoveryPolicy, instance_of, with_log
-from services.mysql.instance_from_rows import apply_variables
+from services.mysql.instance_from_rows import apply_semi_sync, apply_settings, apply_variables
 from services.mysql.poll_queries import READER_COUNTS, PollQuery, Topic, poll_queries
+from services.mysql.semi_sync_heartbeat import heartbeat_query, shows_change
 from services.mysql.text_protocol import Result
 from services.mysql.worker_errors import WorkerErrors
 from services.topology.channel import GROUP_CHANNELS
@@ -62,6 +63,7 @@ class PolledServer:
         self._refusals: dict[Topic, str] = {}  # these queries are not repeated before the rare ones are due
         self._all_at = float("-inf")
         self._worker_errors = WorkerErrors()
+        self._beat: list[Result] = []
         self._readers: list[str] = []
         self._readers_moved = True
         """At this poll or the last: one that had just connected may not have read the log yet."""
@@ -153,6 +155,24 @@ class PolledServer:
             instance, {one.name for one in known.channels if one.numbers_anonymous}
         )
         return with_log(instance, answers[Topic.LOG])
+
+    async def poll_restarted(self, known: Instance, *, timeout: float) -> Instance:
+        """``known`` with what a restart may have changed: uptime, settings and semi-sync."""
+        topics = (Topic.SETTINGS, Topic.PLUGINS, Topic.STATUS)
+        answers = await self._run([each for each in self._queries if each.topic in topics], timeout)
+        instance = apply_settings(known, answers[Topic.SETTINGS][0])
+        return apply_semi_sync(instance, answers[Topic.PLUGINS], answers[Topic.STATUS])
+
+    async def heartbeat(self, *, timeout: float) -> bool:
+        """Check that the server responds. Returns whether its semi-sync state changed since the last poll."""
+        known = self._last[1] if self._last is not None else None
+        if known is None or not known.semi_sync_master_wait_point or Topic.STATUS in self._refusals:
+            await self.connection.ping(timeout=timeout)
+            return False
+        self._beat = await self.connection.query_texts(
+            heartbeat_query(known), timeout=timeout, known=self._beat
+        )
+        return shows_change(known, [result.rows for result in self._beat])
 
     async def _run(self, queries: Sequence[PollQuery], timeout: float) -> dict[Topic, list[Row]]:
         """All in one round trip."""

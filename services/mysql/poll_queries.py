@@ -43,6 +43,7 @@ class Topic(str, Enum):
     VARIABLES = "variables"
     CHANNELS = "channels"
     LOG = "log"
+    LOG_START = "log start"
     PLUGINS = "plugins"
     STATUS = "status"
     REGISTERED = "registered"
@@ -84,6 +85,7 @@ def poll_queries(dialect: Dialect, *, performance_schema: bool) -> tuple[PollQue
         PollQuery(Topic.VARIABLES, f"SELECT {_selected(dialect.variables)}", is_vital=True),
         PollQuery(Topic.CHANNELS, dialect.channels, is_vital=True, fallback=dialect.channels_on_rds),
         PollQuery(Topic.LOG, dialect.binary_log_status, is_vital=True),
+        PollQuery(Topic.LOG_START, dialect.binary_log_start, is_quiet=True),
         PollQuery(Topic.PLUGINS, SEMI_SYNC_VARIABLES if dialect.mariadb else _PLUGIN_VARIABLES),
         PollQuery(Topic.REGISTERED, dialect.registered_replicas),  # the process list shows replicas too
         # after the former: who connects in between is counted, and so looked for

@@ -31,7 +31,7 @@ from services.mysql.connection import Connection, Login, Row
 from services.mysql.dialect import Dialect
 from services.mysql.errors import ConnectError, LostError, MySQLError, StatementError
 from services.mysql.poll import HELLO, PolledServer
-from services.topology.instance import Instance
+from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import InstanceKey
 
 __all__ = ["ActingSession", "Mandate", "MandateOverError", "NewerTermError"]
@@ -108,7 +108,7 @@ class ActingSession:
     ) -> None:
         self.key = connection.key
         self.dialect: Dialect = server.dialect
-        self.several_sources = False
+        self.several_sources = self.several_channels = False
         self._server = server
         self._connection = connection
         self._mandate = mandate
@@ -170,7 +170,7 @@ class ActingSession:
         """
         if not known.must_name_channel:
             return
-        self.several_sources = known.has_several_sources
+        self.several_sources, self.several_channels = known.has_several_sources, len(known.channels) > 1
         try:
             self.dialect = self._server.dialect.of_channel(known.channel_name)
         except ValueError as error:
@@ -215,7 +215,11 @@ class ActingSession:
     async def read_replica(self, known: Instance, *, timeout: float = 1.0) -> Instance:
         """``known`` with its current replication state. Raises as ``PolledServer.poll_replica``."""
         async with self._turn:
-            return await self._server.poll_replica(known, timeout=timeout)
+            read = await self._server.poll_replica(known, timeout=timeout)
+            # The source's server id is 0 until a receiver has connected.
+            if not read.master_server_id or known.last_check_outcome is not CheckOutcome.OK:
+                read = await self._server.poll_restarted(read, timeout=timeout)
+            return read
 
     async def act(
         self, *statements: str, step: str, then: str = "", timeout: float = _STATEMENT_SECONDS
@@ -245,6 +249,16 @@ class ActingSession:
     async def set_read_only(self, *, step: str, timeout: float = _STATEMENT_SECONDS) -> None:
         """Make the server read-only, for privileged accounts too if the flavour can."""
         await self.act(self.dialect.set_read_only, step=step, timeout=timeout)
+
+    async def binary_log_status(self, *, timeout: float = 1.0) -> list[Row]:
+        """Read on a new connection if this one is busy: a STOP can take a minute."""
+        if not self._turn.locked():
+            return await self.read(self.dialect.binary_log_status, timeout=timeout)
+        connection = await Connection.open(self.key, self._login, timeout=timeout)
+        try:
+            return (await connection.query(self.dialect.binary_log_status, timeout=timeout))[0]
+        finally:
+            await connection.close()
 
     async def is_read_only(self) -> bool:
         return flag((await self.read(f"SELECT {self.dialect.is_read_only} AS read_only"))[0]["read_only"])

@@ -168,8 +168,7 @@ class Watcher:
                 if self._failures == 1 and not self._burst and not _is_conclusive(observation):
                     self._burst = list(BURST_SECONDS[1:])
             if not self._burst:
-                is_soon = self._light or _counts_too_many(self._read)
-                pause = min(self._interval(), _FULL_AFTER_SECONDS) if is_soon else self._interval()
+                pause = min(self._interval(), _FULL_AFTER_SECONDS) if self._light else self._interval()
                 self._light = False
                 await self._idle(pause)
 
@@ -216,7 +215,8 @@ class Watcher:
 
         late = Patience(heartbeat * _LATE, connect)
         try:
-            await server.connection.ping(timeout=heartbeat)
+            if await server.heartbeat(timeout=heartbeat):
+                self.check_now()
         except (LostError, StatementError, ConnectError):
             self._event()
             if connecting is not None:
@@ -246,7 +246,7 @@ class Watcher:
             self._speaks_http = None
         if observation.instance is not None:
             self._reported = observation.instance
-            self._has_replicas = bool(observation.instance.replicas)
+            self._has_replicas = _is_source(observation.instance)
         self._report(observation)
 
     def _is_unchanged(self, observation: Observation) -> bool:
@@ -389,10 +389,9 @@ def _close(connected: asyncio.Future[Connection]) -> None:
         connected.result().abort()
 
 
-def _counts_too_many(source: Instance | None) -> bool:
-    """For up to a second MySQL counts a semi-sync replica that has reconnected twice. If that is the last
-    that is seen of a master, its recovery is refused for the unknown one (rule 3 in docs/recovery.md)."""
-    return source is not None and source.semi_sync_master_clients > len(source.registered_replicas) > 0
+def _is_source(instance: Instance) -> bool:
+    """A semi-sync master counts even while no replica is connected: one may connect at any moment."""
+    return bool(instance.replicas) or (instance.semi_sync_master_enabled and not instance.read_only)
 
 
 def _is_conclusive(observation: Observation) -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from dataclasses import replace
 
 from services.analysis import AnalysisCode, ReplicationAnalysis
@@ -21,8 +20,8 @@ from services.topology.keys import InstanceKey
 
 __all__ = ["rehearsed", "replace_dead_master"]
 
-_WAIT_SECONDS = 5.0
-"""So long automatic recoveries are waited for: one that is refused is tried over and over."""
+_ATTEMPTS = 5
+"""An automatic recovery that is being refused may be running at each attempt."""
 
 
 async def replace_dead_master(
@@ -48,7 +47,7 @@ def rehearsed(request: OperationRequest, view: ClusterView, policy: PromotionPol
     if master is None or view.cluster.is_fragment:
         raise OperationRefusedError(f"cluster {view.cluster.name} is a fragment left by an earlier failover")
     policy = replace(policy, designated=request.other, forced=request.force)
-    found = rehearse(view.cluster.id, master, view.replicas_of(request.key), policy).decided
+    found = rehearse(view.cluster.id, master, view.replicas_of(request.key), policy, view.instances).decided
     if isinstance(found, Refusal):
         raise OperationRefusedError(str(found))
     stages = sorted({step.stage for step in found.steps})
@@ -71,10 +70,11 @@ async def _recovered(
     request: OperationRequest, view: ClusterView, finding: ReplicationAnalysis, coordinator: Coordinator
 ) -> InstanceKey:
     """The promoted server."""
-    deadline = time.monotonic() + _WAIT_SECONDS
+    attempts = 0
     while True:
+        attempts += 1
         try:
             return await coordinator.recover_now(view, finding, request.other, accept_loss=request.force)
         except RecoveryRefusedError as error:
-            if not isinstance(error, TryAgainError) or time.monotonic() > deadline:
+            if not isinstance(error, TryAgainError) or attempts == _ATTEMPTS:
                 raise OperationRefusedError(str(error)) from None

@@ -13,7 +13,7 @@ from services.planning.holdings import holdings_of, none_of, numbered_by_others
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.log_prefix import LogPrefix
-from services.topology.lossless import lossless_settings
+from services.topology.merging import has_lossless_settings
 from services.topology.transactions import TransactionSet
 
 __all__ = ["Ahead", "seen_ahead"]
@@ -34,24 +34,19 @@ def seen_ahead(failed: Instance, replicas: Sequence[Instance]) -> tuple[Ahead, .
     """
     there = [replica for replica in replicas if replica.is_last_check_valid]
     away = [replica for replica in replicas if not replica.is_last_check_valid and not replica.is_downtimed]
-    if not away or not there or not lossless_settings(failed):
+    if not away or not there or has_lossless_settings(failed):
         return ()
     none = none_of(failed, there)
     held = none
     for replica in there:
-        held = held | _held(failed, replica, none)
+        held = held | holdings_of(failed, replica, none).all
     found = []
     for replica in away:
-        more = _held(failed, replica, none) - held
+        more = holdings_of(failed, replica, none).all - held
         more = more - numbered_by_others(more, failed, replicas)  # errant ones are not lost
         if more:
             found.append(Ahead(replica.key, _in_words(more)))
     return tuple(found)
-
-
-def _held(failed: Instance, replica: Instance, none: TransactionSet) -> TransactionSet:
-    holdings = holdings_of(failed, replica, none)
-    return holdings.executed | holdings.retrieved
 
 
 def _in_words(more: TransactionSet) -> str:

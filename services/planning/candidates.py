@@ -1,18 +1,13 @@
-"""Chooses the replica to promote: candidates are compared by what they hold (rule 2 of docs/recovery.md).
+"""Assesses each replica of a failed master: what it holds, what it can hand over, and what bans it.
 
 What a replica holds is what it retrieved and what it executed, without its errant transactions.
-
-Promotion rules have the same meaning as in orchestrator: a replica with ``must`` or ``prefer`` goes before
-one without, even from another data centre, and if it first has to get from others what it lacks.
-(orchestrator promotes another one first and replaces it afterwards; here it is one step.) A replica with
-``prefer_not`` is promoted only if no other can be, one with ``must_not`` never. Data centre and environment
-decide among equals.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from enum import Enum
 
 from services.planning.holdings import (
     Holdings,
@@ -22,16 +17,14 @@ from services.planning.holdings import (
     none_of,
     numbered_by_others,
 )
-from services.planning.plan import Ranked
-from services.topology.instance import Instance
+from services.topology.instance import Instance, ThreadState
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.log_prefix import LogPrefix
 from services.topology.transactions import TransactionSet
 from services.topology.versions import Version
 
-__all__ = ["Candidate", "PromotionPolicy", "assess", "choose", "holders_for"]
+__all__ = ["Candidate", "PromotionPolicy", "Stall", "assess", "is_older", "why_not_follow"]
 
-_RULES = ("must", "prefer", "neutral", "prefer_not", "must_not")
 _FORMATS = {"STATEMENT": 0, "MIXED": 1, "ROW": 2}
 
 
@@ -61,11 +54,29 @@ class PromotionPolicy:
     """Replicas without GTID that have executed all that is complete in their relay logs."""
     unfit: Mapping[InstanceKey, str] = field(default_factory=dict)
     """Replicas that were tried and could not be prepared, and why."""
+    unusable_sources: frozenset[InstanceKey] = frozenset()
+    """Replicas that a candidate failed to replicate from."""
+    delay_limit_seconds: int = 10
+    """A replica delayed by more than this is not waited for (``ReasonableReplicationLagSeconds``)."""
+    lower_version_allowed: bool = False
     fences: bool = False
     """There are programs that fence the failed master (``FenceProcesses``)."""
     fence_required: bool = True
     forced: bool = False
     """An operator accepts the loss that a refusal has shown: rules 1, 3 and 10 do not refuse."""
+
+
+class Stall(Enum):
+    """Why a replica does not apply its relay log."""
+
+    STOPPED = "its SQL thread is stopped"
+    TRAPPED = "both its threads are stopped: a start would throw its relay log away (MariaDB)"
+    DELAYED = "it is delayed"
+    BROKEN = "its SQL thread stopped with an error"
+    STUCK = (
+        "it did not apply its relay log in time (ReasonableReplicationLagSeconds, "
+        "FailMasterPromotionIfSQLThreadNotUpToDate)"
+    )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,7 +89,8 @@ class Candidate:
     errant: TransactionSet
     purged: TransactionSet
     bans: tuple[str, ...] = ()  # why it may not be promoted
-    drainable: bool = True
+    stall: Stall | None = None
+    is_usable_source: bool = True
     unknown: str = ""  # why it may hold more than is known
     holds: TransactionSet = field(init=False)
     gives: TransactionSet = field(init=False)
@@ -95,6 +107,10 @@ class Candidate:
         return self.instance.key
 
     @property
+    def drainable(self) -> bool:
+        return self.stall is None
+
+    @property
     def undrained(self) -> TransactionSet:
         return self.retrieved - self.executed
 
@@ -105,9 +121,15 @@ class Candidate:
 
     @property
     def can_serve(self) -> bool:
-        """Others can replicate from it: it writes what it applies to its own binary log."""
-        serves = self.instance.log_bin_enabled and self.instance.log_replica_updates_enabled
-        return serves and not self.by_position  # where to begin in its binary log is not known then
+        """Its binary log has all that it applies. A filter logs the GTIDs, but not the rows."""
+        instance = self.instance
+        logs_all = instance.log_bin_enabled and instance.log_replica_updates_enabled
+        return (
+            logs_all
+            and self.is_usable_source
+            and not instance.has_replication_filters
+            and not self.by_position
+        )
 
 
 def assess(
@@ -138,7 +160,6 @@ def assess(
         for key, others in held.items() if errant else ():
             if key != replica.key and not {key, replica.key} <= several:
                 errant = errant - others.executed
-        drainable = replica.key not in policy.undrainable
         bans = _bans(failed, replica, policy)
         if not isinstance(none, LogPrefix) and not _by_gtid(replica):
             bans.append("does not replicate by GTID")
@@ -146,9 +167,6 @@ def assess(
             bans.append(holdings.unreadable)
         if uuids.count(replica.server_uuid) > 1:
             bans.append(f"another endpoint answers with the same server_uuid {replica.server_uuid}")
-        if is_trapped(replica) and not holdings.executed >= holdings.retrieved:
-            drainable = False
-            bans.append("both its threads are stopped: a start would throw its relay log away (MariaDB)")
         candidates.append(
             Candidate(
                 instance=replica,
@@ -157,161 +175,44 @@ def assess(
                 errant=errant,
                 purged=holdings.purged,
                 bans=tuple(bans),
-                drainable=drainable,
+                stall=_stall(replica, holdings, policy),
+                is_usable_source=replica.key not in policy.unusable_sources,
                 unknown=holdings.unreadable if holdings.unknown else "",
             )
         )
     return tuple(candidates)
 
 
-def choose(
-    failed: Instance, candidates: Sequence[Candidate], policy: PromotionPolicy
-) -> tuple[Candidate | None, tuple[Ranked, ...]]:
-    """The candidate to promote, or None, and all in order of preference with their reasons."""
-    union = none_of(failed, [candidate.instance for candidate in candidates])
-    for candidate in candidates:
-        union = union | candidate.holds
-    ordered = sorted(
-        candidates, key=lambda candidate: _preference(failed, candidate, candidates, union, policy)
-    )
-    ranking = tuple(_ranked(failed, candidate, candidates, union) for candidate in ordered)
-    chosen = next((c for c, ranked in zip(ordered, ranking, strict=True) if ranked.promotable), None)
-    return chosen, ranking
-
-
-def _preference(
-    failed: Instance,
-    candidate: Candidate,
-    candidates: Sequence[Candidate],
-    union: TransactionSet,
-    policy: PromotionPolicy,
-) -> tuple[object, ...]:
-    instance = candidate.instance
-    missing = union - candidate.holds
-    return (
-        bool(candidate.bans) or not _is_coverable(missing, candidate, candidates),
-        instance.key != policy.designated,
-        _strands_all(candidate, candidates),
-        _RULES.index(instance.promotion_rule) if instance.promotion_rule in _RULES else 2,
-        bool(missing),
-        bool(candidate.errant),
-        -_count_followers(candidate, candidates),
-        instance.data_center != failed.data_center,
-        instance.physical_environment != failed.physical_environment,
-        candidate.undrained.count,
-        Version.parse(instance.version).numbers,
-        instance.key,
-    )
-
-
-def _count_followers(source: Candidate, candidates: Sequence[Candidate]) -> int:
-    """As `_can_replicate` for all others, which are asked only what differs between them."""
-    if not source.can_serve:
-        return 0
-    instance, purged = source.instance, source.purged
-    return sum(
-        _can_follow(other.instance, instance) and (not purged or other.executed >= purged)
-        for other in candidates
-        if other is not source
-    )
-
-
-def _strands_all(candidate: Candidate, candidates: Sequence[Candidate]) -> bool:
-    """No other replica can replicate from it, because of versions, formats or purged binary logs."""
-    others = [other for other in candidates if other is not candidate]
-    return bool(others) and not any(
-        candidate.by_position or _can_replicate(candidate, other, other.executed | other.retrieved)
-        for other in others
-    )
-
-
-def _ranked(
-    failed: Instance, candidate: Candidate, candidates: Sequence[Candidate], union: TransactionSet
-) -> Ranked:
-    missing = union - candidate.holds
-    reasons = list(candidate.bans)
-    coverable = _is_coverable(missing, candidate, candidates)
-    if missing and not coverable:
-        reasons.append("others hold transactions that it cannot get from them")
-    elif missing:
-        reasons.append(f"catches up {missing.count} transactions from others first")
-    else:
-        reasons.append("holds everything that any reachable replica holds")
-    if candidate.undrained:
-        reasons.append(f"{candidate.undrained.count} transactions wait in its relay log")
-    if candidate.errant:
-        reasons.append(f"has errant transactions {candidate.errant}")
-    if candidate.instance.promotion_rule != "neutral":
-        reasons.append(f"promotion rule {candidate.instance.promotion_rule}")
-    if candidate.instance.data_center != failed.data_center:
-        reasons.append(f"in data center {candidate.instance.data_center or '(unknown)'}")
-    return Ranked(
-        key=candidate.key,
-        promotable=not candidate.bans and coverable,
-        reasons=tuple(reasons),
-        missing=str(missing),
-        errant=str(candidate.errant),
-    )
-
-
-def holders_for(candidate: Candidate, candidates: Sequence[Candidate]) -> tuple[Candidate, ...]:
-    """The replicas from which the candidate gets what it lacks, in this order: the fullest first.
-
-    Only those whose binary logs it can read, which depends on what it got from the ones before.
-    """
-    have, executed = candidate.holds, candidate.executed | candidate.retrieved  # it is drained first
-    holders: list[Candidate] = []
-    left = [other for other in candidates if other is not candidate]
-    while True:
-        useful = [
-            other for other in left if other.gives - have and _can_replicate(other, candidate, executed)
-        ]
-        if not useful:
-            return tuple(holders)
-        fullest = min(useful, key=lambda other: (-(other.gives - have).count, bool(other.errant), other.key))
-        holders.append(fullest)
-        left.remove(fullest)
-        have, executed = have | fullest.gives, executed | fullest.gives
-
-
-def _is_coverable(missing: TransactionSet, candidate: Candidate, candidates: Sequence[Candidate]) -> bool:
-    """Whether it can get from others what it lacks."""
-    return not missing or not missing - _from_others(candidate, candidates)
-
-
-def _from_others(candidate: Candidate, candidates: Sequence[Candidate]) -> TransactionSet:
-    given = candidate.holds - candidate.holds
-    for holder in holders_for(candidate, candidates):
-        given = given | holder.gives
-    return given
-
-
-def _can_replicate(source: Candidate, replica: Candidate, executed: TransactionSet) -> bool:
-    """Whether ``replica`` can read what it lacks from ``source`` once it has executed ``executed``.
-
-    A source that purged more than that from its binary logs refuses it (error 1236).
-    """
-    return source.can_serve and _can_follow(replica.instance, source.instance) and executed >= source.purged
+def _stall(replica: Instance, holdings: Holdings, policy: PromotionPolicy) -> Stall | None:
+    is_stopped = replica.applier_state is ThreadState.STOPPED
+    if is_stopped and replica.last_sql_errno:
+        return Stall.BROKEN
+    if replica.key in policy.undrainable:
+        return Stall.STUCK
+    if is_trapped(replica) and not holdings.executed >= holdings.retrieved:
+        return Stall.TRAPPED
+    if is_stopped:
+        return Stall.STOPPED
+    return Stall.DELAYED if replica.sql_delay_seconds > policy.delay_limit_seconds else None
 
 
 def _bans(failed: Instance, replica: Instance, policy: PromotionPolicy) -> list[str]:
     bans = []
+    is_imposed = policy.forced and policy.designated == replica.key
     if replica.promotion_rule == "must_not":
         bans.append("promotion rule must_not")
     if policy.ignores(replica.key):
         bans.append("matches PromotionIgnoreHostnameFilters")
-    if replica.sql_delay_seconds > 0:
+    if replica.sql_delay_seconds > 0 and not is_imposed:
         bans.append(f"is delayed by {replica.sql_delay_seconds} s")
     bans += _bans_by_settings(failed, replica, policy)
     if not replica.log_bin_enabled:
         bans.append("has no binary log")
     elif not replica.log_replica_updates_enabled:
         bans.append("does not log what it replicates (log_replica_updates is OFF)")
-    if replica.key in policy.undrainable:
-        bans.append("does not execute what it retrieved: its applier makes no progress")
     if replica.key in policy.unfit:
         bans.append(policy.unfit[replica.key])
-    if replica.has_replication_filters:
+    if replica.has_replication_filters and not is_imposed:
         bans.append("has replication filters")
     if replica.numbers_anonymous:
         bans.append("assigns GTIDs to anonymous transactions (ASSIGN_GTIDS_TO_ANONYMOUS_TRANSACTIONS)")
@@ -340,17 +241,21 @@ def _lag_at_failure(failed: Instance, replica: Instance) -> int:
     return int((replica.replication_lag_seconds or 0) - alone_seconds)
 
 
-def _can_follow(replica: Instance, source: Instance) -> bool:
-    """Whether binary log, version, format and server id allow ``replica`` to replicate from ``source``."""
-    if not source.log_bin_enabled or not source.log_replica_updates_enabled:
+def is_older(replica: Instance, source: Instance) -> bool:
+    """By release series: patch levels do not matter for replication."""
+    if replica.version == source.version:
         return False
-    if Version.parse(replica.version).numbers[:2] < Version.parse(source.version).numbers[:2]:
-        return False
-    if replica.log_replica_updates_enabled and _FORMATS.get(replica.binlog_format, 2) < _FORMATS.get(
-        source.binlog_format, 2
-    ):
-        return False
-    return replica.server_id != source.server_id
+    return Version.parse(replica.version).numbers[:2] < Version.parse(source.version).numbers[:2]
+
+
+def why_not_follow(replica: Instance, source: Instance, *, any_version: bool = False) -> str:
+    """Why version, binary log format or server id keep ``replica`` from following ``source``; "" if not."""
+    if not any_version and is_older(replica, source):
+        return f"its version {replica.version} is older than {source.version} on {source.key}"
+    ours, theirs = (_FORMATS.get(one.binlog_format, 2) for one in (replica, source))
+    if replica.log_replica_updates_enabled and ours < theirs:
+        return f"its binlog_format is {replica.binlog_format}, and {source.key} uses {source.binlog_format}"
+    return f"it has the same server_id as {source.key}" if replica.server_id == source.server_id else ""
 
 
 def _held(failed: Instance, replica: Instance, none: TransactionSet, policy: PromotionPolicy) -> Holdings:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from services.topology.instance import Instance
+from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
 
-__all__ = ["Frozen", "acknowledges", "was_never_seen"]
+__all__ = ["Frozen", "acknowledges", "indirect_replicas", "is_spared", "was_never_seen"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,6 +26,8 @@ class Frozen:
     """The reachable ones as they were last seen before, if they were."""
     why: Mapping[InstanceKey, str] = field(default_factory=dict)
     """Why each of the unreachable ones is left out."""
+    below: tuple[Instance, ...] = ()
+    """The other servers of the cluster, as last seen."""
 
 
 def acknowledges(replica: Instance) -> bool:
@@ -36,3 +38,14 @@ def acknowledges(replica: Instance) -> bool:
 def was_never_seen(failed: Instance) -> bool:
     """It was already down at the first poll, so its settings are unknown."""
     return not failed.seen_at and not failed.last_seen_timestamp and failed.version == "Unknown"
+
+
+def indirect_replicas(master: Instance, cluster: Iterable[Instance]) -> tuple[Instance, ...]:
+    return tuple(one for one in cluster if master.key not in (one.key, one.master_key))
+
+
+def is_spared(replica: Instance) -> bool:
+    """Its receiver is stopped last: MariaDB cannot restart it without losing the relay log, if the SQL thread
+    is stopped too."""
+    is_stalled = replica.using_mariadb_gtid and replica.applier_state is ThreadState.STOPPED
+    return is_stalled and replica.receiver_state is not ThreadState.STOPPED

@@ -1,27 +1,22 @@
-"""Detects that writes on the new master will hang for lack of semi-sync acknowledgements."""
+"""The warning for a new master whose commits wait for semi-sync replicas that it does not have."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
-
-from services.planning.plan import Step, StepKind
+from services.planning.plan import SemiSync
 from services.topology.keys import InstanceKey
-from services.topology.semi_sync_names import NEW_NAMES
+from services.topology.merging import LOSSLESS_TIMEOUT_MS
 
 __all__ = ["hanging_writes"]
 
 
-def hanging_writes(steps: Sequence[Step], lost: Collection[InstanceKey]) -> str:
-    """A warning, or "" if enough replicas can acknowledge. ``lost`` are replicas that were left behind."""
-    source = next((step for step in steps if step.kind is StepKind.SEMI_SYNC_SOURCE), None)
-    if source is None or source.semi_sync is None:
+def hanging_writes(master: InstanceKey, semi_sync: SemiSync | None, replicas: int) -> str:
+    """Empty if so many acknowledging replicas are enough, or if the master stops waiting for them."""
+    if semi_sync is None or replicas >= semi_sync.wait_count:
         return ""
-    able = {step.instance for step in steps if step.kind is StepKind.REPOINT and step.semi_sync_replica}
-    left, wanted = len(able - set(lost)), source.semi_sync.wait_count
-    if left >= wanted:
+    if not semi_sync.wait_no_replica or semi_sync.timeout_ms < LOSSLESS_TIMEOUT_MS:
         return ""
-    lower = f", lower {NEW_NAMES.wait_count}" if wanted > 1 else ""
     return (
-        f"writes on {source.instance} will hang: they need {wanted} semi-sync acknowledgement(s), and only "
-        f"{left} replica(s) can send one; bring a replica back{lower}, or disable semi-sync there"
+        f"writes on {master} will hang: its semi-sync wait count is {semi_sync.wait_count}, and "
+        f"{replicas or 'none'} of its replicas can acknowledge; add a replica, or disable semi-sync: "
+        f"`orchestray -c disable-semi-sync-master -i {master}`"
     )

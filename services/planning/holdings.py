@@ -33,6 +33,10 @@ class Holdings:
     unknown: bool = False
     """It may hold more than is known: no other replica is promoted then (rule 10)."""
 
+    @property
+    def all(self) -> TransactionSet:
+        return self.executed | self.retrieved
+
 
 def none_of(failed: Instance, replicas: Sequence[Instance]) -> TransactionSet:
     """The empty set, of the kind in which these can be compared."""
@@ -114,7 +118,7 @@ def _purged(replica: Instance) -> GtidSet:
 
 
 def _of_mariadb(failed: Instance, replica: Instance) -> Holdings:
-    none = MariadbGtidSet.EMPTY  # what it purged is not reported; a source that lacks it refuses with 1236
+    none = MariadbGtidSet.EMPTY
     history = MariadbGtidSet.parse(failed.executed)
     masters = _servers_of(failed, [replica])
     executed = MariadbGtidSet.parse(replica.gtid_binlog_state) | MariadbGtidSet.reached(
@@ -131,7 +135,11 @@ def _of_mariadb(failed: Instance, replica: Instance) -> Holdings:
     if replica.has_several_sources and history:
         # A receiver that was restarted has all domains in its position, those of the other sources too.
         retrieved = retrieved.in_domains_of(history)
-    return Holdings(executed, retrieved, none)
+    # Only the master's history counts: followers do not ask for this replica's own transactions.
+    purged = MariadbGtidSet.parse(replica.gtid_binlog_start) & MariadbGtidSet.reached(
+        replica.gtid_slave_pos, history, masters
+    )
+    return Holdings(executed, retrieved, purged)
 
 
 def _servers_of(failed: Instance, replicas: Iterable[Instance]) -> frozenset[int]:

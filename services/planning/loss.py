@@ -7,9 +7,11 @@ from dataclasses import dataclass
 
 from services.planning.candidates import Candidate
 from services.planning.holdings import executed_by, holdings_of, none_of
+from services.topology.gtid_text import parse_gtids
 from services.topology.instance import Instance
 from services.topology.log_prefix import LogPrefix
 from services.topology.lossless import lossless_settings
+from services.topology.mariadb_gtid import MariadbGtidSet
 
 __all__ = ["Loss", "known_loss", "loss_of"]
 
@@ -27,16 +29,18 @@ class Loss:
     """Why acknowledged writes may be lost beyond that; "" under lossless semi-sync."""
 
 
-def loss_of(failed: Instance, reachable: Sequence[Instance]) -> Loss:
-    """As `known_loss`, in numbers."""
+def loss_of(failed: Instance, reachable: Sequence[Instance], abandoned: str = "") -> Loss:
+    """As `known_loss`, in numbers. ``abandoned`` as in `Plan`."""
     none = none_of(failed, reachable)
     missing = executed_by(failed, like=none)
     for replica in reachable:
         holdings = holdings_of(failed, replica, none)
         missing = missing - holdings.executed - holdings.retrieved
+    if not isinstance(none, LogPrefix):
+        missing = missing | parse_gtids(abandoned, mariadb=isinstance(none, MariadbGtidSet))
     return Loss(
-        at_least=missing.count,
-        transactions=str(missing),
+        at_least=missing.count or int(bool(abandoned)),
+        transactions=str(missing) or abandoned,
         is_known=bool(executed_by(failed, like=missing)),
         unprotected=lossless_settings(failed),
     )

@@ -8,7 +8,19 @@ from enum import Enum
 
 from services.topology.keys import NO_KEY, InstanceKey
 
-__all__ = ["NOT_REPEATED", "Plan", "Ranked", "Refusal", "SemiSync", "Step", "StepKind", "turning_point"]
+__all__ = [
+    "DISCARD_SURPLUS",
+    "EVEN_IF_STALLED",
+    "NOT_REPEATED",
+    "START_APPLIER",
+    "Plan",
+    "Ranked",
+    "Refusal",
+    "SemiSync",
+    "Step",
+    "StepKind",
+    "turning_point",
+]
 
 
 class StepKind(str, Enum):
@@ -27,6 +39,8 @@ class StepKind(str, Enum):
     FORGET_SOURCE = "forget-source"
     REPOINT = "repoint"
     VERIFY = "verify"
+    KEEP_RELAY_LOG = "keep-relay-log"
+    ABORT_APPLIER = "abort-applier"
     # of planned operations
     MOVE = "move"
     MOVE_BELOW = "move-below"
@@ -57,6 +71,13 @@ class StepKind(str, Enum):
     PURGE_LOGS = "purge-logs"
     KILL_QUERY = "kill-query"
 
+
+START_APPLIER = "start-applier"
+"""Argument of DRAIN and STOP_RECEIVER: the replica is promoted although it is stopped or delayed."""
+EVEN_IF_STALLED = "even-if-stalled"
+"""Argument of STOP_RECEIVER: also on MariaDB with a stopped SQL thread, where that cannot be undone."""
+DISCARD_SURPLUS = "discard-surplus"
+"""Argument of REPOINT by GTID: its relay log ends with transactions that were never acknowledged."""
 
 NOT_REPEATED = frozenset({StepKind.KILL_QUERY})
 """Steps that are left out after an interruption: they would affect something else by then."""
@@ -137,6 +158,10 @@ class Plan:
     ranking: tuple[Ranked, ...] = ()
     lost: Mapping[InstanceKey, str] = field(default_factory=dict)  # replicas that are left behind, and why
     notes: tuple[str, ...] = ()  # what an operator should know about the result
+    abandoned: str = ""
+    """Possibly acknowledged transactions that reachable replicas hold and the candidate does not get."""
+    warning: str = ""
+    """Why the new master will not be able to commit; also in ``notes``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,17 +1,35 @@
-"""Why no replica may be promoted, whichever it is (rules 1, 3, 6 and 10 of docs/recovery.md)."""
+"""Why a promotion is unsafe, and what an operator can do (rules 1, 3, 6 and 10 of docs/recovery.md)."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
-from services.planning.candidates import Candidate
+from services.planning.acknowledgers import after_replica_poll, clients_of, includes
+from services.planning.candidates import Candidate, PromotionPolicy, Stall, assess
 from services.planning.frozen import Frozen, acknowledges, was_never_seen
-from services.planning.holdings import executed_by, holdings_of, none_of
+from services.planning.holdings import executed_by
 from services.planning.plan import Refusal
+from services.planning.ranking import Option, rank
+from services.topology.departure import DepartureCause
 from services.topology.gtid import GtidSet
+from services.topology.instance import CheckOutcome, Instance
+from services.topology.keys import InstanceKey
+from services.topology.log_prefix import LogPrefix
 from services.topology.lossless import lossless_settings
+from services.topology.merging import has_lossless_settings
 
-__all__ = ["acknowledged_and_gone", "forgotten", "may_still_acknowledge", "refusal_of_any"]
+__all__ = [
+    "abandons_too_much",
+    "accepting_loss",
+    "acknowledged_and_gone",
+    "may_still_acknowledge",
+    "refusal_of_any",
+    "way_to_a_candidate",
+]
+
+_MAX_ABANDONED_TRANSACTIONS = 1000
+_MAX_ABANDONED_BYTES = 2**20
 
 
 def refusal_of_any(frozen: Frozen) -> Refusal | None:
@@ -31,62 +49,140 @@ def refusal_of_any(frozen: Frozen) -> Refusal | None:
     return None
 
 
-def forgotten(frozen: Frozen, candidates: Sequence[Candidate]) -> str:
-    """Transactions that a replica had retrieved and has no more: a restart can empty a relay log."""
-    none = none_of(frozen.failed, frozen.reachable)
-    had = {one.key: holdings_of(frozen.failed, one, none) for one in frozen.seen}
-    found = []
-    for candidate in candidates:
-        before = had.get(candidate.key)
-        if before is None or before.unreadable:
-            continue
-        now = holdings_of(frozen.failed, candidate.instance, none)  # undrained: as the server reports it
-        left = before.retrieved - now.executed - now.retrieved
-        for other in candidates:
-            left = left - other.holds
-        if left:
-            found.append(f"{candidate.key} had retrieved {left}, which no replica has any more")
-    return "; ".join(found)
+def acknowledged_and_gone(frozen: Frozen, option: Option) -> str:
+    """Transactions that a lossless master was seen to have committed, and that the candidate cannot get.
 
-
-def acknowledged_and_gone(frozen: Frozen, candidates: Sequence[Candidate]) -> str:
-    """Transactions that the master was seen to have committed, which under lossless semi-sync a replica had.
-
-    A replica that restarted, and was polled since, does not show any more that it had retrieved them. Only
-    MySQL's GTIDs tell what is committed: positions and MariaDB's state include what waits to be acknowledged.
+    Only MySQL's GTIDs show what is committed: positions and MariaDB's state include pending commits.
     """
     failed = frozen.failed
-    none = none_of(failed, frozen.reachable)
-    if not isinstance(none, GtidSet) or lossless_settings(failed):
+    if not isinstance(option.has, GtidSet) or lossless_settings(failed):
         return ""
-    left = executed_by(failed, like=none)
-    for candidate in candidates:
-        left = left - candidate.holds
+    left = executed_by(failed, like=option.has) - option.has
     if not left:
         return ""
-    return f"a replica had acknowledged {left} to {failed.key}, and no reachable replica has it any more"
+    where = "can hand it over" if left & option.abandoned else "has it any more"
+    return f"a replica had acknowledged {left} to {failed.key}, and no reachable replica {where}"
 
 
-def may_still_acknowledge(frozen: Frozen) -> str:
-    """Rule 3: fewer than k of those that may acknowledge have receivers that are not stopped."""
-    failed = frozen.failed
-    if was_never_seen(failed):
+def abandons_too_much(frozen: Frozen, candidates: Sequence[Candidate], option: Option) -> str:
+    """Without a lossless guarantee a failover may lose the last commits, but not a reachable backlog."""
+    abandoned = option.abandoned
+    if isinstance(abandoned, LogPrefix):
+        is_slight = abandoned.size <= _MAX_ABANDONED_BYTES
+    else:
+        is_slight = abandoned.count <= _MAX_ABANDONED_TRANSACTIONS
+    holders = [one for one in candidates if one.holds & abandoned]
+    may_be_lossless = was_never_seen(frozen.failed) and any(acknowledges(one.instance) for one in holders)
+    if not lossless_settings(frozen.failed) or (is_slight and not may_be_lossless):
+        return ""
+    return "; ".join(_cannot_hand_over(one, option) for one in holders)
+
+
+def may_still_acknowledge(frozen: Frozen, candidates: Sequence[Candidate], option: Option) -> str:
+    """Rule 3: with wait count k, fewer than k replicas may have acknowledged what the candidate lacks."""
+    if was_never_seen(frozen.failed):
         return _unknown_to_acknowledge(frozen)
-    if lossless_settings(failed):
+    if not has_lossless_settings(frozen.failed):
         return ""
+    failed = _with_latest_departures(frozen)
+    clients = clients_of(failed, (*frozen.reachable, *frozen.unreachable))
+    covered = {one.key for one in failed.departures if includes(option.has, one.bound, failed)}
+    released = {one.key for one in failed.departures if one.is_released} & covered
+    unstopped = [
+        one.key for one in frozen.unreachable if clients.may_include(one) and one.key not in released
+    ]
+    doubts = {
+        one.key: f"{one.key} {_DEPARTED[one.cause]}"
+        for one in failed.departures
+        if one.cause in _DEPARTED and one.key not in covered
+    } | {
+        one.key: _cannot_hand_over(one, option)
+        for one in candidates
+        if acknowledges(one.instance) and one.holds & option.abandoned
+    }
     wait_count = max(1, failed.semi_sync_master_wait_count)
-    unstopped = [replica for replica in frozen.unreachable if acknowledges(replica) or not replica.seen_at]
-    stopped = sum(acknowledges(replica) for replica in frozen.reachable)
-    unknown = max(0, failed.semi_sync_master_clients - stopped - len(unstopped))
-    if len(unstopped) + unknown < wait_count:
+    if len({*unstopped, *doubts}) + clients.unknown < wait_count:
         return ""
-    names = ", ".join(str(replica.key) for replica in unstopped)
-    servers = [names] if names else []
-    if unknown:
-        servers.append(f"{unknown} semi-sync replica(s) of the master that are not known here")
+    reasons = list(doubts.values())
+    if unstopped:
+        names = ", ".join(map(str, unstopped))
+        reasons.insert(0, f"{names} may hold or still acknowledge transactions that no reachable replica has")
+    if clients.unknown:
+        count = failed.semi_sync_master_clients
+        reasons.append(
+            f"the master reported {count} semi-sync replicas, {clients.unknown} of them not discovered"
+        )
+    return f"{'; '.join(reasons)} (lossless semi-sync, wait count {wait_count})"
+
+
+_DEPARTED = {
+    DepartureCause.RELAY_LOG_LOST: "discarded its relay log in a restart, possibly with the only copy of "
+    "acknowledged transactions",
+    DepartureCause.RECONFIGURED: "was just moved or reconfigured, and may have acknowledged transactions "
+    "that the other replicas lack",
+}
+
+
+def _with_latest_departures(frozen: Frozen) -> Instance:
+    """A replica may have restarted between its last poll and the freeze."""
+    failed, seen = frozen.failed, {one.key: one for one in frozen.seen}
+    for read in frozen.reachable:
+        if read.key in seen:
+            after = replace(read, last_check_outcome=CheckOutcome.OK)
+            failed = after_replica_poll(failed, seen[read.key], after, read.checked_at)
+    return failed
+
+
+def _cannot_hand_over(holder: Candidate, option: Option) -> str:
+    key, why = holder.key, f"{option.candidate.key} cannot replicate from it"
+    if holder.instance.has_replication_filters:
+        why = "it has replication filters"
+    elif holder.stall is not None and holder.undrained & option.abandoned:
+        why = holder.stall.value
+        if holder.stall in (Stall.STOPPED, Stall.BROKEN):
+            why += " (the failover proceeds once that thread runs again)"
+    surplus = holder.holds & option.abandoned
+    return f"{key} holds {surplus}, which may have been acknowledged, and cannot hand it over: {why}"
+
+
+def accepting_loss(failed: InstanceKey) -> str:
     return (
-        f"{' and '.join(servers)} may hold or still acknowledge transactions that no reachable replica has "
-        f"(lossless semi-sync, wait count {wait_count}): bring them back"
+        "bring the missing servers back, or fail over even if transactions are lost: "
+        f"`orchestray -c force-master-failover -i {failed} --accept-loss`"
+    )
+
+
+def way_to_a_candidate(frozen: Frozen, policy: PromotionPolicy) -> str:
+    """The mildest commands that make a replica eligible when none is."""
+    failed = frozen.failed
+
+    def best(replicas: Sequence[Instance], under: PromotionPolicy) -> InstanceKey | None:
+        options = rank(failed, assess(failed, replicas, under, frozen.unreachable), under)
+        return next((one.candidate.key for one in options if not one.bans), None)
+
+    def allow(key: InstanceKey) -> str:
+        return f"allow one with `orchestray -c register-candidate -i {key} -R neutral`"
+
+    neutral, forced = (
+        [replace(one, promotion_rule="neutral") for one in frozen.reachable],
+        replace(policy, forced=True),
+    )
+    if (key := best(neutral, policy)) is not None:
+        return allow(key)
+    if best(frozen.reachable, forced) is not None:
+        return accepting_loss(failed.key)
+    pairs = zip(frozen.reachable, neutral, strict=True)
+    for one, allowed in sorted(
+        pairs, key=lambda pair: (pair[0].has_replication_filters, pair[0].promotion_rule == "must_not")
+    ):
+        if best([allowed], replace(forced, designated=one.key)) is not None:
+            first = f"{allow(one.key)}, then " if one.promotion_rule == "must_not" else ""
+            return (
+                f"{first}promote it even if data is missing there: "
+                f"`orchestray -c force-master-takeover -i {failed.key} -d {one.key} --accept-loss`"
+            )
+    return (
+        f"start a server or change the setting named above, then run `orchestray -c recover -i {failed.key}`"
     )
 
 

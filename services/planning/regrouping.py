@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from services.planning.candidates import PromotionPolicy, assess, choose
+from services.planning.candidates import PromotionPolicy, Stall, assess
 from services.planning.move_checks import RefusedError
+from services.planning.ranking import rank
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 
@@ -21,11 +22,14 @@ def fullest(
     """
     policy = PromotionPolicy(ignores=ignores)
     candidates = assess(source, replicas, policy)
-    _, ranking = choose(source, candidates, policy)
-    by_key = {candidate.key: candidate for candidate in candidates}
-    fit = [by_key[ranked.key] for ranked in ranking if not by_key[ranked.key].bans]
+    options = rank(source, candidates, policy)
+    fit = [
+        one.candidate
+        for one in options
+        if not one.candidate.bans and one.candidate.stall is not Stall.TRAPPED
+    ]
     if not fit:
-        reasons = "; ".join(f"{ranked.key} {', '.join(ranked.reasons)}" for ranked in ranking)
+        reasons = "; ".join(f"{one.candidate.key} {', '.join(one.ranked(source).reasons)}" for one in options)
         raise RefusedError(f"no replica of {source.key} can become the source of the others: {reasons}")
     everything = fit[0].holds
     for candidate in candidates:

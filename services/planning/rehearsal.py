@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from services.planning.candidates import PromotionPolicy
-from services.planning.frozen import Frozen
+from services.planning.caveats import caveats
+from services.planning.frozen import Frozen, indirect_replicas
 from services.planning.loss import Loss, loss_of
 from services.planning.master_recovery import plan_drain, plan_freeze, plan_promotion
 from services.planning.plan import Plan, Refusal, Step
@@ -24,10 +25,16 @@ class Rehearsal:
     steps: tuple[Step, ...]
     """From the first STOP on. If a promotion is refused, what was stopped is started again."""
     loss: Loss
+    caveats: tuple[str, ...] = ()
+    """Settings that limit a lossless guarantee."""
 
 
 def rehearse(
-    cluster_id: str, master: Instance, replicas: Sequence[Instance], policy: PromotionPolicy
+    cluster_id: str,
+    master: Instance,
+    replicas: Sequence[Instance],
+    policy: PromotionPolicy,
+    cluster: Sequence[Instance] = (),
 ) -> Rehearsal:
     """The plan or the refusal on what is known now, with each replica ranked and the reasons."""
     seen = caught_up(master, replicas)
@@ -36,33 +43,33 @@ def rehearse(
         failed=master,
         reachable=tuple(one for one in seen if one.is_last_check_valid),
         unreachable=tuple(one for one in seen if not one.is_last_check_valid),
+        below=indirect_replicas(master, cluster),
     )
     steps = plan_freeze(cluster_id, master, seen).steps
-    drain = plan_drain(frozen, first_step=len(steps) + 1)
+    drain = plan_drain(frozen, policy, first_step=len(steps) + 1)
     if drain is not None:
         steps += tuple(replace(step, stage=step.stage + 1) for step in drain.steps)
-        frozen, policy = _drained(frozen, policy)
+        frozen, policy = _drained(frozen, policy, drain)
     decided = plan_promotion(frozen, policy, first_step=_FIRST_PROMOTION_STEP)
     if isinstance(decided, Plan):
         before = max((step.stage for step in steps), default=0)
         first = min(step.stage for step in decided.steps)
         steps += tuple(replace(step, stage=step.stage + before + 1 - first) for step in decided.steps)
-    return Rehearsal(decided=decided, steps=steps, loss=loss_of(master, frozen.reachable))
-
-
-def _drained(frozen: Frozen, policy: PromotionPolicy) -> tuple[Frozen, PromotionPolicy]:
-    """Without GTID: once each replica whose applier runs has executed its relay log."""
-    able = frozenset(
-        one.key for one in frozen.reachable if one.applier_state is ThreadState.RUNNING or _is_drained(one)
+    return Rehearsal(
+        decided=decided,
+        steps=steps,
+        loss=loss_of(master, frozen.reachable, decided.abandoned if isinstance(decided, Plan) else ""),
+        caveats=tuple(caveats(master, replicas)),
     )
+
+
+def _drained(frozen: Frozen, policy: PromotionPolicy, drain: Plan) -> tuple[Frozen, PromotionPolicy]:
+    """Without GTID: once the replicas in ``drain`` have executed their relay logs."""
+    able = frozenset(step.instance for step in drain.steps)
     reachable = tuple(
-        replace(one, exec_coordinates=one.read_coordinates) if one.key in able else one
+        replace(one, exec_coordinates=one.read_coordinates, applier_state=ThreadState.RUNNING)
+        if one.key in able
+        else one
         for one in frozen.reachable
     )
-    stuck = frozenset(one.key for one in reachable) - able
-    policy = replace(policy, drained=able, undrainable=policy.undrainable | stuck)
-    return replace(frozen, reachable=reachable), policy
-
-
-def _is_drained(replica: Instance) -> bool:
-    return replica.exec_coordinates == replica.read_coordinates
+    return replace(frozen, reachable=reachable), replace(policy, drained=able)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from services.config import Settings, endpoint_matches
+from services.config import Settings, endpoint_matches, settings_for
 from services.inventory.policy import InventoryPolicy
 from services.mysql.classification import ClassifyingQueries
 from services.mysql.connection import Login, TlsFiles
@@ -97,7 +97,12 @@ def inventory_policy(settings: Settings, hostname: str = "", token: str = "") ->
         names=_names(settings),
         ignores_user=_discovery(settings).ignores_user,
         logs_ignored_users=settings.EnableDiscoveryFiltersLogs,
+        absent_seconds=partial(_absent_seconds, settings),
     )
+
+
+def _absent_seconds(settings: Settings, name: str, alias: str) -> float:
+    return float(settings_for(settings, name, alias).AbsentReplicaSeconds)
 
 
 def _classification(settings: Settings) -> ClassificationPolicy:

@@ -23,6 +23,8 @@ def promotion_policy(settings: Settings) -> PromotionPolicy:
         fences=bool(settings.FenceProcesses),
         fence_required=settings.FenceProcessesRequired,
         lag_limit_seconds=60 * settings.FailMasterPromotionOnLagMinutes,
+        delay_limit_seconds=settings.ReasonableReplicationLagSeconds,
+        lower_version_allowed=settings.LowerReplicaVersionAllowed,
         apply_promotion=settings.ApplyMySQLPromotionAfterMasterFailover,
         detach_promoted=settings.MasterFailoverDetachReplicaMasterHost,
     )

@@ -49,6 +49,7 @@ from services.recovery.repair_run import RepairRunner
 from services.recovery.repairs import Repairs
 from services.recovery.silence import SilenceContext, SilenceObserver
 from services.recovery.silent_masters import SilentMasters
+from services.recovery.stale_dump_threads import StaleDumpThreads
 from services.recovery.turns import Turns, urgency_of
 from services.recovery.witnesses import Witnesses
 from services.store.errors import StoreError
@@ -131,6 +132,7 @@ class Coordinator:
         self._reason_events = ReasonEvents(observer.event)
         self._cluster_ids = ClusterIds(store, settings, observer.identified, self._states)
         self._operations = Operations(self._states, observer.poll_again)
+        self._dump_threads = StaleDumpThreads(settings, self._operations, observer.event)
         self._ready = ReadySessions(settings)
         self._witnesses = Witnesses(store, settings, mandate, observer.event, self._states)
         self._silent = SilentMasters(SilenceContext(store, settings, observer, self._states, self._witnesses))
@@ -217,6 +219,7 @@ class Coordinator:
             self._detections.consider(replace(view, findings=self._member_views.undisputed(view.findings)))
             if self._is_free(view) and may_prepare:
                 self._ready.consider(view, mandate)
+                self._dump_threads.consider(view, mandate)
                 self._member_views.consider(view)
         failing = {finding.analyzed_instance_key for finding in view.findings if finding.actionable}
         healthy = {instance.key for instance in view.instances} - failing
@@ -350,6 +353,9 @@ class Coordinator:
         requested."""
         key, name = view.cluster.master_key, view.cluster.name
         text = "another recovery of this cluster is running; waiting for it to end"
+        if request.accept_loss:
+            text = "a recovery of this cluster is already running; it now accepts a loss of transactions"
+            self._runner.accept_loss(view.cluster.id, request.designated)
         self._observer.event("recovery", f"recover {key}: {text}", key, name)
         try:
             promoted = await _result_of(running)
@@ -490,6 +496,7 @@ class Coordinator:
         await self._cluster_ids.stop()
         await self._silent.stop()
         await self._ready.stop()
+        await self._dump_threads.stop()
         await self._repairs.stop()
         await self._detections.stop()
         tasks = [running.task for running in self._running.values()]

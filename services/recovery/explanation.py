@@ -32,7 +32,7 @@ _CHARACTERS_MAX = 250_000
 _OF_THE_POLL = ("checked_at", "seen_at", "is_last_check_valid")
 _FLAGS = (
     "prevent_cross_data_center", "prevent_cross_region", "lag_limit_seconds", "apply_promotion",
-    "detach_promoted", "fences", "fence_required", "forced",
+    "detach_promoted", "fences", "fence_required", "forced", "delay_limit_seconds", "lower_version_allowed",
 )  # fmt: skip
 
 
@@ -50,6 +50,7 @@ class RecordedDecision:
     ranking: tuple[Ranked, ...]
     lost: Mapping[InstanceKey, str]
     notes: tuple[str, ...]
+    abandoned: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,7 +103,7 @@ def _decision(decision: Decision) -> dict[str, Any]:
         "failed": _server(frozen.failed),
         **{
             name: [_server(one) for one in getattr(frozen, name)]
-            for name in ("reachable", "unreachable", "seen")
+            for name in ("reachable", "unreachable", "seen", "below")
         },
         "why": _reasons(frozen.why),
         "policy": {
@@ -110,6 +111,7 @@ def _decision(decision: Decision) -> dict[str, Any]:
             "designated": _pair(policy.designated),
             "ignored": [_pair(one.key) for one in frozen.reachable if policy.ignores(one.key)],
             "undrainable": list(map(_pair, sorted(policy.undrainable))),
+            "unusable_sources": list(map(_pair, sorted(policy.unusable_sources))),
             "drained": list(map(_pair, sorted(policy.drained))),
             "unfit": _reasons(policy.unfit),
         },
@@ -122,6 +124,7 @@ def _decision(decision: Decision) -> dict[str, Any]:
             for one in decision.decided.ranking
         ],
         "lost": _reasons(decision.decided.lost) if isinstance(decision.decided, Plan) else [],
+        "abandoned": decision.decided.abandoned if isinstance(decision.decided, Plan) else "",
         "notes": decision.decided.notes if isinstance(decision.decided, Plan) else [],
     }
 
@@ -170,13 +173,15 @@ def _decision_from(values: Mapping[str, Any]) -> RecordedDecision:
             reachable=_servers_from(values["reachable"]),
             unreachable=_servers_from(values["unreachable"]),
             seen=_servers_from(values["seen"]),
+            below=_servers_from(values.get("below", ())),
             why=_reasons_from(values["why"]),
         ),
         policy=PromotionPolicy(
-            **{name: policy[name] for name in _FLAGS},
+            **{name: policy[name] for name in _FLAGS if name in policy},
             ignores=ignored.__contains__,
             designated=_key(policy["designated"]),
             undrainable=frozenset(map(_key, policy["undrainable"])),
+            unusable_sources=frozenset(map(_key, policy.get("unusable_sources", ()))),
             drained=frozenset(map(_key, policy["drained"])),
             unfit=_reasons_from(policy["unfit"]),
         ),
@@ -196,6 +201,7 @@ def _decision_from(values: Mapping[str, Any]) -> RecordedDecision:
         ),
         lost=_reasons_from(values["lost"]),
         notes=tuple(values["notes"]),
+        abandoned=values.get("abandoned", ""),
     )
 
 

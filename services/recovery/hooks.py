@@ -4,8 +4,9 @@
 - ``PreFailoverProcesses`` run before the first change; a failure ends the recovery with nothing changed. They
   may take long, and are ended early if the recovery is not to go on.
 - ``FenceProcesses`` are a step of the plan: journalled, and run again if a later term starts over.
-- Those after a recovery run when it is resolved, one recovery of a cluster after another, and hold nothing
-  up. That they are to be run is journalled before, so that the next term runs them if this one dies: at least
+- Those after a recovery run when it is resolved, or earlier if the steps after the promotion are slow. They
+  run one recovery of a cluster after another, and hold nothing up.
+  That they are to be run is journalled before, so that the next term runs them if this one dies: at least
   once.
 """
 
@@ -115,6 +116,9 @@ class HooksOfRecovery:
         self._env = env
         self._skipped = skipped
         self._vetoed = False
+        self._reported = False
+        self.ended = asyncio.Event()
+        """Set once the recovery has ended."""
 
     @property
     def facts_text(self) -> str:
@@ -182,13 +186,13 @@ class HooksOfRecovery:
         return ""
 
     async def _answers(self, key: InstanceKey) -> bool:
+        """A master that is back read-only takes no writes, and is still replaced."""
         try:
-            await self._env.sessions.dial(key)
+            return not await (await self._env.sessions.dial(key)).is_read_only()
         except ConnectError as error:
             return error.outcome.is_answer
         except MySQLError:
             return False
-        return True
 
     async def fence(self, _failed: InstanceKey, candidate: InstanceKey) -> str:
         """Run FenceProcesses; why they failed, "" if they did not."""
@@ -200,10 +204,11 @@ class HooksOfRecovery:
         return "; ".join(failures)
 
     async def facts_after(self, result: RecoveryResult) -> HookContext | None:
-        """The facts for the hooks after the recovery; None if there are none to run."""
+        """The facts for the hooks after the recovery; None if there are none, or they have been started."""
         kinds = _kinds_after(self._facts, succeeded=result.succeeded)
-        if self._skipped or self._vetoed or not any(map(self._runner.has, kinds)):
+        if self._skipped or self._vetoed or self._reported or not any(map(self._runner.has, kinds)):
             return None
+        self._reported = True
         facts = replace(self._facts, lost_replicas=tuple(map(str, sorted(result.lost))))
         if not result.succeeded:
             return facts
@@ -226,8 +231,7 @@ class HooksOfRecovery:
 
     async def _coordinates(self, key: InstanceKey) -> str:
         try:
-            session = await self._env.sessions.on(key)
-            rows = await session.read(session.dialect.binary_log_status)
+            rows = await (await self._env.sessions.on(key)).binary_log_status()
         except MySQLError:
             return ""
         return f"{rows[0]['File']}:{rows[0]['Position']}" if rows else ""
@@ -273,14 +277,27 @@ class RecoveryHooks:
         """Durably: the hooks after this recovery are to be run. Raises StoreError."""
         await self._store.journal.write(self._entry(recovery, facts, term, JournalPhase.INTENT))
 
-    def start(self, recovery: Recovery, facts: HookContext, term: int, note: Report) -> None:
-        """Run them, after those of earlier recoveries of the cluster. Returns at once."""
+    def start(
+        self,
+        recovery: Recovery,
+        facts: HookContext,
+        term: int,
+        note: Report,
+        *,
+        ended: asyncio.Event | None = None,
+    ) -> None:
+        """Run them, after those of earlier recoveries of the cluster. Returns at once.
+
+        ``ended`` is for a recovery that is still running: a failed hook can only mark it once it has ended.
+        """
         uid = recovery.uid
-        task = asyncio.ensure_future(self._after(recovery, facts, term, note))
+        task = asyncio.ensure_future(self._after(recovery, facts, term, note, ended))
         self._running[uid] = task
         task.add_done_callback(lambda _: self._running.pop(uid, None))
 
-    async def _after(self, recovery: Recovery, facts: HookContext, term: int, note: Report) -> None:
+    async def _after(
+        self, recovery: Recovery, facts: HookContext, term: int, note: Report, ended: asyncio.Event | None
+    ) -> None:
         turn = self._turns.setdefault(recovery.analysis_entry.cluster_id, asyncio.Lock())
         async with turn:
             failures: list[str] = []
@@ -288,6 +305,8 @@ class RecoveryHooks:
                 failures += await self._about(facts).run(kind, facts, note, to_the_end=True)
             self._report(failures, facts)
             if failures and facts.successor_host and self._about(facts).fails_recovery:
+                if ended is not None:
+                    await ended.wait()
                 with contextlib.suppress(StoreError):  # the events have it too
                     await self._store.recoveries.fail(recovery.uid, tuple(failures), term=term)
         with contextlib.suppress(StoreError):  # then they may be run once more

@@ -124,7 +124,9 @@ def suppose_death(cluster: Cluster, topology: Topology, settings: Settings) -> S
     if finding is not None and finding.recovery is RecoveryKind.DEAD_CO_MASTER:
         must = settings.CoMasterRecoveryMustPromoteOtherCoMaster
         policy = for_co_master(master, replicas, policy, must=must)
-    rehearsal = rehearse(cluster.id, master, replicas, policy) if replicas else None
+    rehearsal = (
+        rehearse(cluster.id, master, replicas, policy, topology.instances_of(cluster)) if replicas else None
+    )
     return Supposed(
         cluster=cluster,
         master=master,

@@ -89,7 +89,8 @@ class PreFailover:
             return f"{after.cluster.master_key} is the master of the cluster now"
         key = finding.analyzed_instance_key
         again = _connected_again(before.replicas_of(key), after.replicas_of(key))
-        if again:
+        master = after.instance(key)
+        if again and not (master is not None and master.is_last_check_valid and master.read_only):
             return f"{key} is back: {', '.join(map(str, again))} replicate from it again"
         if not automatic:
             return ""

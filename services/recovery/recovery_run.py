@@ -27,6 +27,7 @@ from services.execution.wait_reports import Waits
 from services.mysql.session import Mandate, MandateOverError
 from services.planning.candidates import PromotionPolicy
 from services.planning.co_master import for_co_master
+from services.planning.frozen import indirect_replicas
 from services.policies.polling import login
 from services.policies.recovery import promotion_policy, timing
 from services.recovery.cluster_states import Hold, State
@@ -139,11 +140,17 @@ class RecoveryRunner:
         self._hooks = hooks
         self._before = before
         self._clients = clients
+        self._working: dict[str, DeadMasterRecovery] = {}
         self._settled_at = time.monotonic() + _SETTLE_SECONDS
 
     def elected(self, earlier_for: float) -> None:
         """A new term. ``earlier_for``: as ``Coordinator.elected`` has it."""
         self._settled_at = time.monotonic() + max(_SETTLE_SECONDS, earlier_for)
+
+    def accept_loss(self, cluster_id: str, designated: InstanceKey) -> None:
+        """Force the recovery that is changing this cluster's servers, if there is one."""
+        if cluster_id in self._working:
+            self._working[cluster_id].accept_loss(designated)
 
     async def register(self, attempt: Attempt) -> Recovery:
         """Record in the store that the cluster is being recovered. Raises RecoveryRefusedError."""
@@ -226,9 +233,13 @@ class RecoveryRunner:
                 env = replace(again, fence=hooks.fence, hook_facts=hooks.facts_text)
                 replicas = as_they_were(view.replicas_of(key))
                 policy = self._policy(recovery, attempt, failed, replicas, hooks)
-                work = DeadMasterRecovery(env, view.cluster.id, key)
+                announce = partial(self._announce, recovery, hooks, mandate, journal)
+                work = self._working[view.cluster.id] = DeadMasterRecovery(
+                    env, view.cluster.id, key, announce
+                )
+                below = indirect_replicas(failed, view.instances)
                 with self._clients.kept_from_failed(view.cluster.id):
-                    result = await work.run(failed, replicas, policy, is_alive=is_alive)
+                    result = await work.run(failed, replicas, policy, is_alive=is_alive, below=below)
             await self.keep_record(env)
             await self._resolve(recovery, result, mandate, journal, began=began, hooks=hooks)
             if result.refusal is not None:
@@ -238,11 +249,29 @@ class RecoveryRunner:
                 raise
             raise RecoveryRefusedError(f"the recovery stopped before it changed a server: {error}") from None
         finally:
+            self._working.pop(view.cluster.id, None)
+            hooks.ended.set()
             await env.sessions.close()
             await journal.close()
         if not result.succeeded:
             raise RecoveryRefusedError("; ".join(result.errors) or "nobody was promoted")
         return result.successor
+
+    async def _announce(
+        self,
+        recovery: Recovery,
+        hooks: HooksOfRecovery,
+        mandate: Mandate,
+        journal: StoreJournal,
+        result: RecoveryResult,
+    ) -> None:
+        """Clients must find the new master while replicas are still being re-pointed."""
+        entry = recovery.analysis_entry
+        self._observer.changed((entry.analyzed_instance_key, *entry.replicas))
+        facts = await hooks.facts_after(result)
+        if facts is not None:
+            await self._hooks.intend(recovery, facts, mandate.term)
+            self._hooks.start(recovery, facts, mandate.term, journal.note, ended=hooks.ended)
 
     def _policy(
         self,
@@ -261,7 +290,7 @@ class RecoveryRunner:
         )
         if attempt.finding.recovery is not RecoveryKind.DEAD_CO_MASTER:
             return policy
-        must = settings.CoMasterRecoveryMustPromoteOtherCoMaster
+        must = settings.CoMasterRecoveryMustPromoteOtherCoMaster and not request.accept_loss
         return for_co_master(failed, replicas, policy, must=must)
 
     async def keep_record(self, env: Environment) -> None:
@@ -385,12 +414,12 @@ class RecoveryRunner:
     ) -> None:
         settings, entry = self._settings_for(recovery), recovery.analysis_entry
         outcome = RecoveryOutcome(
-            is_successful=result.succeeded,
+            is_successful=result.succeeded and result.verified and not result.warning,
             successor_key=result.successor,
             successor_alias=hooks.alias_of(result.successor) if hooks is not None else "",
             lost_replicas=tuple(sorted(result.lost)),
             participating_instance_keys=result.participants,
-            all_errors=result.errors,
+            all_errors=(*result.errors, result.warning) if result.warning else result.errors,
         )
         key = entry.analyzed_instance_key
         message = _summary_of(result, key, time.monotonic() - began)
@@ -433,6 +462,8 @@ def _summary_of(result: RecoveryResult, key: InstanceKey, took: float) -> str:
     message += "" if result.opened else ", without opening it"
     if result.warning:
         message += f"; {result.warning}"
+    if result.abandoned:
+        message += f"; transactions lost: {result.abandoned}"
     if result.lost:
         lost = ", ".join(f"{lost} ({why})" for lost, why in sorted(result.lost.items()))
         message += f"; lost: {lost}"

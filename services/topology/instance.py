@@ -11,6 +11,7 @@ from enum import Enum
 from services.topology.channel import GROUP_CHANNELS, NO_TLS, Channel, ChannelTls, ThreadState
 from services.topology.commit_wait import CommitWait
 from services.topology.coordinates import NO_COORDINATES, BinlogCoordinates
+from services.topology.departure import NO_POSITION, Departure, Position
 from services.topology.fast_pickle import fast_pickle
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.reported_replica import ReportedReplica
@@ -108,6 +109,10 @@ class Instance:
     gtid_purged: str = ""
     gtid_binlog_state: str = ""  # MariaDB
     gtid_slave_pos: str = ""  # MariaDB
+    gtid_binlog_start: str = ""  # MariaDB: the state before its oldest binary log
+    relay_log_recovery: bool = False
+    sync_relay_log: int | None = None
+    sync_binlog: int | None = None
     replicas: tuple[InstanceKey, ...] = ()  # as this server lists them, not necessarily known
     registered_replicas: tuple[ReportedReplica, ...] = ()  # their ids, as this server lists them
 
@@ -163,7 +168,10 @@ class Instance:
     semi_sync_replica_enabled: bool = False
     semi_sync_replica_status: bool = False
     semi_sync_unbroken: bool = False
-    """Lossless at every poll since this server was started (rule 3 in docs/recovery.md)."""
+    """The settings are lossless, and replicas have all that was committed while they were not."""
+    semi_sync_lapse_end: Position = NO_POSITION
+    """Where the settings became lossless, until the replicas have passed that point."""
+    departures: tuple[Departure, ...] = ()
 
     # group replication
     replication_group_name: str = ""
@@ -290,6 +298,10 @@ class Instance:
     def awaited_acknowledgements(self) -> int:
         """Of semi-sync replicas, for each commit. MariaDB has no setting for it."""
         return self.semi_sync_master_wait_count or int(self.is_mariadb and self.semi_sync_master_enabled)
+
+    @property
+    def restart_discards_relay_log(self) -> bool:
+        return self.relay_log_recovery or self.using_mariadb_gtid
 
     @property
     def is_mariadb(self) -> bool:

@@ -50,6 +50,11 @@ class LogPrefix(TransactionSet):
         """A lower bound: how many transactions lie between two positions is not known."""
         return len(self._runs)
 
+    @property
+    def size(self) -> int:
+        """In bytes; larger than any file if it spans several."""
+        return sum(end - start for _, bounds in self._runs for start, end in intervals_of(bounds))
+
 
 LogPrefix.EMPTY = LogPrefix(())
 

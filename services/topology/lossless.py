@@ -29,7 +29,9 @@ def lossless_settings(master: Instance) -> str:
     found = next(shortcomings(master), None)
     if found is not None:
         return found.text
-    return "" if master.semi_sync_unbroken else "semi-sync was not in force at every observation of this run"
+    return (
+        "" if master.semi_sync_unbroken else "the replicas have not caught up since semi-sync became lossless"
+    )
 
 
 def shortcomings(master: Instance) -> Iterator[Shortcoming]:

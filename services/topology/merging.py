@@ -7,12 +7,13 @@ from typing import Any
 
 from services.topology.classification import previous_classification
 from services.topology.coordinates import NO_COORDINATES
+from services.topology.departure import NO_POSITION
 from services.topology.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.topology.instance_fields import FIELD_NAMES, with_fields
 from services.topology.keys import NO_KEY
 from services.topology.poll_reports import Difference
 
-__all__ = ["LOSSLESS_TIMEOUT_MS", "as_promoted", "merge", "merge_difference"]
+__all__ = ["LOSSLESS_TIMEOUT_MS", "as_promoted", "has_lossless_settings", "merge", "merge_difference"]
 
 LOSSLESS_TIMEOUT_MS = 2**32 - 1
 """A semi-sync time-out of at least this many ms (49 days, the maximum that the manual gives) is for ever."""
@@ -62,6 +63,7 @@ def as_promoted(successor: Instance, failed: Instance | None) -> Instance:
             semi_sync_master_timeout_ms=failed.semi_sync_master_timeout_ms,
             semi_sync_master_wait_count=failed.semi_sync_master_wait_count,
             semi_sync_master_wait_point=failed.semi_sync_master_wait_point,
+            semi_sync_master_wait_no_replica=failed.semi_sync_master_wait_no_replica,
         )
     return replace(master, semi_sync_unbroken=_lossless_now(master))
 
@@ -86,6 +88,7 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
             },
         )
     fresh = seen.instance
+    has_lapsed = not _lossless_now(fresh) or known.semi_sync_master_no_tx != fresh.semi_sync_master_no_tx
     return with_fields(
         fresh,
         {
@@ -103,6 +106,8 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
             "binlog_coordinates_stale_seconds": _seconds_without_writes(known, fresh, began),
             "semi_sync_unbroken": _lossless_now(fresh)
             and (_new_run(known, fresh) or _unbroken_since(known, fresh)),
+            "semi_sync_lapse_end": NO_POSITION if has_lapsed else known.semi_sync_lapse_end,
+            "departures": known.departures,
         },
     )
 
@@ -115,7 +120,7 @@ def merge_difference(known: Instance, seen: Difference, *, now: float, utc: str)
     changes = {FIELD_NAMES[number]: value for number, value in seen.changes}
     at, unacknowledged = known.self_coordinates, known.semi_sync_master_no_tx
     writes = changes.get("self_coordinates", at) != at
-    was_unbroken = known.semi_sync_unbroken
+    has_lapsed = changes.get("semi_sync_master_no_tx", unacknowledged) != unacknowledged
     return with_fields(
         known,
         {
@@ -124,8 +129,8 @@ def merge_difference(known: Instance, seen: Difference, *, now: float, utc: str)
             "uptime_seconds": seen.uptime_seconds,
             "is_refusing_connections": False,  # otherwise its state would have changed
             "binlog_coordinates_stale_seconds": 0.0 if writes else _longer_without_writes(known, began),
-            "semi_sync_unbroken": was_unbroken
-            and changes.get("semi_sync_master_no_tx", unacknowledged) == unacknowledged,
+            "semi_sync_unbroken": known.semi_sync_unbroken and not has_lapsed,
+            "semi_sync_lapse_end": NO_POSITION if has_lapsed else known.semi_sync_lapse_end,
         },
     )
 
@@ -151,13 +156,18 @@ def _longer_without_writes(known: Instance, began: float) -> float:
     return known.binlog_coordinates_stale_seconds + max(0.0, began - known.seen_at)
 
 
-def _lossless_now(instance: Instance) -> bool:
+def has_lossless_settings(master: Instance) -> bool:
+    """Whether it is configured never to confirm a commit that no replica has (rule 3 in docs/recovery.md)."""
     return (
-        instance.semi_sync_master_enabled
-        and instance.semi_sync_master_status
-        and instance.semi_sync_master_wait_point == "AFTER_SYNC"
-        and instance.semi_sync_master_timeout_ms >= LOSSLESS_TIMEOUT_MS
+        master.semi_sync_master_enabled
+        and master.semi_sync_master_wait_point == "AFTER_SYNC"
+        and master.semi_sync_master_timeout_ms >= LOSSLESS_TIMEOUT_MS
+        and master.semi_sync_master_wait_no_replica
     )
+
+
+def _lossless_now(instance: Instance) -> bool:
+    return has_lossless_settings(instance) and instance.semi_sync_master_status
 
 
 def _new_run(known: Instance, fresh: Instance) -> bool:

@@ -35,7 +35,7 @@ _MOVING_IN_CHANNELS = frozenset(
 )  # fmt: skip
 MOVING_FIELDS = _MOVING_IN_CHANNELS | {
     "uptime_seconds", "self_coordinates", "executed_gtid_set", "gtid_purged", "gtid_binlog_state",
-    "gtid_slave_pos", "replication_lag_seconds", "semi_sync_master_no_tx",
+    "gtid_slave_pos", "gtid_binlog_start", "replication_lag_seconds", "semi_sync_master_no_tx",
 }  # fmt: skip
 """Fields that change while a server merely works. ``channels`` counts as one if only these fields differ in
 them."""

@@ -57,7 +57,9 @@ def sentence_of(recovery: Recovery, name: Names) -> str:
         texts = {
             "running": f"{failed} died. A replica is taking over.",
             "done": f"{failed} died. {new} took over.",
-            "refused": f"{failed} died. Nobody took over.",
+            "refused": f"{failed} died. {new} was promoted, but needs attention."
+            if has_new
+            else f"{failed} died. Nobody took over.",
         }
     return texts[state]
 

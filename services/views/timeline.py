@@ -242,14 +242,14 @@ def _no_writes_ms(recovery: Recovery, steps: Sequence[TimelineStep]) -> int | No
 def _lost(recovery: Recovery, decision: RecordedDecision | None) -> str:
     if recovery.recovery_type in (OPERATION, NOT_MASTER_RECOVERY) or recovery.type in TAKEOVERS:
         return "Nothing"
-    if not recovery.is_successful:
+    if not recovery.successor_key.names_a_server:
         return "Nothing yet"
     if decision is None:
         return "Not known"
-    loss = loss_of(decision.frozen.failed, decision.frozen.reachable)
+    loss = loss_of(decision.frozen.failed, decision.frozen.reachable, decision.abandoned)
     if loss.at_least:
         return f"{many(loss.at_least, 'transaction')}, or more"
-    return "Not known" if loss.unprotected or not loss.is_known else "Nothing"
+    return "Not known" if decision.policy.forced or loss.unprotected or not loss.is_known else "Nothing"
 
 
 def _evidence(recovery: Recovery, lines: Sequence[tuple[int, str]], name: Names) -> Iterator[Evidence]:

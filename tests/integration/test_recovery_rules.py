@@ -99,7 +99,7 @@ async def test_rule_1_what_exists_only_in_relay_logs_is_executed_before_the_prom
     world.master.kill()
     assert all(world.rows(server) == set() for server in world.replicas), "they are in relay logs only"
     outcome = await world.recover()
-    world.assert_sound(outcome, rows=range(1, 21))
+    world.assert_sound(outcome, rows=range(1, 21), stopped=world.replicas)
 
 
 async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_holds_as_much(
@@ -118,7 +118,7 @@ async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_
     promoted = world.server(outcome.successor)
     assert promoted is not stuck
     assert world.rows(promoted) == {5, 6}
-    assert any("next candidate, because drain" in line for line in world.journal.said)
+    assert "error 1062" in outcome.lost[stuck.key]
     assert world.writable() == [promoted]
 
 
@@ -132,8 +132,7 @@ async def test_rule_1_nobody_is_promoted_while_the_only_holder_cannot_execute_it
     before = world.state()
     outcome = await world.recover()
     assert outcome.refusal is not None
-    assert outcome.refusal.rule == "rule 2"
-    assert "others hold transactions that it cannot get from them" in outcome.refusal.reason
+    assert "cannot hand it over: its SQL thread stopped with an error" in outcome.refusal.reason
     assert world.state() == before
     assert all(5 not in world.rows(server) for server in others)
 
@@ -167,7 +166,7 @@ async def test_rule_2_what_only_one_has_that_may_not_be_promoted_goes_to_the_can
 ) -> None:
     ahead = world.replicas[0]
     world.only_receives(ahead)
-    world.stop_appliers(ahead)
+    world.lag_until_drained(ahead)
     world.write(1, 2, 3)
     await world.look()
     world.register(ahead, promotion_rule="must_not")
@@ -399,7 +398,8 @@ async def test_rule_9_an_abort_undoes_what_was_done(world: World) -> None:
         "SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 3",
     )
     world.only_receives(ahead)
-    world.stop_appliers(ahead, other)
+    world.lag_until_drained(ahead)
+    world.stop_appliers(other)
     world.write(1, 2)
     await world.look()
     world.register(ahead, promotion_rule="must_not")

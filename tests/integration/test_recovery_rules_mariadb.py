@@ -84,7 +84,7 @@ async def test_rule_1_what_exists_only_in_relay_logs_is_executed_before_the_prom
     world.master.kill()
     assert all(world.rows(server) == set() for server in world.replicas), "they are in relay logs only"
     outcome = await world.recover()
-    world.assert_sound(outcome, rows=range(1, 21))
+    world.assert_sound(outcome, rows=range(1, 21), stopped=world.replicas)
 
 
 async def test_rule_1_a_replica_found_with_both_threads_stopped_is_never_started_nor_counted_as_safe(
@@ -122,7 +122,7 @@ async def test_rule_1_one_with_both_threads_stopped_and_nothing_that_others_lack
     world.master.kill()
     outcome = await world.recover()
     assert outcome.successor != trapped.key
-    world.assert_sound(outcome, rows=(1, 2))
+    world.assert_sound(outcome, rows=(1, 2), stopped=[trapped])
 
 
 async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_holds_as_much(
@@ -158,8 +158,7 @@ async def test_rule_1_nobody_is_promoted_while_the_only_holder_cannot_execute_it
     assert outcome.refusal is not None
     assert world.state(*others) == before
     assert _channel(stuck)["Gtid_IO_Pos"] == held
-    assert _channel(stuck)["Replica_IO_Running"] == "No"
-    assert "a start would throw away what it retrieved" in " ".join(outcome.errors)
+    assert _channel(stuck)["Replica_IO_Running"] != "No", "with both threads stopped, a start would lose it"
     assert world.writable() == []
 
 
@@ -197,7 +196,7 @@ async def test_rule_1_what_a_restart_threw_away_keeps_everybody_from_being_promo
     before = world.state(*others)
     outcome = await world.recover()
     assert outcome.refusal is not None
-    assert (outcome.refusal.rule, f"{ahead.key} had retrieved" in outcome.refusal.reason) == ("rule 1", True)
+    assert f"{ahead.key} discarded its relay log" in outcome.refusal.reason
     assert world.state(*others) == before
     assert world.writable() == []
 
@@ -210,7 +209,7 @@ async def test_rule_2_what_only_one_has_that_may_not_be_promoted_goes_to_the_can
 ) -> None:
     ahead = world.replicas[0]
     world.only_receives(ahead)
-    world.stop_appliers(ahead)
+    world.lag_until_drained(ahead)
     world.write(1, 2, 3)
     await world.look()
     world.register(ahead, promotion_rule="must_not")
@@ -459,7 +458,8 @@ async def test_rule_9_an_abort_undoes_what_was_done(world: World) -> None:
     ahead, chosen, other = world.replicas
     chosen.execute("SET GLOBAL rpl_semi_sync_master_timeout = 77777")
     world.only_receives(ahead)
-    world.stop_appliers(ahead, other)
+    world.lag_until_drained(ahead)
+    world.stop_appliers(other)
     world.write(1, 2)
     await world.look()
     world.register(ahead, promotion_rule="must_not")

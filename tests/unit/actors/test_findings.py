@@ -88,7 +88,9 @@ async def test_semi_sync_that_loses_writes_is_reported_when_it_lasts_and_when_it
     }
     for facts in (lossless, {}):
         fixed = replace(master, instance=Instance(key=MASTER, **facts))
-        inventory.observe([fixed, replica()], now=time.monotonic(), utc=UTC)
+        inventory.observe(
+            [fixed, replica(semi_sync_replica_enabled=bool(facts))], now=time.monotonic(), utc=UTC
+        )
         for _ in range(4):
             await reports.make(inventory)
     assert reports.events[1:] == [

@@ -159,9 +159,10 @@ def answers_of(server: str) -> dict[Topic, list[dict[str, Any]]]:
             {
                 "hostname": "db7", "report_host": "db7.example", "version": version,
                 "version_comment": comment, "log_bin": 1, "binlog_row_image": "FULL", "server_uuid": UUID,
-                "log_replica_updates": 1,
+                "log_replica_updates": 1, "relay_log_recovery": 1, "sync_relay_log": 10000, "sync_binlog": 1,
             }
         ],
+        Topic.LOG_START: [{"Event_type": "Gtid_list", "Info": "[0-5-2]"}],
         Topic.GRANTS: [{"Grants for o@%": "GRANT PROCESS ON *.* TO `o`@`%`"}],
         Topic.APPLIERS: [{"Channel_Name": "west"}],
         Topic.SOURCES: [

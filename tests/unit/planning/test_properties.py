@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -11,7 +13,7 @@ from services.topology.gtid import GtidSet
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.transactions import TransactionSet
-from tests.unit.planning.stories import UUIDS, decide, key, master, replica
+from tests.unit.planning.stories import LOSSLESS, UUIDS, decide, key, master, replica
 
 _NAMES = ("a", "b", "c", "d")
 
@@ -72,7 +74,7 @@ def _ends_with(plan: Plan, candidates: dict[InstanceKey, Candidate]) -> Transact
 
 @given(worlds())
 @settings(max_examples=150, deadline=None)
-def test_a_plan_ends_with_all_that_any_reachable_replica_holds(
+def test_a_plan_ends_with_all_that_any_reachable_replica_holds_or_reports_the_rest(
     world: tuple[Instance, tuple[Instance, ...], PromotionPolicy],
 ) -> None:
     failed, reachable, policy = world
@@ -83,8 +85,8 @@ def test_a_plan_ends_with_all_that_any_reachable_replica_holds(
         return
     has = _ends_with(decided, candidates)
     for candidate in candidates.values():
-        assert candidate.holds <= has, f"{candidate.key} holds more than the promoted one will have"
-        assert candidate.gives <= has
+        assert candidate.holds - has <= GtidSet.parse(decided.abandoned), "a loss is not reported"
+        assert candidate.holds <= has or candidate.key in decided.lost
     dialled = next(step for step in decided.steps if step.kind is StepKind.DIAL_OLD_MASTER)
     assert GtidSet.parse(dialled.gtid_set) <= has, (
         "the old master's own transactions would be taken for known"
@@ -103,7 +105,7 @@ def test_everybody_is_ranked_and_everybody_is_dealt_with(
     assert all(ranked.reasons for ranked in decided.ranking)
     if isinstance(decided, Plan):
         repointed = {step.instance for step in decided.steps if step.kind is StepKind.REPOINT}
-        assert repointed | {decided.candidate} == {found.key for found in reachable}
+        assert repointed | {decided.candidate, *decided.lost} == {found.key for found in reachable}
         assert len({step.number for step in decided.steps}) == len(decided.steps)
         assert [step.stage for step in decided.steps] == sorted(step.stage for step in decided.steps)
 
@@ -130,4 +132,22 @@ def test_sound_replicas_are_never_refused(sets: list[tuple[str, str]]) -> None:
         replica(name, executed_gtid_set=executed, retrieved_gtid_set=retrieved)
         for name, (executed, retrieved) in zip(_NAMES, sets, strict=False)
     ]
-    assert isinstance(decide(master(), *sound), Plan)
+    decided = decide(master(), *sound)
+    assert isinstance(decided, Plan)
+    assert not decided.abandoned and not decided.lost
+
+
+@given(worlds())
+@settings(max_examples=150, deadline=None)
+def test_under_lossless_semi_sync_nothing_that_an_acknowledging_replica_holds_is_left_out(world) -> None:
+    failed, reachable, policy = world
+    failed, reachable = (
+        replace(failed, **LOSSLESS),
+        [replace(one, semi_sync_replica_enabled=True) for one in reachable],
+    )
+    candidates = {candidate.key: candidate for candidate in assess(failed, reachable, policy)}
+    decided = decide(failed, *reachable, policy=policy)
+    if isinstance(decided, Plan):
+        assert all(one.holds <= _ends_with(decided, candidates) for one in candidates.values())
+    elif any(not one.bans for one in candidates.values()):
+        assert isinstance(decide(failed, *reachable, policy=policy, forced=True), Plan)

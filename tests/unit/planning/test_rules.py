@@ -74,13 +74,15 @@ def test_rule_1_one_that_does_not_drain_makes_way_for_one_that_holds_as_much() -
     plan = plan_of(master(), replica("a", "m:1-5", "m:6"), replica("b", "m:1-5", "m:6"), policy=policy)
     assert plan.candidate == key("b")
     assert [step.instance for step in steps(plan, StepKind.DRAIN)] == [key("b")]
-    assert "its applier makes no progress" in reasons(plan, "a")
+    assert "did not apply its relay log in time" in reasons(plan, "a")
 
 
 def test_rule_1_what_only_an_applier_that_stands_still_has_is_a_reason_to_refuse() -> None:
     policy = PromotionPolicy(undrainable=frozenset({key("a")}))
-    refusal = refusal_of(master(), replica("a", "m:1-5", "m:6"), replica("b", "m:1-5"), policy=policy)
-    assert refusal.rule == "rule 2"
+    refusal = refusal_of(
+        master(**LOSSLESS), acknowledging("a", "m:1-5", "m:6"), acknowledging("b", "m:1-5"), policy=policy
+    )
+    assert refusal.rule == "rule 3"
     assert "others hold transactions that it cannot get from them" in reasons(refusal, "b")
 
 
@@ -94,20 +96,20 @@ def test_rule_1_one_that_does_not_drain_still_gives_what_it_has_executed() -> No
 
 def test_rule_1_what_a_restart_threw_away_and_nobody_else_has_is_refused() -> None:
     """It may have been acknowledged: it was retrieved when the replica was last seen."""
-    was, now = replica("a", "m:1-5", "m:1-9"), replica("a", "m:1-5", "m:1-5")
+    was, now = acknowledging("a", "m:1-5", "m:1-9"), acknowledging("a", "m:1-5", "m:1-5")
 
     def decided(*others: Instance, forced: bool = False) -> Plan | Refusal:
         frozen = Frozen(
-            cluster_id="c", failed=master(), reachable=(now, *others), unreachable=(), seen=(was,)
+            cluster_id="c", failed=master(**LOSSLESS), reachable=(now, *others), unreachable=(), seen=(was,)
         )
         return plan_promotion(frozen, PromotionPolicy(forced=forced))
 
-    refused = decided(replica("b", "m:1-8"))
+    refused = decided(acknowledging("b", "m:1-8"))
     assert isinstance(refused, Refusal)
-    assert refused.rule == "rule 1"
-    assert shown(refused.reason) == "a:3306 had retrieved m:9, which no replica has any more"
-    assert isinstance(decided(replica("b", "m:1-9")), Plan)
-    assert isinstance(decided(replica("b", "m:1-8"), forced=True), Plan)
+    assert refused.rule == "rule 3"
+    assert "a:3306 discarded its relay log" in refused.reason
+    assert isinstance(decided(acknowledging("b", "m:1-9")), Refusal), "it may have had more since its poll"
+    assert isinstance(decided(acknowledging("b", "m:1-8"), forced=True), Plan)
 
 
 def test_rule_1_what_was_acknowledged_and_is_on_no_replica_any_more_is_refused() -> None:
@@ -193,7 +195,6 @@ def test_rule_2_what_two_replicas_have_is_not_errant_of_either() -> None:
         ),
         ({"region": "far"}, PromotionPolicy(prevent_cross_region=True), "PreventCrossRegionMasterFailover"),
         ({}, PromotionPolicy(unfit={key("b"): "it could not be prepared"}), "it could not be prepared"),
-        ({"has_replication_filters": True}, PromotionPolicy(), "has replication filters"),
         ({"channels": (Channel(numbers_anonymous=True),)}, PromotionPolicy(), "ASSIGN_GTIDS_TO_ANONYMOUS"),
         ({"channels": (Channel(name="east"), Channel(name="west"))}, PromotionPolicy(), "several sources"),
     ],
@@ -215,8 +216,8 @@ def test_rule_2_a_delayed_replica_is_not_promoted() -> None:
     assert "is delayed by 3600 s" in reasons(plan, "b")
 
 
-def test_rule_2_a_delayed_replica_that_holds_more_gives_it_first() -> None:
-    delayed = replica("b", "m:1-3", "m:4-9", sql_delay_seconds=3600)
+def test_rule_2_a_briefly_delayed_replica_that_holds_more_gives_it_first() -> None:
+    delayed = replica("b", "m:1-3", "m:4-9", sql_delay_seconds=5)
     plan = plan_of(master(), replica("a", "m:1-8"), delayed)
     assert told(plan)[:2] == ["drain b (m:4-9)", "cover a of b (m:1-9)"]
 
@@ -225,28 +226,31 @@ def test_rule_2_a_delayed_replica_that_holds_more_gives_it_first() -> None:
     ("facts", "why"),
     [
         ({"log_bin_enabled": False}, "has no binary log"),
+        ({"has_replication_filters": True}, "has replication filters"),
         ({"log_replica_updates_enabled": False}, "does not log what it replicates"),
     ],
 )
 def test_rule_2_what_cannot_be_had_from_its_only_holder_is_a_reason_to_refuse(
     facts: dict[str, object], why: str
 ) -> None:
-    refusal = refusal_of(master(), replica("a", "m:1-5"), replica("b", "m:1-6", **facts))
-    assert refusal.rule == "rule 2"
+    refusal = refusal_of(
+        master(**LOSSLESS), acknowledging("a", "m:1-5"), acknowledging("b", "m:1-6", **facts)
+    )
+    assert refusal.rule == "rule 3"
     assert why in reasons(refusal, "b")
     assert "others hold transactions that it cannot get from them" in reasons(refusal, "a")
 
 
 def test_rule_2_a_holder_that_purged_it_cannot_give_it() -> None:
-    purged = replica("b", "m:1-6", promotion_rule="must_not", gtid_purged=transactions("m:1-6"))
-    refusal = refusal_of(master(), replica("a", "m:1-5"), purged)
+    purged = acknowledging("b", "m:1-6", promotion_rule="must_not", gtid_purged=transactions("m:1-6"))
+    refusal = refusal_of(master(**LOSSLESS), acknowledging("a", "m:1-5"), purged)
     assert "others hold transactions that it cannot get from them" in reasons(refusal, "a")
 
 
 def test_rule_2_a_holder_refuses_who_lacks_any_of_what_it_purged() -> None:
     """b still has m:6 in its binary log, but purged errant b:1: it answers a with error 1236."""
-    holder = replica("b", "m:1-6 b:1", promotion_rule="must_not", gtid_purged=transactions("m:1-5 b:1"))
-    refusal_of(master(), replica("a", "m:1-5"), holder)
+    holder = acknowledging("b", "m:1-6 b:1", promotion_rule="must_not", gtid_purged=transactions("m:1-5 b:1"))
+    refusal_of(master(**LOSSLESS), acknowledging("a", "m:1-5"), holder)
 
 
 def test_rule_2_what_was_purged_by_one_holder_may_come_from_another_first() -> None:
@@ -384,7 +388,7 @@ def test_rule_3_acknowledging_replicas_that_nobody_knows_count() -> None:
     two = {**LOSSLESS, "semi_sync_master_clients": 2}
     as_read = {"seen_at": 0.0}  # what was read after the freeze carries no times
     refusal = refusal_of(master(**two), acknowledging("a", **as_read), replica("c", **as_read))
-    assert "1 semi-sync replica(s) of the master that are not known here" in refusal.reason
+    assert "2 semi-sync replicas, 1 of them not discovered" in refusal.reason
     assert isinstance(decide(master(**two), acknowledging("a"), acknowledging("c")), Plan)
 
 
@@ -395,8 +399,6 @@ def test_rule_3_acknowledging_replicas_that_nobody_knows_count() -> None:
         ({"semi_sync_master_wait_point": "AFTER_COMMIT"}, "rpl_semi_sync_source_wait_point is AFTER_COMMIT"),
         ({"semi_sync_master_timeout_ms": 10_000}, "rpl_semi_sync_source_timeout is 10000 ms"),
         ({"semi_sync_master_wait_no_replica": False}, "rpl_semi_sync_source_wait_no_replica is OFF"),
-        ({"semi_sync_master_status": False}, "Rpl_semi_sync_source_status was OFF"),
-        ({"semi_sync_unbroken": False}, "not in force at every observation"),
     ],
 )
 def test_rule_3_anything_less_than_lossless_names_the_setting_and_blocks_nothing(
@@ -406,6 +408,13 @@ def test_rule_3_anything_less_than_lossless_names_the_setting_and_blocks_nothing
     assert complaint in lossless_settings(failed)
     plan = plan_of(failed, acknowledging("a"), gone=[acknowledging("b")])
     assert dict(plan.lost) == {key("b"): "could not be reached"}
+
+
+@pytest.mark.parametrize("lapse", [{"semi_sync_master_status": False}, {"semi_sync_unbroken": False}])
+def test_rule_3_follows_the_settings_even_after_a_lapse(lapse: dict[str, object]) -> None:
+    failed = master(**{**LOSSLESS, **lapse})
+    assert lossless_settings(failed), "nothing is promised about earlier commits"
+    assert refusal_of(failed, acknowledging("a"), gone=[acknowledging("b")]).rule == "rule 3"
 
 
 def test_rule_3_lossless_is_lossless() -> None:
@@ -560,10 +569,8 @@ def test_rule_11_it_is_not_switched_on_where_there_are_several_sources() -> None
 def test_rule_11_when_nobody_is_left_to_acknowledge_that_is_said() -> None:
     plan = plan_of(master(**LOSSLESS), acknowledging("a"))
     (note,) = plan.notes
-    assert "writes on a:3306 will hang: they need 1 semi-sync acknowledgement" in note
-    assert "bring a replica back, or disable semi-sync there" in note, (
-        "one is the least that can be waited for"
-    )
+    assert "writes on a:3306 will hang" in note
+    assert "`orchestray -c disable-semi-sync-master -i a:3306`" in note
 
 
 # Several sources

@@ -74,8 +74,10 @@ def test_rule_1_what_a_relay_log_holds_is_drained_first() -> None:
 def test_rule_1_one_that_a_start_would_empty_is_not_promoted_and_what_it_alone_holds_is_not_given_up() -> (
     None
 ):
-    trapped = replica("a", "0-1-5", "0-1-9", applier_state=ThreadState.STOPPED)
-    refused = refusal_of(master("0-1-9"), trapped, replica("b"), replica("c"))
+    trapped = replica(
+        "a", "0-1-5", "0-1-9", applier_state=ThreadState.STOPPED, semi_sync_replica_enabled=True
+    )
+    refused = refusal_of(master("0-1-9", **LOSSLESS), trapped, replica("b"), replica("c"))
     assert "a start would throw its relay log away" in reasons(refused, "a")
     assert "others hold transactions that it cannot get from them" in reasons(refused, "b")
     assert promotable(refused) == []
@@ -245,9 +247,10 @@ def test_a_plan_ends_with_all_that_any_reachable_replica_holds(
                 f"0-1-{number + received},1-1-{other}",
                 gtid_slave_pos=slave_pos,
                 applier_state=applier,
+                semi_sync_replica_enabled=True,
             )
         )
-    failed = master(f"0-1-{last}")
+    failed = master(f"0-1-{last}", **LOSSLESS)
     decided = decide(failed, *reachable)
     candidates = {candidate.key: candidate for candidate in assess(failed, reachable, NEVER_POLICY)}
     if isinstance(decided, Refusal):
@@ -256,7 +259,9 @@ def test_a_plan_ends_with_all_that_any_reachable_replica_holds(
     has = candidates[decided.candidate].executed
     for step in decided.steps:
         if step.kind is StepKind.DRAIN:
-            assert candidates[step.instance].drainable
+            assert candidates[step.instance].drainable or not any(
+                one.drainable for one in candidates.values()
+            )
         if step.kind in (StepKind.DRAIN, StepKind.COVER) and step.instance == decided.candidate:
             has = has | MariadbGtidSet.parse(step.gtid_set)
     assert all(candidate.holds <= has for candidate in candidates.values())

@@ -46,13 +46,13 @@ def drained(*names: str, **more: Any) -> PromotionPolicy:
 
 def test_everybody_is_drained_before_anything_is_compared() -> None:
     frozen = Frozen(cluster_id="c", failed=master(), reachable=(replica("a"), replica("b")), unreachable=())
-    plan = plan_drain(frozen, first_step=100)
+    plan = plan_drain(frozen, PromotionPolicy(), first_step=100)
     assert plan is not None
     assert [(step.kind, step.by_position, step.required) for step in plan.steps] == [
         (StepKind.DRAIN, True, False)
     ] * 2
     by_gtid = Frozen(cluster_id="c", failed=master(), reachable=(gtid_replica("a"),), unreachable=())
-    assert plan_drain(by_gtid, first_step=100) is None
+    assert plan_drain(by_gtid, PromotionPolicy(), first_step=100) is None
 
 
 def test_rule_2_the_most_advanced_is_promoted_and_its_equals_begin_where_its_log_ends() -> None:
@@ -89,18 +89,18 @@ def test_rule_1_what_is_left_after_draining_is_no_whole_transaction() -> None:
 
 
 def test_rule_1_one_that_could_not_execute_what_it_retrieved_holds_it_all_the_same() -> None:
-    stuck = replica("a", "binlog.000003:500", "binlog.000003:900")
+    stuck = replica("a", "binlog.000003:500", "binlog.000003:900", semi_sync_replica_enabled=True)
     policy = drained("b", undrainable=frozenset({key("a")}))
-    refused = refusal_of(master(), stuck, replica("b"), policy=policy)
-    assert (refused.rule, promotable(refused)) == ("rule 2", [])
-    behind = refusal_of(master(), stuck, replica("b", "binlog.000003:899"), policy=policy)
+    refused = refusal_of(master(**LOSSLESS), stuck, replica("b"), policy=policy)
+    assert (refused.rule, promotable(refused)) == ("rule 3", [])
+    behind = refusal_of(master(**LOSSLESS), stuck, replica("b", "binlog.000003:899"), policy=policy)
     assert promotable(behind) == []
-    plan = plan_of(master(), stuck, replica("b", "binlog.000003:900"), policy=policy)
+    plan = plan_of(master(**LOSSLESS), stuck, replica("b", "binlog.000003:900"), policy=policy)
     assert (plan.candidate, set(plan.lost)) == (key("b"), {key("a")})
 
 
 def test_rule_2_what_the_most_advanced_may_not_be_promoted_with_is_not_given_up() -> None:
-    ahead = replica("a", "binlog.000003:900", promotion_rule="must_not")
+    ahead = replica("a", "binlog.000004:900", promotion_rule="must_not")
     assert refusal_of(master(), ahead, replica("b"), policy=drained("a", "b")).rule == "rule 2"
 
 

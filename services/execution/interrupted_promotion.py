@@ -1,0 +1,67 @@
+"""Finds out whether an interrupted recovery had already promoted its candidate."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from services.execution.environment import Environment
+from services.execution.errors import RecoveryInterruptedError
+from services.mysql.errors import ConnectError, LostError
+from services.planning.plan import Step, StepKind, turning_point
+from services.topology.instance import CheckOutcome
+from services.topology.keys import InstanceKey
+from services.topology.records import JournalEntry, JournalPhase
+
+__all__ = ["promoted_candidate"]
+
+_RESUME_PATIENCE_SECONDS = 5.0
+
+
+async def promoted_candidate(
+    env: Environment, entries: Sequence[JournalEntry], steps: Sequence[Step]
+) -> InstanceKey | None:
+    if any(entry.kind == StepKind.OPEN.value for entry in entries):
+        return await _opened_candidate(env, entries)
+    if not any(entry.kind == StepKind.DEPOSE.value for entry in entries):
+        return None
+    candidate = turning_point(steps).source
+    return candidate if await env.is_master(candidate) else None
+
+
+async def _opened_candidate(env: Environment, entries: Sequence[JournalEntry]) -> InstanceKey | None:
+    """The server that was to be opened, if it is open. One that does not answer is polled for a while."""
+    opening = [entry for entry in entries if entry.kind == StepKind.OPEN.value]
+    if not opening:
+        return None
+    key = opening[-1].instance
+    if opening[-1].phase is JournalPhase.DONE:
+        return key
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + _RESUME_PATIENCE_SECONDS
+    while True:
+        try:
+            # The session ends that of the earlier term: what it had sent cannot take effect any more.
+            session = await env.sessions.on(key)
+            is_closed = await session.is_read_only()
+        except (ConnectError, LostError) as error:
+            if loop.time() > deadline:
+                await _unanswered(env, key, error)
+                return None
+            await asyncio.sleep(0.1)
+        else:
+            return None if is_closed else key
+
+
+async def _unanswered(env: Environment, key: InstanceKey, error: ConnectError | LostError) -> None:
+    """It was about to be opened, and it is unknown whether it is open.
+
+    A server that refuses connections takes no writes, and no replica replicates from this one yet: it
+    counts as one more dead server. One that hangs may wake up open: nothing is done before it answers.
+    """
+    if error.outcome is CheckOutcome.REFUSED:
+        await env.journal.note(f"{key} was about to be opened and refuses connections now: {error}")
+        return
+    text = f"{key} was about to be opened, and whether it is open is unknown: {error}"
+    await env.journal.note(f"{text}; no server is promoted before it answers or is stopped")
+    raise RecoveryInterruptedError(text)

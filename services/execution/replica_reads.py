@@ -1,0 +1,98 @@
+"""What a recovery reads from the servers in order to decide, and to verify its result."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from services.execution.environment import Environment
+from services.execution.source_names import named_as_known
+from services.mysql.errors import MySQLError
+from services.planning.frozen import Frozen, is_spared
+from services.planning.hanging_writes import hanging_writes
+from services.planning.plan import Step, StepKind
+from services.topology.instance import Instance, ThreadState
+from services.topology.keys import InstanceKey
+
+__all__ = ["read_again", "why_commits_hang", "with_progress"]
+
+_CLIENTS = r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_clients'"
+_CLIENTS_SECONDS = 2.0
+
+
+async def read_again(env: Environment, frozen: Frozen, unstopped: Mapping[InstanceKey, str]) -> Frozen:
+    """``frozen`` with its reachable replicas as they are now. Those that fail count as unreachable."""
+    stopped = [one for one in frozen.reachable if one.key not in unstopped]
+    reads = await asyncio.gather(*(_read(env, one) for one in stopped), return_exceptions=True)
+    reachable, why = [], dict(unstopped)
+    for replica, read in zip(stopped, reads, strict=True):
+        if not isinstance(read, Instance):
+            why[replica.key] = f"it was stopped and cannot be read: {read}"
+        elif read.receiver_state is ThreadState.RUNNING and not is_spared(read):
+            why[replica.key] = "its receiver was started again by another program or person"
+        else:
+            reachable.append(read)
+    gone = tuple(one for one in frozen.reachable if one.key in why)
+    for replica in gone:
+        await env.journal.note(f"{replica.key} is left out: {why[replica.key]}")
+    departures = tuple(  # any contact ends a release
+        replace(one, is_released=False) if env.sessions.has_reached(one.key) else one
+        for one in frozen.failed.departures
+    )
+    return replace(
+        frozen,
+        failed=replace(frozen.failed, departures=departures) if departures else frozen.failed,
+        reachable=tuple(reachable),
+        unreachable=(*frozen.unreachable, *gone),
+        why={**frozen.why, **why},
+    )
+
+
+async def with_progress(env: Environment, frozen: Frozen) -> Frozen:
+    """``frozen`` with what the replicas have executed since. What they held at the freeze still counts."""
+    reads = await asyncio.gather(*(_read(env, one) for one in frozen.reachable), return_exceptions=True)
+    reachable = tuple(
+        replace(
+            one,
+            executed_gtid_set=read.executed_gtid_set,
+            gtid_binlog_state=read.gtid_binlog_state,
+            gtid_slave_pos=read.gtid_slave_pos,
+            applier_state=read.applier_state,
+            last_sql_errno=read.last_sql_errno,
+        )
+        if isinstance(read, Instance)
+        else one
+        for one, read in zip(frozen.reachable, reads, strict=True)
+    )
+    return replace(frozen, reachable=reachable)
+
+
+async def _read(env: Environment, replica: Instance) -> Instance:
+    session = await env.sessions.on(replica.key)
+    read = await session.read_replica(replica, timeout=env.timing.statement)
+    # ReplicationLagQuery is not run again here, and a stopped channel reports no lag.
+    lags = [lag for lag in (replica.replication_lag_seconds, read.replication_lag_seconds) if lag]
+    return named_as_known(replace(read, replication_lag_seconds=max(lags, default=None)), env)
+
+
+async def why_commits_hang(
+    env: Environment, master: InstanceKey, steps: Sequence[Step], predicted: str
+) -> str:
+    """Empty if the promoted server has the semi-sync clients that it waits for, or cannot be read.
+
+    A prediction stands: the server may still count the connection of a dead co-master.
+    """
+    semi_sync = next(
+        (one.semi_sync for one in reversed(steps) if one.kind is StepKind.SEMI_SYNC_SOURCE), None
+    )
+    warning, deadline = predicted or hanging_writes(master, semi_sync, 0), time.monotonic() + _CLIENTS_SECONDS
+    while warning and not predicted and time.monotonic() < deadline:
+        try:
+            rows = await (await env.sessions.on(master)).read(_CLIENTS)
+        except MySQLError:
+            return ""
+        if warning := hanging_writes(master, semi_sync, sum(int(row["Value"]) for row in rows)):
+            await asyncio.sleep(env.timing.poll * 10)
+    return warning

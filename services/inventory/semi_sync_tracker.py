@@ -1,0 +1,130 @@
+"""Applies `services.planning.acknowledgers` to each poll, and says which servers to poll early."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from services.inventory.known_instances import KnownInstances
+from services.inventory.poll_changes import Changes
+from services.planning.acknowledgers import after_master_poll, after_replica_poll
+from services.planning.frozen import acknowledges
+from services.topology.departure import DepartureCause
+from services.topology.instance import CheckOutcome, Instance
+from services.topology.keys import InstanceKey
+from services.topology.merging import has_lossless_settings
+
+__all__ = ["SemiSyncTracker"]
+
+_EARLY_POLLS_SECONDS = 60.0
+
+
+class SemiSyncTracker:
+    """``absent_seconds`` gives ``AbsentReplicaSeconds`` for a master at a time."""
+
+    def __init__(self, known: KnownInstances, absent_seconds: Callable[[InstanceKey, float], float]) -> None:
+        self._known = known
+        self._absent_seconds = absent_seconds
+        self._touched: dict[InstanceKey, Instance] = {}  # masters, as they were before these reports
+        self._unsettled: dict[InstanceKey, float] = {}  # masters, with the time of their last change
+
+    def observed(self, before: Instance, after: Instance, now: float) -> None:
+        """Call after a whole report was merged."""
+        for key in {before.master_key, after.master_key}:
+            master = self._known.all.get(key)
+            if master is not None and (
+                master.semi_sync_master_enabled or master.semi_sync_master_clients or master.departures
+            ):
+                self._touched.setdefault(key, master)
+                self._put(after_replica_poll(master, before, after, now))
+        if after.departures or has_lossless_settings(after):
+            self._touched.setdefault(after.key, before)
+
+    def moved(self, instance: Instance) -> None:
+        """Call after a report in which only positions changed."""
+        for master in (instance, self._known.all.get(instance.master_key)):
+            if master is not None and (master.departures or _has_lapsed(master)):
+                self._touched.setdefault(master.key, master)
+
+    def settle(self, changes: Changes, now: float) -> Changes:
+        """Update the masters that the last reports concern, and add the consequences to ``changes``."""
+        touched, self._touched = self._touched, {}
+        for key, before in touched.items():
+            if key in self._known.all:
+                changes = self._settle(before, changes, now)
+        return changes
+
+    def _settle(self, before: Instance, changes: Changes, now: float) -> Changes:
+        key, replicas = before.key, self._replicas(before.key)
+        master = self._known.all[key]
+        for replica in replicas:  # it may have failed before semi-sync was enabled
+            if replica.last_check_outcome.is_silence and has_lossless_settings(master):
+                master = after_replica_poll(master, replica, replica, now)
+        if master.seen_at:
+            seconds = self._absent_seconds(key, now) if master.departures else 0.0
+            master = after_master_poll(master, replicas, seconds)
+        self._put(master)
+        is_up, is_lossless = master.last_check_outcome is CheckOutcome.OK, has_lossless_settings(master)
+        if (
+            is_lossless
+            and before.seen_at
+            and master.semi_sync_master_clients != before.semi_sync_master_clients
+        ):
+            changes = replace(changes, recheck=changes.recheck | {one.key for one in replicas})
+        if _tracked(master) == _tracked(before):
+            return changes
+        self._unsettled[key] = now
+        needs_bound = is_up and is_lossless and any(one.since >= master.seen_at for one in master.departures)
+        return replace(
+            changes,
+            affects_analysis=True,
+            tracked=(*changes.tracked, master),
+            recheck=changes.recheck | ({key} if needs_bound else set()),
+            messages=(*changes.messages, *(_messages(before, master, replicas) if is_lossless else ())),
+        )
+
+    def undecided(self, now: float) -> set[InstanceKey]:
+        """Servers to poll each second, because a failover would be refused until they are polled."""
+        found: set[InstanceKey] = set()
+        for key, since in tuple(self._unsettled.items()):
+            master = self._known.all.get(key)
+            if master is None or now - since > _EARLY_POLLS_SECONDS or not _is_unsettled(master):
+                del self._unsettled[key]
+            elif master.last_check_outcome is CheckOutcome.OK:
+                found |= {key, *(one.key for one in self._replicas(key) if one.last_check_outcome.is_answer)}
+        return found
+
+    def _replicas(self, key: InstanceKey) -> list[Instance]:
+        return [self._known.all[one] for one in self._known.topology.replicas_of(key)]
+
+    def _put(self, master: Instance) -> None:
+        if master is not self._known.all[master.key]:
+            self._known.put(master)
+
+
+def _tracked(master: Instance) -> tuple[object, ...]:
+    return master.departures, master.semi_sync_lapse_end, master.semi_sync_unbroken
+
+
+def _has_lapsed(master: Instance) -> bool:
+    return not master.semi_sync_unbroken and has_lossless_settings(master) and not master.read_only
+
+
+def _is_unsettled(master: Instance) -> bool:
+    waiting = any(
+        one.cause is not DepartureCause.RECONFIGURED and not one.is_released for one in master.departures
+    )
+    return _has_lapsed(master) or (waiting and has_lossless_settings(master))
+
+
+def _messages(before: Instance, master: Instance, replicas: list[Instance]) -> list[tuple[InstanceKey, str]]:
+    was, now = ({one.key for one in each.departures if one.is_released} for each in (before, master))
+    released = (
+        f"is down and other replicas have all it acknowledged: it no longer blocks a failover of {master.key}"
+    )
+    back = f"counts as a semi-sync replica of {master.key} again"
+    return [
+        (one.key, f"{one.key} {released if one.key in now else back}")
+        for one in replicas
+        if one.key in was ^ now and acknowledges(one)
+    ]

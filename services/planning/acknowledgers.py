@@ -1,0 +1,187 @@
+"""Tracks which replicas may hold a master's acknowledged commits (rule 3 in docs/recovery.md).
+
+A master counts its semi-sync clients but does not name them. The count is matched against the server ids in
+SHOW REPLICAS and against the replicas' own settings. A replica that becomes unreachable, loses its relay log
+or is reconfigured gets a `Departure`. While the master is up, each departure is bounded by a position after
+which that replica acknowledged nothing. Once others have passed it, the replica no longer matters.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from services.planning.frozen import acknowledges
+from services.planning.holdings import executed_by, holdings_of, none_of, numbered_by_others
+from services.topology.departure import NO_POSITION, Departure, DepartureCause, Position
+from services.topology.instance import CheckOutcome, Instance
+from services.topology.instance_fields import with_fields
+from services.topology.keys import InstanceKey
+from services.topology.log_prefix import LogPrefix
+from services.topology.lossless import shortcomings
+from services.topology.merging import has_lossless_settings
+from services.topology.transactions import TransactionSet
+
+__all__ = ["Clients", "after_master_poll", "after_replica_poll", "clients_of", "includes", "still_connected"]
+
+
+@dataclass(frozen=True, slots=True)
+class Clients:
+    """The semi-sync clients of a master at its last poll."""
+
+    surplus: int
+    """How many more it counted than there are connected replicas known to acknowledge."""
+    unknown: int
+    """How many of those may be unknown servers, rather than stale connections of known ones."""
+    connected: frozenset[InstanceKey]
+    """The replicas that may have had a dump thread."""
+
+    def may_include(self, unreachable: Instance) -> bool:
+        """Semi-sync may have been enabled on a replica since it was last seen."""
+        if acknowledges(unreachable) or not unreachable.seen_at:
+            return True
+        return bool(self.surplus) and unreachable.key in self.connected
+
+
+def clients_of(master: Instance, replicas: Sequence[Instance]) -> Clients:
+    count, listed = master.semi_sync_master_clients, {one.server_id for one in master.registered_replicas}
+    if not listed:  # SHOW REPLICAS may be denied: then only the count is known
+        surplus = max(0, count - sum(map(acknowledges, replicas)))
+        present = [one for one in replicas if _is_up(one) and one.semi_sync_replica_status]
+        connected = present if count <= len(present) else replicas
+        return Clients(surplus, surplus, frozenset(one.key for one in connected))
+    connected = [one for one in replicas if one.server_id in listed]
+    known = {one.server_id for one in replicas}
+    moved = {one.server_id for one in master.departures if one.cause is DepartureCause.RECONFIGURED}
+    surplus = max(0, count - sum(map(acknowledges, connected)) - len((moved & listed) - known))
+    unknown = min(surplus, len(listed - known - moved))
+    return Clients(surplus, unknown, frozenset(one.key for one in connected))
+
+
+def still_connected(master: Instance, replicas: Sequence[Instance]) -> list[Instance]:
+    """Absent replicas that would be released, but for their dump threads on a master that is up."""
+    overdue = {one.key for one in master.departures if one.is_overdue and not one.bound.is_known}
+    if not overdue or not _is_up(master) or not has_lossless_settings(master):
+        return []
+    clients = clients_of(master, replicas)
+    return [one for one in replicas if one.key in overdue & clients.connected and clients.may_include(one)]
+
+
+def includes(held: TransactionSet, position: Position, master: Instance) -> bool:
+    """Whether ``held`` has all that the master itself wrote up to ``position``."""
+    if not position.is_known:
+        return False
+    then = Instance(key=master.key, executed_gtid_set=position.gtids, self_coordinates=position.coordinates)
+    return not _written_by(master, executed_by(then, like=held) - held)
+
+
+def after_replica_poll(master: Instance, before: Instance, after: Instance, now: float) -> Instance:
+    """``master`` once ``after`` has been read from a server that is, or was, its replica."""
+    earlier = next((one for one in master.departures if one.key == after.key), None)
+    departure = _departure(master, before, after, earlier, now)
+    if departure == earlier:
+        return master
+    others = tuple(one for one in master.departures if one is not earlier)
+    return with_fields(master, {"departures": others if departure is None else (*others, departure)})
+
+
+def _departure(
+    master: Instance, before: Instance, after: Instance, earlier: Departure | None, now: float
+) -> Departure | None:
+    new = Departure(key=after.key, server_id=after.server_id, since=now)
+    absence = earlier if earlier is not None and earlier.cause is DepartureCause.UNREACHABLE else None
+    on_contact = None if absence else earlier  # any contact ends a release
+    if not _is_up(after):
+        return on_contact if after.last_check_outcome.is_answer else absence or new
+    if before.master_key != master.key or not acknowledges(before):
+        return on_contact
+    if after.master_key == master.key and _lost_relay_log(master, before, after):
+        # If it has reconnected, the master's heartbeat saw that after all that the replica has lost.
+        is_bounded = absence is not None and (absence.bound.is_known or after.master_server_id)
+        lost = absence if absence is not None and is_bounded else new
+        return replace(lost, cause=DepartureCause.RELAY_LOG_LOST, is_overdue=False, is_released=False)
+    if after.master_key != master.key or not acknowledges(after):
+        return _reconfigured(new, master, before, after)
+    return on_contact
+
+
+def _reconfigured(new: Departure, master: Instance, before: Instance, after: Instance) -> Departure:
+    none = none_of(master, [before])
+    if isinstance(none, LogPrefix):
+        bound = Position(coordinates=(after if after.master_key == master.key else before).read_coordinates)
+    else:
+        bound = Position(str(holdings_of(master, before, none).all | holdings_of(master, after, none).all))
+    return replace(new, cause=DepartureCause.RECONFIGURED, bound=bound)
+
+
+def _lost_relay_log(master: Instance, before: Instance, after: Instance) -> bool:
+    unseen_seconds = after.seen_at - before.seen_at if before.seen_at and not _is_up(before) else -1.0
+    has_restarted = (
+        after.uptime_seconds < before.uptime_seconds
+        or after.uptime_seconds < unseen_seconds + 1
+        or (before.master_server_id != 0 and after.master_server_id == 0 and not _is_up(before))
+    )
+    if has_restarted and after.restart_discards_relay_log:
+        return True
+    none = none_of(master, [after])
+    had, has = (holdings_of(master, one, none) for one in (before, after))
+    return not had.unreadable and not has.unreadable and bool(had.retrieved - has.all)
+
+
+def after_master_poll(master: Instance, replicas: Sequence[Instance], absent_seconds: float) -> Instance:
+    """``master`` with the departures and the lapse that remain, given what the replicas have by now."""
+    clients, keys = clients_of(master, replicas), {one.key for one in replicas}
+    listed = {one.server_id for one in master.registered_replicas}
+    end = Position(master.executed, master.self_coordinates)
+    present = [one for one in replicas if _is_up(one) and acknowledges(one)]
+    none = none_of(master, present)
+    held = [holdings_of(master, one, none).all for one in present]
+
+    def is_passed(position: Position) -> bool:
+        needed = max(1, master.semi_sync_master_wait_count)
+        return sum(includes(one, position, master) for one in held) >= needed
+
+    departures = []
+    for one in master.departures:
+        bound = end if not one.bound.is_known and master.seen_at > one.since else one.bound
+        if one.cause is not DepartureCause.UNREACHABLE:
+            explains_client = one.key not in keys and one.server_id in listed
+            if explains_client or not is_passed(bound):
+                departures.append(replace(one, bound=bound))
+        elif one.key in keys:
+            if one.key in clients.connected or clients.unknown:
+                bound = NO_POSITION
+            is_overdue = absent_seconds > 0 and (
+                one.is_overdue or master.seen_at - one.since >= absent_seconds
+            )
+            is_released = (
+                is_overdue and bound.is_known and (one.is_released or _any_has(master, replicas, bound))
+            )
+            bound = Position() if is_passed(bound) else bound
+            departures.append(replace(one, bound=bound, is_overdue=is_overdue, is_released=is_released))
+    changes: dict[str, object] = {"departures": tuple(departures)}
+    if not master.semi_sync_unbroken and not any(shortcomings(master)):
+        lapse_end = master.semi_sync_lapse_end if master.semi_sync_lapse_end.is_known else end
+        is_over = is_passed(lapse_end)
+        changes |= {
+            "semi_sync_unbroken": is_over,
+            "semi_sync_lapse_end": NO_POSITION if is_over else lapse_end,
+        }
+    is_same = all(getattr(master, name) == value for name, value in changes.items())
+    return master if is_same else with_fields(master, changes)
+
+
+def _any_has(master: Instance, replicas: Sequence[Instance], position: Position) -> bool:
+    """It need not acknowledge: a failover checks the position again, on the replica that it promotes."""
+    none = none_of(master, replicas)
+    return any(
+        includes(holdings_of(master, one, none).all, position, master) for one in replicas if _is_up(one)
+    )
+
+
+def _written_by(master: Instance, transactions: TransactionSet) -> TransactionSet:
+    return transactions - numbered_by_others(transactions, master, ())
+
+
+def _is_up(instance: Instance) -> bool:
+    return instance.last_check_outcome is CheckOutcome.OK

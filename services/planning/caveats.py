@@ -1,0 +1,53 @@
+"""Explains which server settings limit the lossless guarantee of a cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+
+from services.planning.frozen import acknowledges
+from services.topology.instance import Instance, ThreadState
+from services.topology.merging import has_lossless_settings
+
+__all__ = ["caveats"]
+
+_DISCARDS = (
+    "a restart discards the relay log, so a failover is refused if such a replica crashes together with "
+    "the master"
+)
+_OF_ACKNOWLEDGERS: tuple[tuple[Callable[[Instance], bool], str], ...] = (
+    (
+        lambda one: (
+            one.sql_delay_seconds > 0
+            or one.has_replication_filters
+            or one.applier_state is ThreadState.STOPPED
+        ),
+        "semi-sync is enabled on {} (delayed, filtered or stopped): a failover is refused if only such a "
+        "replica received the last commit; disable it there with disable-semi-sync-replica",
+    ),
+    (
+        lambda one: one.using_mariadb_gtid,
+        "MariaDB with GTID ignores relay_log_recovery and sync_relay_log on {}: " + _DISCARDS,
+    ),
+    (
+        lambda one: one.relay_log_recovery and not one.using_mariadb_gtid,
+        "relay_log_recovery is ON on {}: " + _DISCARDS,
+    ),
+    (
+        lambda one: not one.restart_discards_relay_log and one.sync_relay_log not in (None, 1),
+        "sync_relay_log is not 1 on {}: acknowledged writes can be lost unnoticed if such a replica loses "
+        "power together with the master",
+    ),
+)
+
+
+def caveats(master: Instance, replicas: Sequence[Instance]) -> Iterator[str]:
+    if not has_lossless_settings(master):
+        return
+    for applies, text in _OF_ACKNOWLEDGERS:
+        if names := [str(one.key) for one in replicas if acknowledges(one) and applies(one)]:
+            yield text.format(", ".join(names))
+    if names := [str(one.key) for one in (master, *replicas) if one.sync_binlog not in (None, 1)]:
+        yield (
+            f"sync_binlog is not 1 on {', '.join(names)}: after a power loss, the binary log there can lack "
+            "acknowledged writes"
+        )

@@ -1,0 +1,148 @@
+"""Predicts what becomes of the other replicas after a promotion, and which of them acknowledge."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from services.planning.candidates import Candidate, PromotionPolicy, Stall, is_older, why_not_follow
+from services.planning.frozen import Frozen, acknowledges
+from services.planning.plan import SemiSync
+from services.planning.ranking import Option
+from services.topology.instance import Instance, ThreadState
+from services.topology.keys import InstanceKey
+from services.topology.lossless import lossless_settings
+from services.topology.merging import has_lossless_settings
+
+__all__ = ["Followers", "followers_of", "is_guaranteed", "with_their_replicas"]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Followers:
+    repointed: tuple[Candidate, ...]
+    left: tuple[Candidate, ...]
+    """Reachable replicas that keep their source and their relay log."""
+    lost: dict[InstanceKey, str]
+    """All that will not get the new master's writes, even if they are re-pointed."""
+    acknowledging: tuple[Instance, ...]
+    semi_sync: SemiSync | None
+    """For the new master."""
+
+
+def followers_of(
+    frozen: Frozen, candidates: Sequence[Candidate], option: Option, policy: PromotionPolicy
+) -> Followers:
+    failed, chosen = frozen.failed, option.candidate
+    lost = {one.key: frozen.why.get(one.key, "could not be reached") for one in frozen.unreachable}
+    may_discard = is_guaranteed(failed, policy)
+    repointed, left = [], []
+    for one in candidates:
+        if one is chosen:
+            continue
+        if why := _why_left(one, option, may_discard=may_discard):
+            left.append(one)
+        else:
+            repointed.append(one)
+            why = _why_broken(one, chosen, failed, policy)
+        if why:
+            lost[one.key] = why
+    semi_sync, acknowledging = None, list[Instance]()
+    if policy.apply_promotion and failed.semi_sync_master_enabled:
+        wait_count = max(1, failed.semi_sync_master_wait_count)
+        own = [one for one in frozen.below if one.master_key == chosen.key and _is_receiving(one)]
+        acknowledging = _acknowledging([*(one.instance for one in repointed), *own], wait_count)
+        # Waiting for replicas that do not exist protects nothing, unless the wait is the guarantee.
+        waits = len(acknowledging) >= wait_count or (has_lossless_settings(failed) and not policy.forced)
+        semi_sync = SemiSync(
+            wait_point=failed.semi_sync_master_wait_point or "AFTER_SYNC",
+            wait_count=wait_count,
+            timeout_ms=failed.semi_sync_master_timeout_ms,
+            wait_no_replica=failed.semi_sync_master_wait_no_replica and waits,
+        )
+    return Followers(
+        repointed=tuple(repointed),
+        left=tuple(left),
+        lost=with_their_replicas(lost, frozen.below),
+        acknowledging=tuple(acknowledging),
+        semi_sync=semi_sync,
+    )
+
+
+def is_guaranteed(failed: Instance, policy: PromotionPolicy) -> bool:
+    """Whether rule 3 proves that no client was told of a commit that the promoted server lacks."""
+    return not policy.forced and not lossless_settings(failed)
+
+
+def with_their_replicas(lost: Mapping[InstanceKey, str], below: Sequence[Instance]) -> dict[InstanceKey, str]:
+    """``lost``, and every server that replicates from a lost one."""
+    found = dict(lost)
+    while more := [one for one in below if one.master_key in found and one.key not in found]:
+        found |= {one.key: f"it replicates from {one.master_key}, which is lost" for one in more}
+    return found
+
+
+def _why_left(follower: Candidate, option: Option, *, may_discard: bool) -> str:
+    chosen = option.candidate
+    if chosen.by_position:
+        return _unmapped(follower, chosen)
+    surplus = follower.holds & option.abandoned
+    if surplus & follower.executed:
+        return f"it has executed {surplus & follower.executed}, which {chosen.key} lacks: rebuild it"
+    if surplus and not may_discard:
+        return f"its relay log holds {surplus}, which {chosen.key} lacks; the relay log is kept"
+    # MySQL keeps the relay log while the SQL thread runs. MariaDB has to apply it first.
+    keeps = (
+        follower.drainable
+        if follower.instance.is_mariadb
+        else follower.instance.applier_state is ThreadState.RUNNING
+    )
+    purged = chosen.purged - follower.executed
+    if keeps and not surplus:
+        purged = purged - follower.retrieved
+    if purged:
+        return f"it needs {purged}, which {chosen.key} has purged (error 1236); its relay log is kept"
+    return ""
+
+
+def _unmapped(follower: Candidate, chosen: Candidate) -> str:
+    """Without GTID, only a replica that stands exactly where the new master does has a known position."""
+    if not follower.undrained and follower.executed == chosen.executed:
+        return ""
+    at = "unknown" if not follower.executed else str(follower.executed)
+    return (
+        f"what it has executed of the failed master's binary log ({at}) is not what {chosen.key} has "
+        f"({chosen.executed}), and without GTID its exact place there is unknown: rebuild it"
+    )
+
+
+def _why_broken(follower: Candidate, chosen: Candidate, failed: Instance, policy: PromotionPolicy) -> str:
+    """It can receive from the new master, but cannot be expected to apply what it receives."""
+    if follower.stall is Stall.BROKEN:
+        return f"its SQL thread stopped with error {follower.instance.last_sql_errno}"
+    if chosen.instance.has_replication_filters:
+        return f"{chosen.key} has replication filters, so their data may differ"
+    any_version = policy.lower_version_allowed or not is_older(failed, chosen.instance)
+    return why_not_follow(follower.instance, chosen.instance, any_version=any_version)
+
+
+def _is_receiving(replica: Instance) -> bool:
+    return replica.is_last_check_valid and replica.receiver_state is ThreadState.RUNNING
+
+
+def _acknowledging(replicas: Sequence[Instance], wait_count: int) -> list[Instance]:
+    """Rule 11: those that acknowledged before, and others if these are too few.
+
+    Semi-sync is not enabled on a replica with several sources: MySQL's plugin would use it for all its
+    receivers, and those of asynchronous sources break.
+    """
+
+    def preference(one: Instance) -> tuple[object, ...]:
+        is_stalled = one.sql_delay_seconds > 0 or one.applier_state is ThreadState.STOPPED
+        return not acknowledges(one), is_stalled or one.has_replication_filters, one.key
+
+    able = [
+        one
+        for one in replicas
+        if acknowledges(one) or (one.semi_sync_available and not one.has_several_sources)
+    ]
+    return sorted(able, key=preference)[: max(sum(map(acknowledges, able)), wait_count)]

@@ -1,0 +1,208 @@
+"""The steps that promote a chosen replica. The numbers are those of the rules in docs/recovery.md."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import count
+
+from services.planning.candidates import Candidate, PromotionPolicy, Stall
+from services.planning.followers import Followers, followers_of, is_guaranteed
+from services.planning.frozen import Frozen, acknowledges, was_never_seen
+from services.planning.hanging_writes import hanging_writes
+from services.planning.plan import DISCARD_SURPLUS, START_APPLIER, Plan, Ranked, Step, StepKind
+from services.planning.ranking import Option
+from services.topology.instance import Instance, ThreadState
+from services.topology.keys import InstanceKey
+from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES
+
+__all__ = ["promotion_of"]
+
+
+def promotion_of(
+    option: Option,
+    frozen: Frozen,
+    candidates: Sequence[Candidate],
+    ranking: tuple[Ranked, ...],
+    *,
+    first_step: int,
+    policy: PromotionPolicy,
+) -> Plan:
+    steps, chosen = _Steps(first_step), option.candidate
+    key, failed = chosen.key, frozen.failed.key
+    followers = followers_of(frozen, candidates, option, policy)
+    _catch_up(steps, option, failed)
+    stage = next(steps.stages)
+    dialled: dict[str, object] = {"gtid_set": str(option.has), "undo": "open it again"}
+    if chosen.by_position:
+        dialled |= {"gtid_set": "", "by_position": True}
+    what = "dial it once more, fence it if it answers (rule 12)"
+    steps.add(stage, StepKind.DIAL_OLD_MASTER, failed, what, **dialled)
+    _enable_semi_sync(steps, stage, key, followers)
+    _run_fences(steps, key, failed, dialled, policy)
+    place = str(chosen.instance.self_coordinates) if chosen.by_position else ""
+    if place:
+        what = f"see that its binary log still ends at {place}, where the others will begin"
+        steps.add(next(steps.stages), StepKind.VERIFY, key, what, place=place)
+    _repoint(steps, _turn(steps, key, failed, policy), option, followers, place)
+    _finish(steps, key, failed, policy)
+    warning = hanging_writes(key, followers.semi_sync, len(followers.acknowledging))
+    return Plan(
+        cluster_id=frozen.cluster_id,
+        failed=failed,
+        candidate=key,
+        steps=tuple(steps.made),
+        ranking=ranking,
+        lost=followers.lost,
+        notes=tuple(filter(None, (warning, *_notes(frozen.failed, option, followers, policy)))),
+        abandoned="" if is_guaranteed(frozen.failed, policy) else str(option.abandoned),
+        warning=warning,
+    )
+
+
+class _Steps:
+    """The steps of a promotion, numbered as they are added."""
+
+    def __init__(self, first_step: int) -> None:
+        self.made: list[Step] = []
+        self.stages = count(2)
+        self._numbers = count(first_step)
+
+    def add(self, stage: int, kind: StepKind, instance: InstanceKey, what: str, **more: object) -> None:
+        step = Step(number=next(self._numbers), stage=stage, kind=kind, instance=instance, what=what, **more)  # type: ignore[arg-type]
+        self.made.append(step)
+
+
+def _run_fences(
+    steps: _Steps,
+    key: InstanceKey,
+    failed: InstanceKey,
+    dialled: Mapping[str, object],
+    policy: PromotionPolicy,
+) -> None:
+    if not policy.fences:
+        return
+    what = f"run FenceProcesses, {'which must succeed' if policy.fence_required else 'best effort'}"
+    steps.add(
+        next(steps.stages), StepKind.FENCE, failed, what, source=key, required=policy.fence_required
+    )  # fmt: skip
+    what = "dial it again: fencing may have taken long, or done nothing (rule 12)"
+    steps.add(next(steps.stages), StepKind.DIAL_OLD_MASTER, failed, what, **dialled)
+
+
+def _turn(steps: _Steps, key: InstanceKey, failed: InstanceKey, policy: PromotionPolicy) -> int:
+    """From here on the recovery is completed. Returns the stage in which others may follow (rule 9)."""
+    stage = next(steps.stages)
+    if policy.apply_promotion:
+        steps.add(stage, StepKind.OPEN, key, "open for writes")
+        stage = next(steps.stages)
+    steps.add(stage, StepKind.DEPOSE, failed, "remember it as deposed (rule 12)", source=key)
+    # If nothing is opened, the deposal is what makes the other one the master.
+    return stage if policy.apply_promotion else next(steps.stages)
+
+
+def _finish(steps: _Steps, key: InstanceKey, failed: InstanceKey, policy: PromotionPolicy) -> None:
+    stages = steps.stages
+    if policy.apply_promotion:
+        # Last, because it writes a lot, and only a restart of the server would read what is forgotten here.
+        steps.add(next(stages), StepKind.FORGET_SOURCE, key, "forget the failed master", required=False)
+        what = "see that it is writable and the others receive from it"
+        steps.add(next(stages), StepKind.VERIFY, key, what)
+    elif policy.detach_promoted:
+        what = "detach it from the failed master"
+        steps.add(next(stages), StepKind.DETACH, key, what, source=failed, required=False)
+
+
+def _catch_up(steps: _Steps, option: Option, failed: InstanceKey) -> None:
+    chosen, key, stage = option.candidate, option.candidate.key, next(steps.stages)
+    is_held_back = not chosen.drainable or chosen.instance.sql_delay_seconds > 0
+    if chosen.undrained and not option.applies:
+        what = f"stop its SQL thread; {chosen.undrained} in its relay log will not be applied"
+        steps.add(stage, StepKind.ABORT_APPLIER, key, what, undo="start it, if it was running")
+    elif chosen.undrained or (is_held_back and option.holders):
+        what = f"execute the {chosen.undrained.count} transactions that it retrieved (rule 1)"
+        argument = START_APPLIER if is_held_back else ""
+        steps.add(stage, StepKind.DRAIN, key, what, gtid_set=str(chosen.retrieved), argument=argument)
+    for holder in option.holders:
+        if holder.undrained and holder.drainable:
+            what = "execute all that it retrieved, so that the candidate can have it (rules 1, 2)"
+            steps.add(stage, StepKind.DRAIN, holder.key, what, gtid_set=str(holder.retrieved))
+    for holder in option.holders:
+        what = f"replicate from {holder.key} until it has all that this one holds (rule 2)"
+        steps.add(
+            next(steps.stages), StepKind.COVER, key, what, source=holder.key, gtid_set=str(holder.gives),
+            undo=f"point back to {failed}", source_name=holder.instance.unresolved_hostname,
+        )  # fmt: skip
+
+
+def _enable_semi_sync(steps: _Steps, stage: int, key: InstanceKey, followers: Followers) -> None:
+    semi_sync = followers.semi_sync
+    if semi_sync is None:
+        return
+    what = (
+        f"semi-sync as on the failed master: {semi_sync.wait_point}, wait count {semi_sync.wait_count}, "
+        f"time-out {semi_sync.timeout_ms} ms (rule 11)"
+    )
+    steps.add(stage, StepKind.SEMI_SYNC_SOURCE, key, what, semi_sync=semi_sync, undo="switch it off")
+    # Before the first write: a replica does not acknowledge what it received without semi-sync.
+    own = [
+        one.key
+        for one in followers.acknowledging
+        if one.master_key == key and not one.semi_sync_replica_status
+    ]
+    for replica in own:
+        what = "enable semi-sync, so that the new master can commit (rule 11)"
+        steps.add(stage, StepKind.SEMI_SYNC_REPLICA, replica, what, argument="1", required=False)
+    stage = next(steps.stages) if own else stage
+    for replica in own:
+        steps.add(stage, StepKind.RESTART_RECEIVER, replica, "restart its IO thread", required=False)
+
+
+def _repoint(steps: _Steps, stage: int, option: Option, followers: Followers, place: str) -> None:
+    chosen, acknowledging = option.candidate, {one.key for one in followers.acknowledging}
+    for one in followers.repointed:
+        steps.add(
+            stage, StepKind.REPOINT, one.key, f"replicate from {chosen.key} (rule 9)", source=chosen.key,
+            gtid_set="" if place else str(one.holds), required=False, place=place,
+            semi_sync_replica=one.key in acknowledging, source_name=chosen.instance.unresolved_hostname,
+            threads="receiver" if one.instance.applier_state is ThreadState.STOPPED else "",
+            argument=DISCARD_SURPLUS if one.holds & option.abandoned else "",
+        )  # fmt: skip
+    for one in followers.left:
+        if (
+            one.instance.using_mariadb_gtid
+            and one.undrained
+            and one.instance.applier_state is ThreadState.STOPPED
+        ):
+            what = "set MASTER_USE_GTID=no, so that starting its SQL thread does not discard its relay log"
+            steps.add(stage, StepKind.KEEP_RELAY_LOG, one.key, what, required=False)
+
+
+def _notes(failed: Instance, option: Option, followers: Followers, policy: PromotionPolicy) -> Iterator[str]:
+    chosen, semi_sync = option.candidate, followers.semi_sync
+    if chosen.by_position:
+        yield "without GTID, transactions that a replica has of its own cannot be recognised"
+    if option.abandoned:
+        is_safe = is_guaranteed(failed, policy)
+        effect = "never acknowledged to a client" if is_safe else "lost, and possibly acknowledged to clients"
+        yield f"{chosen.key} cannot get {option.abandoned} from any replica: {effect}"
+    if chosen.stall is Stall.STOPPED and option.applies and (chosen.undrained or option.holders):
+        yield f"the stopped SQL thread of {chosen.key} is started in order to promote it"
+    for one in followers.repointed:
+        if one.stall in (Stall.STOPPED, Stall.TRAPPED):
+            yield f"the SQL thread of {one.key} was stopped and stays stopped"
+    if semi_sync is not None and semi_sync.wait_no_replica != failed.semi_sync_master_wait_no_replica:
+        names = NEW_NAMES if chosen.instance.semi_sync_master_new_names else OLD_NAMES
+        yield (
+            f"too few replicas are left to acknowledge, so {chosen.key} commits without them; once they "
+            f"are back, run SET GLOBAL {names.wait_no_replica} = ON there"
+        )
+    if not policy.apply_promotion and failed.semi_sync_master_enabled:
+        yield (
+            f"{failed.key} ran semi-sync, and it is not switched on on {chosen.key}: "
+            "ApplyMySQLPromotionAfterMasterFailover is false"
+        )
+    if was_never_seen(failed) and acknowledges(chosen.instance):
+        yield (
+            f"{failed.key} was already down at the first poll, so its semi-sync settings are unknown: "
+            f"semi-sync is not enabled on {chosen.key}"
+        )

@@ -1,0 +1,108 @@
+"""Kills the dump thread that an absent semi-sync replica left on a lossless master.
+
+The thread can outlive its replica by minutes, and a failover is refused while the master counts it. It is
+killed once per absence: a replica that is alive reconnects at once, and keeps counting.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Sequence
+
+from services.config import Settings
+from services.mysql.connection import Row
+from services.mysql.errors import MySQLError
+from services.mysql.server_identity import resolved_name
+from services.mysql.session import ActingSession, Mandate, MandateOverError
+from services.planning.acknowledgers import still_connected
+from services.policies.polling import login
+from services.recovery.cluster_holds import ClusterHeldError, Operations
+from services.recovery.cluster_view import ClusterView
+from services.topology.instance import Instance
+from services.topology.keys import InstanceKey
+from services.topology.records import ReportEvent
+
+__all__ = ["StaleDumpThreads", "threads_of"]
+
+_LOOKUP_SECONDS = 1.0
+
+
+class StaleDumpThreads:
+    """Belongs to the leader's event loop."""
+
+    def __init__(self, settings: Callable[[], Settings], operations: Operations, event: ReportEvent) -> None:
+        self._settings = settings
+        self._operations = operations
+        self._event = event
+        self._handled: dict[InstanceKey, float] = {}  # by replica: when it was last seen before the kill
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+
+    def consider(self, view: ClusterView, mandate: Mandate) -> None:
+        """Returns at once."""
+        master, cluster_id = view.instance(view.cluster.master_key), view.cluster.id
+        if master is None or cluster_id in self._tasks:
+            return
+        absent = still_connected(master, view.replicas_of(master.key))
+        if any(self._handled.get(one.key) != one.seen_at for one in absent):
+            task = self._tasks[cluster_id] = asyncio.ensure_future(self._kill(view, absent, mandate))
+            task.add_done_callback(lambda _: self._tasks.pop(cluster_id))
+
+    async def _kill(self, view: ClusterView, absent: Sequence[Instance], mandate: Mandate) -> None:
+        master, names = view.cluster.master_key, ", ".join(str(one.key) for one in absent)
+        others = [one for one in view.replicas_of(master) if one not in absent]
+        hosts, other_hosts = await asyncio.gather(_hosts_of(absent), _hosts_of(others))
+        try:
+            with self._operations.hold(view.cluster.id, f"the check of the connection of {names}"):
+                self._handled |= {one.key: one.seen_at for one in absent}
+                session = await ActingSession.open(master, login(self._settings()), mandate)
+                try:
+                    threads = threads_of(await session.read("SHOW PROCESSLIST"), absent, hosts, other_hosts)
+                    for thread in threads:
+                        await session.act(f"KILL {thread}", step="absent-replica")
+                finally:
+                    await session.close()
+        except ClusterHeldError:
+            return  # the cluster is reported again in a second
+        except (MySQLError, MandateOverError) as error:
+            outcome = f"its dump thread could not be killed: {error}"
+        else:
+            outcome = (
+                "killed its dump thread"
+                if threads
+                else "its dump thread cannot be identified, so KILL it by hand"
+            )
+        message = (
+            f"{names} is unreachable but still connected to {master}, which blocks a failover: {outcome}"
+        )
+        self._event("analysis", message, master, view.cluster.name)
+
+    async def stop(self) -> None:
+        tasks = list(self._tasks.values())
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks, timeout=2.0)
+
+
+def threads_of(
+    processes: Sequence[Row], absent: Sequence[Instance], hosts: Collection[str], other_hosts: Collection[str]
+) -> list[int]:
+    """The dump threads with the account and address of an absent replica, or else by elimination.
+
+    Replicas that share an address cannot be told apart; the live ones reconnect.
+    """
+    users = {one.replication_user for one in absent}
+    origins = {
+        int(row["Id"]): str(row["Host"]).rsplit(":", 1)[0].strip("[]")
+        for row in processes
+        if str(row["Command"]).startswith("Binlog Dump") and row["User"] in users
+    }
+    unexplained = [thread for thread, host in origins.items() if host not in other_hosts]
+    by_address = [thread for thread, host in origins.items() if host in hosts]
+    return by_address or (unexplained if len(unexplained) <= len(absent) else [])
+
+
+async def _hosts_of(replicas: Sequence[Instance]) -> set[str]:
+    names = {key.hostname for one in replicas for key in (one.key, *one.also_known_as)}
+    addresses = await asyncio.gather(*(resolved_name(name, "ip", timeout=_LOOKUP_SECONDS) for name in names))
+    return names | set(filter(None, addresses))

@@ -1,0 +1,101 @@
+"""Plans for clusters with delayed, stopped, downtimed or upgraded replicas."""
+
+from __future__ import annotations
+
+import pytest
+
+from services.planning.candidates import PromotionPolicy
+from services.planning.frozen import Frozen
+from services.planning.master_recovery import plan_promotion
+from services.planning.rehearsal import rehearse
+from services.planning.replanning import is_dispensable
+from services.topology.instance import ThreadState
+from tests.unit.planning.stories import (
+    LOSSLESS,
+    acknowledging,
+    key,
+    master,
+    plan_of,
+    refusal_of,
+    replica,
+    shown,
+)
+
+STOPPED = {"applier_state": ThreadState.STOPPED}
+CANNOT_HAND_OVER = [
+    {"sql_delay_seconds": 3600},
+    STOPPED,
+    {**STOPPED, "last_sql_errno": 1062},
+    {"has_replication_filters": True},
+]
+
+
+@pytest.mark.parametrize("facts", CANNOT_HAND_OVER)
+def test_a_surplus_blocks_only_if_it_may_have_been_acknowledged(facts):
+    failed, other = master(**LOSSLESS), acknowledging("b")
+    plan = plan_of(failed, replica("a", "m:1-5", "m:6", **facts), other)
+    assert (plan.candidate, plan.abandoned) == (key("b"), "")
+    ahead = acknowledging("a", "m:1-5", "m:6", **facts)
+    assert refusal_of(failed, ahead, other).way.endswith("--accept-loss`")
+    assert shown(plan_of(failed, ahead, other, forced=True).abandoned) == "m:6"
+    plan_of(master(**{**LOSSLESS, "semi_sync_master_wait_count": 2}), ahead, other)
+
+
+@pytest.mark.parametrize("facts", CANNOT_HAND_OVER)
+def test_without_a_guarantee_a_small_surplus_is_reported_and_a_large_one_refused(facts):
+    plan = plan_of(master(), replica("a", "m:1-5", "m:6-1005", **facts), replica("b"))
+    assert (shown(plan.abandoned), set(plan.lost)) == ("m:6-1005", {key("a")})
+    refusal_of(master(), replica("a", "m:1-5", "m:6-1006", **facts), replica("b"))
+
+
+def test_an_upgraded_replica_that_is_ahead_is_promoted_only_to_save_acknowledged_writes():
+    failed, older = (
+        master(version="8.0.33", **LOSSLESS),
+        [acknowledging(name, version="8.0.33") for name in "bc"],
+    )
+    plan = plan_of(failed, replica("a", "m:1-6"), *older)
+    assert (plan.candidate, set(plan.lost)) == (key("b"), {key("a")})
+    plan = plan_of(failed, acknowledging("a", "m:1-6"), *older)
+    assert (plan.candidate, set(plan.lost)) == (key("a"), {key("b"), key("c")})
+
+
+def test_a_downtimed_replica_is_the_last_choice():
+    downtimed = replica("a", "m:1-6", is_downtimed=True, promotion_rule="prefer")
+    plan = plan_of(master(), downtimed, replica("b"))
+    assert (plan.candidate, plan.abandoned) == (key("b"), "")
+    assert plan_of(master(), downtimed).candidate == key("a")
+
+
+def test_a_downtime_protects_the_stopped_sql_thread_of_the_only_replica():
+    plan_of(master(), replica("a", "m:1-5", "m:6", **STOPPED))
+    protected = replica("a", "m:1-5", "m:6", is_downtimed=True, **STOPPED)
+    assert refusal_of(master(), protected).way.endswith("--accept-loss`")
+    assert not plan_of(master(), protected, forced=True).abandoned
+
+
+def test_the_replicas_of_a_lost_replica_are_lost():
+    below = replica("c", master_key=key("b")), replica("d", master_key=key("c"))
+    frozen = Frozen(
+        cluster_id="c", failed=master(), reachable=(replica("a"),), unreachable=(replica("b"),), below=below
+    )
+    assert set(plan_promotion(frozen, PromotionPolicy()).lost) == set(map(key, "bcd"))
+
+
+def test_a_slow_replica_is_waited_for_only_if_it_may_have_committed_writes():
+    def is_skipped(failed, slow):
+        frozen = Frozen(cluster_id="c", failed=failed, reachable=(slow, acknowledging("b")), unreachable=())
+        return is_dispensable(slow.key, frozen, PromotionPolicy())
+
+    assert is_skipped(master(), replica("a", "m:1", "m:2-5"))
+    assert is_skipped(master(**LOSSLESS), replica("a", "m:1", "m:2-6"))
+    assert not is_skipped(master(**LOSSLESS), acknowledging("a", "m:1", "m:2-6"))
+    assert not is_skipped(master(), replica("a", "m:1", "m:2-6"))
+
+
+@pytest.mark.parametrize(
+    "setting", [{"relay_log_recovery": True}, {"sync_relay_log": 10000}, {"sync_binlog": 0}]
+)
+def test_the_rehearsal_names_settings_that_limit_the_guarantee(setting):
+    replicas = [acknowledging("a", **setting), acknowledging("b", sync_relay_log=1, sync_binlog=1)]
+    (caveat,) = rehearse("c", master(**LOSSLESS), replicas, PromotionPolicy()).caveats
+    assert caveat.startswith(*setting) and "on a:3306:" in caveat
