@@ -21,6 +21,10 @@ The rules, beside those of the raft paper:
   time-out by the drift of clocks, and it begins before the followers receive the message: none of them votes
   before it has ended. ``leadership`` computes it at each call, and returns None until the leader has applied
   the first entry of its term.
+* *Extension.* Over long distances that lease would end before it could be used. The leader requests an
+  extension in each message, and a follower that grants it acts as if the message had arrived that much later.
+  Only granted extensions count, so members need not agree on distances. A member that has ever taken part in
+  one, or has lost its disk, assumes the longest extension when it restarts.
 * *Handing over.* The leader gives up its lease for the rest of the term. It tells the successor to start an
   election when the last deadline that it may have returned has passed.
 * *Commit.* Only entries of the leader's own term are committed by counting. A follower commits only as far as
@@ -50,6 +54,8 @@ from services.consensus.state import Leadership, NotLeadingError, Persist, Ready
 from services.consensus.voters import next_voters, snapshot_data, voters_command
 
 __all__ = ["Raft"]
+
+_EXTENSION_ROUND_TRIPS = 4  # one for the heartbeat, one for a statement, and as many in reserve
 
 
 class Raft(LeaderElection):
@@ -105,11 +111,15 @@ class Raft(LeaderElection):
     def ready(self) -> Ready:
         """What the caller has to do now. Each piece is returned once."""
         if self._leading is not None:
+            if self._saved_extends_leases:  # on disk by now
+                self._leading.extend(self._now, self._extension)
             self._outbox += self._leading.outgoing(self.log, self.commit_index, self._now)
         hard = self.hard if self.hard != self._saved_hard else None
         self._saved_hard = self.hard
         log = self.log.unsaved()
-        persist = Persist(hard, log.snapshot, log.base, log.replace_from, log.entries)
+        extends = self._extends_leases and not self._saved_extends_leases
+        self._saved_extends_leases = self._extends_leases
+        persist = Persist(hard, log.snapshot, log.base, log.replace_from, log.entries, extends)
         apply: tuple[Entry, ...] = ()
         if self.commit_index > self._handed_out:
             apply = self.log.between(self._handed_out + 1, self.commit_index)
@@ -137,6 +147,11 @@ class Raft(LeaderElection):
         return min(self._election_at, self._inquire_at if self._must_inquire() else math.inf)
 
     # Leadership
+
+    def set_round_trip(self, seconds: float) -> None:
+        """The longest round trip to a member or to a server that the leader changes."""
+        self._extension = min(_EXTENSION_ROUND_TRIPS * seconds, self.timing.extension_max)
+        self._extends_leases |= seconds > 0
 
     def leadership(self, now: float) -> Leadership | None:
         """The right to act as of ``now``; None if there is none."""

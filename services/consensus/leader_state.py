@@ -42,16 +42,27 @@ class LeaderState:
         self._node_id = node_id
         self._timing = timing
         self._started = now
+        self.extended_until = now  # the end of the longest extension that was requested
         self._seq = 0
         self._beat: set[str] = set(self._progress)  # peers to which a message is due, even without entries
         self._handed_over_at = math.inf
+
+    def extend(self, now: float, seconds: float) -> None:
+        """Request this extension of the lease from now on."""
+        self.extended_until = max(self.extended_until, now + seconds)
+        if seconds and not self._seq:  # the first answers take longer too
+            self._started = self.extended_until
+
+    def _extension(self, now: float) -> float:
+        return max(0.0, self.extended_until - now)
 
     # What a majority has answered
 
     def majority_contact(self, now: float) -> float:
         """The time since which a majority, this leader included, has answered: for each member the sending of
         the newest message that it answered, and of these the oldest."""
-        return self._of_majority(now, lambda peer: peer.contact_at, -math.inf)
+        own = now + self._extension(now) * (1 - self._timing.drift)
+        return self._of_majority(own, lambda peer: peer.contact_at, -math.inf)
 
     def majority_contact_or_start(self, now: float) -> float:
         """The same, but not before the start of the term. For check-quorum, never for the lease."""
@@ -75,7 +86,7 @@ class LeaderState:
     def answered(self, sender: str, reply: AppendReply, now: float) -> None:
         peer = self._progress[sender]
         peer.is_voter = reply.is_voter
-        self._note_answer(peer, reply.seq, now)
+        self._note_answer(peer, reply, now)
         if reply.accepted:
             peer.accepted(reply.index)
         else:
@@ -85,8 +96,8 @@ class LeaderState:
         """The index up to which each peer is known to have the log."""
         return {name: peer.match for name, peer in self._progress.items()}
 
-    def _note_answer(self, peer: Progress, seq: int, now: float) -> None:
-        peer.answered(seq)
+    def _note_answer(self, peer: Progress, reply: AppendReply, now: float) -> None:
+        peer.answered(reply.seq, reply.extension * (1 - self._timing.drift))
 
     # Sending
 
@@ -125,7 +136,7 @@ class LeaderState:
         term = log.term_at(previous)
         assert term is not None, "it begins after the base of the log"
         seq = self._sending(peer, batch[-1].index if batch else previous, now)
-        return AppendEntries(self._term, seq, previous, term, batch, commit)
+        return AppendEntries(self._term, seq, previous, term, batch, commit, self._extension(now))
 
     def _without_entries(
         self, peer: Progress, log: Log, commit: int, now: float, *, beat: bool
@@ -138,18 +149,18 @@ class LeaderState:
         if not beat:
             return None
         seq = self._sending(peer, peer.next_index - 1, now)
-        return AppendEntries(self._term, seq, log.base_index, log.base_term, (), commit)
+        return AppendEntries(self._term, seq, log.base_index, log.base_term, (), commit, self._extension(now))
 
     def _sending(self, peer: Progress, last_index: int, now: float) -> int:
         self._seq += 1
-        peer.send(self._seq, now, last_index, now - self._timing.lease)
+        peer.send(self._seq, now, last_index, now - self._timing.lease - self._extension(now))
         return self._seq
 
     # Handing over
 
     def hand_over(self, successor: str, now: float) -> None:
         if self.successor is None:
-            self.successor, self._handed_over_at = successor, now
+            self.successor, self._handed_over_at = successor, max(now, self.extended_until)
 
     def successor_is_due(self, sender: str, last_index: int, now: float) -> bool:
         """Whether the successor has the whole log, and every deadline that this leader returned has

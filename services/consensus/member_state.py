@@ -53,6 +53,9 @@ class MemberState:
         self._votes: set[str] = set()
         self._leading: LeaderState | None = None
         self._inquire_at = now
+        self._started_at = now
+        self._extension = 0.0
+        self._extends_leases = self._saved_extends_leases = stored.extends_leases
         self._leader_seen_at = self._leader_seen_before_start(now)
         self._election_at = self._next_election()
 
@@ -79,10 +82,17 @@ class MemberState:
     def _leader_seen_before_start(self, now: float) -> float:
         """It may have answered a leader just before it stopped, and that leader's lease relies on the
         answer."""
-        return now
+        return now + (self.timing.extension_max if self._extends_leases else 0.0)
+
+    def _stay_loyal(self, as_of: float) -> None:
+        """Neither vote nor campaign, as if a leader were seen at that time, which may be in the future."""
+        self._leader_seen_at = max(self._leader_seen_at, self._now, as_of)
+        self._election_at = self._next_election()
 
     def _next_election(self) -> float:
-        return self._now + self._random.uniform(self.timing.election_min, self.timing.election_max)
+        # Distant members need longer for an election, and a wider spread to avoid split votes.
+        spread = self._random.uniform(self.timing.election_min, self.timing.election_max + self._extension)
+        return max(self._now + self._extension, self._leader_seen_at) + spread
 
     def _send(self, to: str, message: Message) -> None:
         self._outbox.append(Envelope(to, message))
@@ -99,9 +109,8 @@ class MemberState:
         if self._leading is not None:
             # The lease that it had relies on this member as on any other of the majority: no vote until it
             # ends.
-            self._leader_seen_at = self._now
+            self._stay_loyal(self._leading.extended_until)
             self._leading = None
-            self._election_at = self._next_election()
         self.role = Role.FOLLOWER
         if term > self.hard.term:
             self.hard = HardState(term, None, self.hard.votes_after)
@@ -113,3 +122,5 @@ class MemberState:
         after = self.inquiries.votes_after(self.hard, self.leader, self._verified)
         if after != self.hard.votes_after:
             self.hard = HardState(self.hard.term, self.hard.voted_for, after)
+            if after > 0:  # it may have granted an extension before it lost its disk
+                self._stay_loyal(self._started_at + self.timing.extension_max)

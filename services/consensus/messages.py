@@ -83,6 +83,7 @@ class AppendEntries:
     previous_term: int
     entries: tuple[Entry, ...]
     commit: int
+    extension: float = 0.0  # of the lease, in seconds: requested
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +108,7 @@ class AppendReply:
     accepted: bool
     index: int
     is_voter: bool
+    extension: float = 0.0  # of the lease, in seconds: granted
 
 
 @dataclass(frozen=True, slots=True)

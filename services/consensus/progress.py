@@ -24,7 +24,7 @@ class Progress:
     is_voter: bool = False  # until it answers that it is one
     probing: bool = True
     waiting: bool = False
-    contact_at: float = -math.inf  # when the newest message that it answered was sent
+    contact_at: float = -math.inf  # when the newest message that it answered was sent, plus its extension
     snapshot_at: float = -math.inf  # when the snapshot was sent that it has not answered yet
     sent: dict[int, float] = field(default_factory=dict)
 
@@ -38,10 +38,10 @@ class Progress:
         if not self.probing:
             self.next_index = last_index + 1
 
-    def answered(self, seq: int) -> None:
+    def answered(self, seq: int, extension: float = 0.0) -> None:
         """The lease is counted from when the answered message was sent, not from when the answer came."""
         self.waiting = False
-        self.contact_at = max(self.contact_at, self.sent.pop(seq, -math.inf))
+        self.contact_at = max(self.contact_at, self.sent.pop(seq, -math.inf) + extension)
 
     def accepted(self, index: int) -> None:
         self.match = max(self.match, index)

@@ -15,19 +15,20 @@ class Replication(MemberState):
 
     # As a follower
 
-    def _follow(self, sender: str, term: int) -> bool:
+    def _follow(self, sender: str, term: int, extension: float = 0.0) -> bool:
         """Recognise the sender as the leader. False if its term is over."""
         if term < self.hard.term:
             return False
         if term == self.hard.term and self._leading is not None:
             raise ConsensusError(f"{sender} leads in term {term}, and so does this member")
         self._become_follower(term, sender)
-        self._leader_seen_at = self._now
-        self._election_at = self._next_election()
+        self._extends_leases |= extension > 0
+        self._stay_loyal(self._now + extension)
         return True
 
     def _on_append(self, sender: str, append: AppendEntries) -> None:
-        if not self._follow(sender, append.term):
+        extension = min(append.extension, self.timing.extension_max)
+        if not self._follow(sender, append.term, extension):
             self._reply(sender, append.seq, accepted=False, index=self.log.last_index)
             return
         verified = append.previous_index + len(append.entries)
@@ -39,10 +40,10 @@ class Replication(MemberState):
             new = append.entries
         else:
             agrees = self.log.conflict_before(append.previous_index, self.commit_index)
-            self._reply(sender, append.seq, accepted=False, index=agrees)
+            self._reply(sender, append.seq, accepted=False, index=agrees, extension=extension)
             return
         self.log.merge(new, self.commit_index)
-        self._accept(sender, append.seq, verified, append.commit)
+        self._accept(sender, append.seq, verified, append.commit, extension)
 
     def _on_install(self, sender: str, install: InstallSnapshot) -> None:
         if not self._follow(sender, install.term):
@@ -55,18 +56,18 @@ class Replication(MemberState):
             self._restore = snapshot
         self._accept(sender, install.seq, max(snapshot.index, self.commit_index), snapshot.index)
 
-    def _accept(self, sender: str, seq: int, verified: int, commit: int) -> None:
+    def _accept(self, sender: str, seq: int, verified: int, commit: int, extension: float = 0.0) -> None:
         """This log is equal to the leader's up to ``verified``: no later entry may be committed here."""
         self._verified = max(self._verified, verified)
         self._follow_commit(commit, verified)
         self._consider_vote()
-        self._reply(sender, seq, accepted=True, index=verified)
+        self._reply(sender, seq, accepted=True, index=verified, extension=extension)
 
     def _follow_commit(self, commit: int, verified: int) -> None:
         self.commit_index = max(self.commit_index, min(commit, verified))
 
-    def _reply(self, sender: str, seq: int, *, accepted: bool, index: int) -> None:
-        self._send(sender, AppendReply(self.hard.term, seq, accepted, index, not self.is_learner))
+    def _reply(self, sender: str, seq: int, *, accepted: bool, index: int, extension: float = 0.0) -> None:
+        self._send(sender, AppendReply(self.hard.term, seq, accepted, index, not self.is_learner, extension))
 
     # As a leader
 

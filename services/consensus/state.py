@@ -47,6 +47,7 @@ class Timing:
     election_max: float = 0.8
     drift: float = 0.1
     snapshot_retry: float = 3.0
+    extension_max: float = 2.0
 
     def __post_init__(self) -> None:
         if not (0 < 2 * self.heartbeat < self.election_min < self.election_max and 0 <= self.drift < 0.5):
@@ -85,6 +86,7 @@ class Stored:
     base_term: int = 0
     entries: tuple[Entry, ...] = ()
     founders: frozenset[str] = frozenset()
+    extends_leases: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,9 +99,10 @@ class Persist:
     base: tuple[int, int] | None = None  # entries up to this index are removed
     replace_from: int | None = None
     entries: tuple[Entry, ...] = ()
+    extends_leases: bool = False  # once set, it stays set
 
     def __bool__(self) -> bool:
-        return not (
+        return self.extends_leases or not (
             self.hard is None and self.snapshot is None and self.base is None and self.replace_from is None
         )
 

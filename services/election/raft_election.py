@@ -17,6 +17,7 @@ import structlog
 
 from services.consensus.state import Role
 from services.election.election import Holder, Leadership
+from services.host import round_trips
 from services.raft.config import RaftConfig
 from services.raft.errors import OutcomeUnknownError, RaftError
 from services.raft.member_queries import QueryHandler, refuse_queries
@@ -123,7 +124,9 @@ class RaftElection:
         _log.info("elected", member=self.node.config.node_id, term=term)
 
     async def _agree(self, command: bytes) -> Any:
-        outcome = await self.node.propose(command, timeout_seconds=_ANNOUNCE_SECONDS)
+        outcome = await self.node.propose(
+            command, timeout_seconds=_ANNOUNCE_SECONDS + round_trips.allowance(3)
+        )
         assert isinstance(outcome, CommandResult)
         return outcome.result()
 

@@ -22,6 +22,7 @@ import time
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
 from services.execution.relay_logs import channel_of
+from services.host import round_trips
 from services.mysql.errors import MySQLError
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
@@ -39,6 +40,7 @@ async def issue_stop(step: Step, env: Environment) -> None:
     """
     session = await env.sessions.on(step.instance)
     deadline = time.monotonic() + (_MARIADB_SECONDS if session.dialect.mariadb else env.timing.statement)
+    deadline += round_trips.allowance(round_trips.LOGIN, session.key.hostname)  # for the second session
     stopping = env.sessions.stop_beside(session, step=str(step.number), timeout=env.timing.stop)
     while True:
         await asyncio.wait({stopping}, timeout=_AT_ONCE_SECONDS)

@@ -31,6 +31,7 @@ from services.execution.takeover_checks import (
     position_query,
     wait_for_all,
 )
+from services.host import round_trips
 from services.mysql.errors import LostError, MySQLError, StatementError
 from services.mysql.session import ActingSession, MandateOverError
 from services.planning.plan import Step
@@ -110,7 +111,7 @@ async def _close(step: Step, env: Environment, old: ActingSession, beside: Actin
             then=position_query(step, old),
         )
     )
-    await asyncio.wait({closing}, timeout=env.timing.close)
+    await asyncio.wait({closing}, timeout=env.timing.close + round_trips.allowance(3, old.key.hostname))
     if not closing.done():
         in_the_way = await obstacles(beside, longer_than=0)
         await beside.act(f"KILL QUERY {old.thread_id}", step=str(step.number))

@@ -4,6 +4,8 @@ PyMySQL blocks, and its time-outs apply to each ``recv``: a server that sends a 
 it forever. So sockets are connected on the event loop (``server_socket``), and PyMySQL runs in the threads of
 a pool. When the time is up, the socket is shut down, which makes the thread return at once, and the
 connection is closed. What is sent all the time, polls and pings, needs no thread (``exchange``).
+
+A ``timeout`` is the time allowed to the server: the measured network round trips are added to it.
 """
 
 from __future__ import annotations
@@ -23,6 +25,7 @@ import pymysql
 from pymysql.constants import CLIENT
 from pymysql.cursors import DictCursor
 
+from services.host import round_trips
 from services.mysql.errors import ConnectError, LostError, StatementError, connect_outcome
 from services.mysql.exchange import Exchange, NoReplyError
 from services.mysql.server_socket import (
@@ -42,6 +45,12 @@ __all__ = ["Connection", "Login", "Row", "TlsFiles", "tls_context"]
 Row = dict[str, Any]
 T = TypeVar("T")
 
+_GREETING_ROUND_TRIPS = 2
+_AUTHENTICATION_ROUND_TRIPS = 6  # TLS, a change of the plugin, a key exchange, session settings
+_REFUSED_LOGIN_ROUND_TRIPS = 6
+_STATEMENT_ROUND_TRIPS = 2  # a long reply takes a second one
+_requires_tls: set[InstanceKey] = set()
+"""Distant servers that refused a login without TLS: skipping that attempt saves its round trips."""
 _SECURE_TRANSPORT_REQUIRED = 3159
 _ACCESS_DENIED = 1045
 """Also returned for an account with REQUIRE SSL, whatever the password."""
@@ -99,36 +108,64 @@ class Connection:
         self._released = threading.Lock()  # taken once, by the thread that closes the descriptor
 
     @classmethod
-    async def open(cls, key: InstanceKey, login: Login, *, timeout: float) -> Connection:
+    async def open(
+        cls, key: InstanceKey, login: Login, *, timeout: float, greeted: Callable[[], None] = lambda: None
+    ) -> Connection:
         """Resolve the name, connect and log in within ``timeout`` seconds in total.
 
-        Raises ConnectError.
+        ``greeted`` is called at the server's greeting, several round trips earlier. Raises ConnectError.
         """
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + timeout
-        first = login.tls if login.tls_always else None
+        deadline = asyncio.get_running_loop().time() + timeout
+
+        async def attempt(tls: TlsFiles | None) -> Connection:
+            nonlocal deadline
+            try:
+                return await cls._open(key, login, tls, deadline, timeout, greeted=greeted)
+            finally:
+                deadline += round_trips.allowance(_REFUSED_LOGIN_ROUND_TRIPS, key.hostname)
+
+        if login.tls is None or login.tls_always:
+            return await attempt(login.tls)
+        if key in _requires_tls:
+            try:
+                return await attempt(login.tls)
+            except ConnectError as error:
+                if error.outcome.is_unanswered or error.outcome is CheckOutcome.REFUSED:
+                    raise
+                _requires_tls.discard(key)
         try:
-            return await cls._open(key, login, first, deadline, timeout)
+            return await attempt(None)
         except ConnectError as error:
-            if login.tls is None or login.tls_always:
-                raise
-            if error.errno == _SECURE_TRANSPORT_REQUIRED:
-                return await cls._open(key, login, login.tls, deadline, timeout)
-            if error.errno != _ACCESS_DENIED:
+            if error.errno not in (_SECURE_TRANSPORT_REQUIRED, _ACCESS_DENIED):
                 raise
             try:
-                return await cls._open(key, login, login.tls, deadline, timeout)
-            except (ConnectError, OSError):  # the server did answer, so the first error counts
-                raise error from None
+                connection = await attempt(login.tls)
+            except (ConnectError, OSError):
+                if error.errno == _ACCESS_DENIED:  # the server did answer, so the first error counts
+                    raise error from None
+                raise
+        if round_trips.allowance(1, key.hostname):
+            _requires_tls.add(key)
+        return connection
 
     @classmethod
     async def _open(
-        cls, key: InstanceKey, login: Login, tls: TlsFiles | None, deadline: float, timeout: float
+        cls,
+        key: InstanceKey,
+        login: Login,
+        tls: TlsFiles | None,
+        deadline: float,
+        timeout: float,
+        *,
+        greeted: Callable[[], None],
     ) -> Connection:
         loop = asyncio.get_running_loop()
         raw = await connected_socket(key, deadline, timeout, cls.threads)
         try:
+            deadline += round_trips.allowance(_GREETING_ROUND_TRIPS, key.hostname)
             await await_greeting(key, raw, deadline, timeout)
+            greeted()
+            deadline += round_trips.allowance(_AUTHENTICATION_ROUND_TRIPS, key.hostname)
             options: dict[str, Any] = {"ssl": tls_context(tls)} if tls else {"ssl_disabled": True}
             driver = pymysql.connections.Connection(
                 host=key.hostname,
@@ -147,6 +184,7 @@ class Connection:
             remaining = max(0.001, deadline - loop.time())
             # PyMySQL sets the socket's mode; connect() takes a socket that is connected already.
             await connection._run(partial(driver.connect, raw), remaining)
+            round_trips.measure(key.hostname, connection._socket())
         except StatementError as error:
             raw.close()
             raise ConnectError(key, connect_outcome(error.errno), error.text, error.errno) from None
@@ -185,7 +223,7 @@ class Connection:
         if self._closed:
             raise LostError(self.key, "the connection is closed", timed_out=False)
         try:
-            return await self._in_loop().run(packet, timeout=timeout, known=known)
+            return await self._in_loop().run(packet, timeout=self._limit(timeout), known=known)
         except Refusal as refusal:
             raise self._refused(refusal.errno, refusal.text) from None
         except NoReplyError:
@@ -201,6 +239,9 @@ class Connection:
         except BaseException:
             self.abort()
             raise
+
+    def _limit(self, timeout: float) -> float:
+        return timeout + round_trips.allowance(_STATEMENT_ROUND_TRIPS, self.key.hostname)
 
     def _in_loop(self) -> Exchange:
         if self._exchange is None:
@@ -223,7 +264,7 @@ class Connection:
         future = asyncio.get_running_loop().run_in_executor(self.threads.driver, self._in_thread, work)
         future.add_done_callback(ignore_outcome)
         try:
-            done, _ = await asyncio.wait({future}, timeout=timeout)
+            done, _ = await asyncio.wait({future}, timeout=self._limit(timeout))
         except asyncio.CancelledError:
             self.abort()
             raise

@@ -10,6 +10,7 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+from services.host import round_trips
 from services.host.lookups import Lookups
 from services.mysql.errors import ConnectError
 from services.topology.instance import CheckOutcome
@@ -96,9 +97,11 @@ async def connected_socket(
         raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         connecting = asyncio.ensure_future(loop.sock_connect(raw, address))
         try:
-            done, _ = await asyncio.wait({connecting}, timeout=max(0.001, deadline - loop.time()))
+            left = deadline + round_trips.allowance(1, key.hostname) - loop.time()
+            done, _ = await asyncio.wait({connecting}, timeout=max(0.001, left))
             if done:
                 connecting.result()
+                round_trips.measure(key.hostname, raw)
                 return raw
             connecting.cancel()
             text = f"the connect was not answered within {timeout:g} s"

@@ -19,6 +19,7 @@ from dataclasses import replace
 
 import structlog
 
+from services.host import round_trips
 from services.mysql.alarm import Alarm, Patience
 from services.mysql.classification import Classifier
 from services.mysql.commit_look import CommitLook, takes_writes
@@ -213,7 +214,7 @@ class Watcher:
             nonlocal connecting
             connecting = asyncio.ensure_future(Connection.open(self.key, self._login, timeout=heartbeat))
 
-        late = Patience(heartbeat * _LATE, connect)
+        late = Patience(heartbeat * _LATE + round_trips.allowance(1, self.key.hostname), connect)
         try:
             if await server.heartbeat(timeout=heartbeat):
                 self.check_now()
@@ -343,7 +344,7 @@ class Watcher:
             nonlocal meanwhile
             meanwhile = asyncio.ensure_future(self._connect_meanwhile())
 
-        late = Patience(policy.heartbeat, watch_meanwhile)
+        late = Patience(policy.heartbeat + round_trips.allowance(2, self.key.hostname), watch_meanwhile)
         try:
             if light and self._read is not None:
                 self._read = await self._server.poll_replica(self._read, timeout=policy.read_timeout)

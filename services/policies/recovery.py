@@ -7,6 +7,7 @@ from functools import partial
 
 from services.config import KEYS, Settings, endpoint_matches
 from services.execution.environment import Timing
+from services.host import round_trips
 from services.planning.candidates import PromotionPolicy
 from services.publish.hooks import HookKind, HookPolicy
 
@@ -48,6 +49,8 @@ def hook_policy(settings: Settings) -> HookPolicy:
 def timing(settings: Settings) -> Timing:
     return Timing(
         dial=settings.InstanceHeartbeatMilliseconds / 1000,
+        switch=Timing().switch + round_trips.allowance(2),
+        connect_replica=Timing().connect_replica + round_trips.allowance(2 * round_trips.LOGIN),
         no_progress=float(settings.ReasonableReplicationLagSeconds),
         drain_within=(
             float(settings.InstanceBulkOperationsWaitTimeoutSeconds)

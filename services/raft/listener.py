@@ -17,6 +17,7 @@ from typing import Any
 
 import structlog
 
+from services.host import round_trips
 from services.host.clock import boottime
 from services.raft.cancellation import cancel_and_wait
 from services.raft.channel import FRAME_BYTES_MAX, Channel, accept
@@ -98,7 +99,8 @@ class Listener:
         channel = None
         try:
             try:
-                channel = await asyncio.wait_for(self._authenticate(connection), HANDSHAKE_SECONDS)
+                seconds = HANDSHAKE_SECONDS + round_trips.allowance(4, host)
+                channel = await asyncio.wait_for(self._authenticate(connection), seconds)
             except asyncio.TimeoutError:
                 raise PeerError("it did not authenticate in time") from None
             finally:

@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable
 import msgpack
 import structlog
 
+from services.host import round_trips
 from services.raft.errors import PeerError
 
 __all__ = ["QUERY", "REPLY", "MemberQueries", "QueryHandler", "refuse_queries"]
@@ -24,7 +25,7 @@ QUERY, REPLY = b"\2", b"\3"
 
 _BYTES_MAX = 16 * 1024
 _ANSWERING_MAX = 16
-_ANSWER_SECONDS = 2.0
+_ANSWER_SECONDS = 2.0 + round_trips.LOGIN * round_trips.SECONDS_MAX  # an answer may need a distant login
 _log = structlog.get_logger(__name__)
 
 QueryHandler = Callable[[bytes], Awaitable[bytes]]
@@ -54,7 +55,7 @@ class MemberQueries:
         frame = QUERY + bytes(msgpack.packb([number, query]))
         try:
             awaited = {member for member in members if self._send(member, frame)}
-            deadline = asyncio.get_running_loop().time() + seconds
+            deadline = asyncio.get_running_loop().time() + seconds + round_trips.allowance(2)
             while awaited:
                 left = deadline - asyncio.get_running_loop().time()
                 try:

@@ -27,6 +27,7 @@ from services.consensus.core import Raft
 from services.consensus.messages import Message
 from services.consensus.state import ConsensusError, Leadership, Ready, Role
 from services.consensus.state import NotLeadingError as CoreNotLeadingError
+from services.host import round_trips
 from services.host.clock import boottime
 from services.raft.applier import Applier, StateMachine
 from services.raft.cancellation import cancel_and_wait
@@ -236,7 +237,7 @@ class RaftNode:
                 f"{member} is not reached and cannot lead now: {peer.error or 'not connected yet'}"
             )
         self._command(lambda: core.transfer(member, self._clock()))
-        deadline = self._clock() + _YIELD_SECONDS
+        deadline = self._clock() + _YIELD_SECONDS + round_trips.allowance(6)
         while core is self._core and core.role is Role.LEADER and self._clock() < deadline:  # noqa: ASYNC110
             await asyncio.sleep(self.config.timing.heartbeat / 4)
 
@@ -326,6 +327,7 @@ class RaftNode:
                 raise self._storage.outdated(core.log.last_index, self._applier.at)
             if self._applier.blocked_reason:
                 self._stand_back(core)
+            core.set_round_trip(round_trips.allowance(1))
             core.tick(self._clock())
             ready = core.ready()
             if ready:

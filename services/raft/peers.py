@@ -15,13 +15,14 @@ import socket
 import ssl
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import msgpack
 import structlog
 
 from services.consensus.learners import may_handle
-from services.consensus.messages import InstallSnapshot, Message
+from services.consensus.messages import AppendEntries, AppendReply, InstallSnapshot, Message
+from services.host import round_trips
 from services.raft.cancellation import cancel_and_wait
 from services.raft.channel import FRAME_BYTES_MAX, Channel, greet
 from services.raft.config import RaftConfig, TlsFiles
@@ -29,7 +30,7 @@ from services.raft.errors import PeerError, RaftConfigurationError
 from services.raft.listener import HANDSHAKE_SECONDS, Listener
 from services.raft.member_queries import QUERY, REPLY, MemberQueries, QueryHandler, refuse_queries
 from services.raft.name_resolver import NameResolver
-from services.raft.wire import SNAPSHOT_BYTES_MAX, decode, encode
+from services.raft.wire import SNAPSHOT_BYTES_MAX, decode, encode, extension_frame, extension_in
 from services.topology.addresses import is_loopback
 
 __all__ = ["Peer", "Peers"]
@@ -68,6 +69,8 @@ class Peer:
         if isinstance(message, InstallSnapshot):
             self._send_in_parts(message)
             return
+        if isinstance(message, AppendEntries | AppendReply) and message.extension:
+            self.send_frame(extension_frame(message.extension))
         self.send_frame(b"\0" + encode(message))
 
     def send_frame(self, frame: bytes) -> bool:
@@ -130,12 +133,16 @@ class Peer:
             address, self.address.port, ssl=self._context, limit=2 * FRAME_BYTES_MAX
         )
         try:
-            channel = Channel(*await asyncio.wait_for(connecting, _CONNECT_SECONDS))
+            channel = Channel(
+                *await asyncio.wait_for(connecting, _CONNECT_SECONDS + round_trips.allowance(2, address))
+            )
         except ssl.SSLError as error:
             raise self._tls_error(error) from error
         try:
             _tune(channel)
-            await asyncio.wait_for(greet(channel, self._config, self.member), HANDSHAKE_SECONDS)
+            seconds = HANDSHAKE_SECONDS + round_trips.allowance(3, address)
+            await asyncio.wait_for(greet(channel, self._config, self.member), seconds)
+            round_trips.measure(address, channel.writer.get_extra_info("socket"))
         except BaseException:
             channel.abort()
             raise
@@ -236,9 +243,10 @@ class Peers:
         }
 
     async def _receive_from(self, channel: Channel) -> None:
-        parts = _Parts()
+        parts, announced = _Parts(), 0.0
         while True:
             frame = await channel.read()
+            extension, announced = announced, extension_in(frame)
             kind, data = frame[:1], frame[1:]
             if kind == b"\1":
                 whole = _joined(parts, data)
@@ -251,6 +259,8 @@ class Peers:
             elif kind != b"\0":
                 raise PeerError(f"a frame of the unknown kind {kind!r}")
             message = decode(data)
+            if extension and isinstance(message, AppendEntries | AppendReply):
+                message = replace(message, extension=extension)
             if may_handle(message, frozenset(self._config.members), channel.configured):
                 self._receive(channel.member, message)
 

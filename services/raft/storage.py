@@ -146,7 +146,8 @@ class Storage:
         if indexes != list(range(base_index + 1, last + 1)) or not base_index <= snapshot.index <= last:
             raise self._corrupt(f"its log after {base_index}, with a snapshot at {snapshot.index}, has gaps")
         self._check_members(VoterHistory(snapshot, entries).newest[1] or self._founders)
-        return Stored(self._hard, snapshot, base_index, base_term, tuple(entries), founders)
+        extends = connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'extends_leases'").fetchall()
+        return Stored(self._hard, snapshot, base_index, base_term, tuple(entries), founders, bool(extends))
 
     def _check_owner(self, node_id: str) -> None:
         if node_id != self._node_id:
@@ -188,6 +189,8 @@ class Storage:
             raise StorageError(f"{self._file} is not open")
         hard, base = persist.hard or self._hard, persist.base or self._base
         with _transaction(connection):
+            if persist.extends_leases:  # an empty table as a flag: earlier releases can still read the file
+                connection.execute("CREATE TABLE IF NOT EXISTS extends_leases (unused INTEGER)")
             if persist.snapshot is not None:
                 one = (persist.snapshot.index, persist.snapshot.term, persist.snapshot.data)
                 connection.execute("REPLACE INTO snapshot VALUES (1, ?, ?, ?, ?)", (*one, _crc(*one)))

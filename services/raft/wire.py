@@ -6,6 +6,8 @@ error.
 
 from __future__ import annotations
 
+import math
+import struct
 import types
 import typing
 from dataclasses import fields
@@ -17,11 +19,15 @@ import msgpack
 from services.consensus import messages
 from services.consensus.messages import Entry, Message, Snapshot
 from services.raft.errors import PeerError
+from services.raft.member_queries import REPLY
 
-__all__ = ["COMMAND_BYTES_MAX", "SNAPSHOT_BYTES_MAX", "decode", "encode"]
+__all__ = ["COMMAND_BYTES_MAX", "SNAPSHOT_BYTES_MAX", "decode", "encode", "extension_frame", "extension_in"]
 
 COMMAND_BYTES_MAX = 512 * 1024
 SNAPSHOT_BYTES_MAX = 256 * 1024 * 1024
+
+_EXTENSION = struct.Struct(">d")
+_EXTENSION_PREFIX = REPLY + bytes(msgpack.packb([-1, bytes(_EXTENSION.size)]))[: -_EXTENSION.size]
 
 _KINDS: dict[int, type[Message]] = {
     1: messages.RequestVote,
@@ -50,10 +56,24 @@ def decode(data: bytes) -> Message:
         raise PeerError(f"a malformed message: {error!r}") from error
 
 
+def extension_frame(seconds: float) -> bytes:
+    """Precedes a message that has an ``extension``. Earlier releases reject additional fields, but ignore
+    this frame as a reply to no query; so they grant no extension, and can be upgraded one at a time."""
+    return _EXTENSION_PREFIX + _EXTENSION.pack(seconds)
+
+
+def extension_in(frame: bytes) -> float:
+    """Zero for any other frame."""
+    if len(frame) != len(_EXTENSION_PREFIX) + _EXTENSION.size or not frame.startswith(_EXTENSION_PREFIX):
+        return 0.0
+    seconds: float = _EXTENSION.unpack_from(frame, len(_EXTENSION_PREFIX))[0]
+    return seconds if 0 < seconds < math.inf else 0.0
+
+
 def _to_list(value: Any) -> list[Any]:
     flat: list[Any] = []
-    for each in fields(value):
-        item = getattr(value, each.name)
+    for name in _field_names(type(value).__name__):
+        item = getattr(value, name)
         if isinstance(item, tuple):
             item = [_to_list(entry) for entry in item]
         elif isinstance(item, Snapshot):
@@ -63,10 +83,15 @@ def _to_list(value: Any) -> list[Any]:
 
 
 @cache
+def _field_names(name: str) -> tuple[str, ...]:
+    return tuple(each.name for each in fields(getattr(messages, name)) if each.name != "extension")
+
+
+@cache
 def _types(name: str) -> tuple[Any, ...]:
     kind = getattr(messages, name)
     hints = typing.get_type_hints(kind)
-    return tuple(hints[each.name] for each in fields(kind))
+    return tuple(hints[each] for each in _field_names(name))
 
 
 def _from_list(kind: type[Any], values: list[Any]) -> Any:

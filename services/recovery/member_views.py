@@ -18,6 +18,7 @@ import structlog
 
 from services.analysis import Agreement, AnalysisCode, MemberView, RecoveryKind, ReplicationAnalysis, judge
 from services.config import Settings
+from services.host import round_trips
 from services.policies.polling import login
 from services.recovery.cluster_view import ClusterView
 from services.recovery.own_view import REPLICAS_MAX, question_about, view_from, view_of
@@ -26,7 +27,10 @@ from services.topology.keys import InstanceKey
 
 __all__ = ["AskMembers", "Disputed", "MemberViews"]
 
-_ASK_SECONDS = 0.5  # in all
+_ASK_SECONDS = 0.5  # in all, plus the round trips
+_ASK_ROUND_TRIPS = round_trips.LOGIN + 2
+_ASK_SECONDS_MAX = _ASK_SECONDS + _ASK_ROUND_TRIPS * round_trips.SECONDS_MAX
+_FRESH_ROUND_TRIPS = 4  # for the question and a connection that fails
 _FRESH_SECONDS = 1.0
 """So old an agreement may be when a recovery begins: if the master hangs, the members are asked before the
 witness, which takes longer."""
@@ -166,7 +170,8 @@ class MemberViews:
         """Whether a majority sees this master dead, as of now or a moment ago."""
         question = self._questions.get(key)
         agreement = None
-        if question is not None and time.monotonic() - question.at <= _FRESH_SECONDS:
+        fresh = _FRESH_SECONDS + round_trips.allowance(_FRESH_ROUND_TRIPS)
+        if question is not None and time.monotonic() - question.at <= fresh:
             agreement = await asyncio.shield(question.agreement)
         if agreement is None or not agreement.is_dead:  # it may have changed since
             agreement = await asyncio.shield(self._ask(view, key))
@@ -202,7 +207,7 @@ class MemberViews:
                 return False
 
         async def others() -> None:
-            await self._ask_members(question_about(master, replicas), _ASK_SECONDS, answered)
+            await self._ask_members(question_about(master, replicas), _ASK_SECONDS_MAX, answered)
 
         async def own() -> None:
             add(self._own, await view_of(master, replicas, login(self._settings())))
@@ -211,6 +216,9 @@ class MemberViews:
         deciding: asyncio.Future[Any] = asyncio.ensure_future(settled.wait())
         try:
             await asyncio.wait({asking, deciding}, timeout=_ASK_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+            # Computed only now: this member's own connections have just measured the servers.
+            if more := round_trips.allowance(_ASK_ROUND_TRIPS):
+                await asyncio.wait({asking, deciding}, timeout=more, return_when=asyncio.FIRST_COMPLETED)
         finally:
             deciding.cancel()
             asking.cancel()

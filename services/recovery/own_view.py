@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from services.analysis import MemberView
@@ -23,20 +23,22 @@ __all__ = ["REPLICAS_MAX", "answer_with", "question_about", "view_from", "view_o
 REPLICAS_MAX = 5
 _CONNECT_SECONDS = 0.3
 _ERROR_CHARACTERS = 120
+_logins: set[asyncio.Task[Any]] = set()
 
 
 async def view_of(master: InstanceKey, replicas: Sequence[InstanceKey], login: Login) -> MemberView:
     """Connect to all of them at once; return once the master, and one replica that answers, is known."""
     dialled = replicas[:REPLICAS_MAX]
     at_master = asyncio.ensure_future(_dial(master, login))
-    waiting = {asyncio.ensure_future(_dial(key, login)) for key in dialled}
-    every, reached = [at_master, *waiting], 0
+    waiting = {asyncio.ensure_future(_is_reachable(key, login)) for key in dialled}
+    every: list[asyncio.Task[Any]] = [at_master, *waiting]
+    reached = 0
     try:
         outcome, error = await at_master
         if not outcome.is_answer:
             while waiting and not reached:
                 done, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-                reached += sum(task.result()[0].is_answer for task in done)
+                reached += sum(task.result() for task in done)
         return MemberView(outcome=outcome, error=error, reached=reached, dialled=len(dialled), at=utc_now())
     finally:
         for task in every:
@@ -44,9 +46,22 @@ async def view_of(master: InstanceKey, replicas: Sequence[InstanceKey], login: L
         await asyncio.gather(*every, return_exceptions=True)
 
 
-async def _dial(key: InstanceKey, login: Login) -> tuple[CheckOutcome, str]:
+async def _is_reachable(key: InstanceKey, login: Login) -> bool:
+    """Known at the greeting. The login goes on: aborted handshakes count towards ``max_connect_errors``."""
+    known = asyncio.Event()
+    task = asyncio.ensure_future(_dial(key, login, known.set))
+    _logins.add(task)
+    task.add_done_callback(_logins.discard)
+    task.add_done_callback(lambda _: known.set())
+    await known.wait()
+    return not task.done() or task.result()[0].is_answer
+
+
+async def _dial(
+    key: InstanceKey, login: Login, greeted: Callable[[], None] = lambda: None
+) -> tuple[CheckOutcome, str]:
     try:
-        connection = await Connection.open(key, login, timeout=_CONNECT_SECONDS)
+        connection = await Connection.open(key, login, timeout=_CONNECT_SECONDS, greeted=greeted)
     except ConnectError as error:
         return error.outcome, error.text[:_ERROR_CHARACTERS]
     connection.abort()

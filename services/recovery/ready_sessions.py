@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 from services.config import Settings
 from services.execution.environment import Sessions
+from services.host import round_trips
 from services.mysql.session import Mandate
 from services.policies.polling import login
 from services.policies.recovery import timing
@@ -57,7 +58,8 @@ class ReadySessions:
             self._drop(view.cluster.id)
             ready = self._opened(view.replicas_of(master.key), mandate)
             self._ready[view.cluster.id] = ready
-            asyncio.get_running_loop().call_later(_KEPT_SECONDS, self._expire, view.cluster.id, ready)
+            seconds = _KEPT_SECONDS + round_trips.allowance(round_trips.LOGIN)
+            asyncio.get_running_loop().call_later(seconds, self._expire, view.cluster.id, ready)
 
     def take(
         self, cluster_id: str, replicas: tuple[Instance, ...], mandate: Mandate

@@ -46,6 +46,13 @@ class Chaos:
             self.world.propose(name)
         self.world.at(self.world.now + self._random.uniform(0.01, 0.12), self._propose)
 
+    def vary_round_trips(self) -> None:
+        """Members measure different distances, which change: leases are extended, and shortened again."""
+        if not self.over:
+            seconds = self._random.choice((0.0, 0.0, 0.05, 0.2, 0.5))
+            self.world.tell(self._any(), lambda raft, _: raft.set_round_trip(seconds))
+            self.world.at(self.world.now + self._random.uniform(0.05, 0.5), self.vary_round_trips)
+
     def _any(self) -> str:
         return self._random.choice(self._names)
 
@@ -127,7 +134,10 @@ class Chaos:
 
 def story(seed: int, core: type[Raft] = Raft, timing: Timing | None = None) -> World:
     """Raises `BrokenPromiseError`, or what the core raised, if a promise was broken."""
-    return suffer(Chaos(World(seed, size=(3, 3, 5, 1)[seed % 4], core=core, timing=timing)))
+    chaos = Chaos(World(seed, size=(3, 3, 5, 1)[seed % 4], core=core, timing=timing))
+    if seed % 3 == 2:
+        chaos.vary_round_trips()
+    return suffer(chaos)
 
 
 def suffer(chaos: Chaos) -> World:

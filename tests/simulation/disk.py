@@ -17,8 +17,10 @@ class Disk:
         self.base = (0, 0)
         self.entries: dict[int, Entry] = {}
         self.founders: frozenset[str] = frozenset()
+        self.extends_leases = False
 
     def write(self, persist: Persist) -> None:
+        self.extends_leases |= persist.extends_leases
         if persist.hard is not None:
             assert persist.hard.term >= self.hard.term, "terms only grow"
             self.hard = persist.hard
@@ -35,4 +37,4 @@ class Disk:
     def read(self) -> Stored:
         entries = tuple(self.entries[index] for index in sorted(self.entries))
         founders = frozenset() if self.hard.votes_after == LEARNER else self.founders
-        return Stored(self.hard, self.snapshot, *self.base, entries, founders)
+        return Stored(self.hard, self.snapshot, *self.base, entries, founders, self.extends_leases)

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from services.consensus.core import Raft
 from services.consensus.leader_state import LeaderState
-from services.consensus.messages import AppendEntries, Entry, RequestVote
+from services.consensus.messages import AppendEntries, AppendReply, Entry, RequestVote
 from services.consensus.progress import Progress
 from services.consensus.state import Ready
 
@@ -16,8 +16,10 @@ __all__ = [
     "CommitsUnverifiedLog",
     "CommitsWithoutLooking",
     "DecidesByItsConfiguration",
+    "ForgetsExtension",
     "ForgetsLog",
     "ForgetsVote",
+    "IgnoresExtension",
     "LeaseFromReceipt",
     "NoGraceAfterRestart",
     "NoLogCheckInVote",
@@ -34,6 +36,20 @@ class ForgetsVote(Raft):
         if hard is None:
             return ready
         return replace(ready, persist=replace(ready.persist, hard=replace(hard, voted_for=None)))
+
+
+class ForgetsExtension(Raft):
+    """After a restart, only the basic lease is waited out."""
+
+    def _leader_seen_before_start(self, now: float) -> float:
+        return now
+
+
+class IgnoresExtension(Raft):
+    """Extensions are granted but not honoured."""
+
+    def _stay_loyal(self, as_of: float) -> None:
+        super()._stay_loyal(self._now)
 
 
 class ForgetsLog(Raft):
@@ -100,8 +116,8 @@ class NoStickyFollowers(Raft):
 
 
 class _CountsFromReceipt(LeaderState):
-    def _note_answer(self, peer: Progress, seq: int, now: float) -> None:
-        peer.answered(seq)
+    def _note_answer(self, peer: Progress, reply: AppendReply, now: float) -> None:
+        peer.answered(reply.seq)
         peer.contact_at = now
 
 

@@ -184,6 +184,31 @@ def restart_inside_a_lease(core: type[Raft]) -> None:
     table.elect("c", "b")
 
 
+def _challenge_an_extended_lease(core: type[Raft], *, restart: bool) -> None:
+    """B has extended A's lease. C campaigns after the basic lease has ended."""
+    table = Table(core)
+    table.elect("a", "b", "c")
+    table.raft["a"].set_round_trip(0.4)
+    table.beat("a", "b")
+    table.burn()
+    if restart:
+        table.restart("b")
+    table.pass_time(table.timing.election_max)
+    table.tick("c")
+    table.exchange("b", "c")
+    assert table.may_act("a")
+    table.pass_time(table.timing.extension_max)
+    table.elect("c", "b")
+
+
+def disturber_during_an_extension(core: type[Raft]) -> None:
+    _challenge_an_extended_lease(core, restart=False)
+
+
+def restart_inside_an_extension(core: type[Raft]) -> None:
+    _challenge_an_extended_lease(core, restart=True)
+
+
 def disturber_during_a_lease(core: type[Raft]) -> None:
     """C receives nothing from the leader. B does, so it votes for no other."""
     table = Table(core)

@@ -23,6 +23,8 @@ _CAUGHT = [
     (mutants.NoGraceAfterRestart, schedules.restart_inside_a_lease, "may act in term"),
     (mutants.NoLogCheckInVote, schedules.log_grows_between_prevote_and_vote, "lacks the committed"),
     (mutants.LeaseFromReceipt, schedules.answer_on_a_long_way, "may act in term|assert not"),
+    (mutants.IgnoresExtension, schedules.disturber_during_an_extension, "may act in term"),
+    (mutants.ForgetsExtension, schedules.restart_inside_an_extension, "may act in term"),
     (mutants.NoStickyFollowers, schedules.disturber_during_a_lease, "may act in term"),
 ]
 

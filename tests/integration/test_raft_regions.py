@@ -1,0 +1,70 @@
+"""Three raft nodes and the servers in four regions, 200 ms apart, with TLS on all of our connections."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+import pytest
+
+from services.sandbox.topology import TopologySpec
+from tests.certificates import Authority
+from tests.distant_hosts import distant
+from tests.hosted_servers import HostedTopology
+from tests.namespaces import why_none
+from tests.raft_nodes import RaftNodes
+from tests.servers import short_directory, wait_until
+
+pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(400)]
+
+
+@pytest.fixture(params=["mysqld", "mariadbd"])
+def raft(request: pytest.FixtureRequest) -> Iterator[RaftNodes]:
+    if reason := why_none():
+        pytest.skip(reason)
+    with ExitStack() as endings:
+        *hosts, site = endings.enter_context(distant(4, round_trip=0.2))
+        folder = short_directory()
+        endings.callback(shutil.rmtree, folder, ignore_errors=True)
+        authority = Authority(folder / "tls")
+        files = authority.files(site.address)
+        options = {"ssl-cert": str(files.certificate), "ssl-key": str(files.key)}
+        spec = TopologySpec(replicas=2, semi_sync="lossless", options=options)
+        program = request.getfixturevalue(request.param)
+        topology = HostedTopology(program, spec, endings, master=site, replicas=site).start()
+        topology.master.execute(f"ALTER USER {topology.accounts.orchestray.user} REQUIRE SSL")
+
+        def raft_tls(number: int) -> dict[str, object]:
+            own = authority.files(hosts[number].address)
+            return {
+                "RaftSSLCertFile": str(own.certificate),
+                "RaftSSLPrivateKeyFile": str(own.key),
+                "RaftSSLCAFile": str(own.authority),
+            }
+
+        nodes = RaftNodes(folder, topology, endings, hosts=hosts, own=raft_tls)
+        nodes.start()
+        yield nodes
+
+
+@pytest.mark.parametrize("fault", ["killed", "frozen_after_leader_loss"])
+def test_the_master_is_replaced_at_the_first_attempt(raft: RaftNodes, fault: str) -> None:
+    master, replicas = raft.topology.master, raft.topology.replicas
+    if fault != "killed":
+        raft.kill(raft.leader())
+    leader = raft.leader()
+    leader.wait_settled(master, replicas)
+
+    began = time.monotonic()
+    master.kill() if fault == "killed" else master.pause()
+
+    (new,) = wait_until(lambda: [one for one in replicas if one.variable("read_only") == "0"], 60, raft.story)
+    print(f"writable after {time.monotonic() - began:.1f} s")
+    leader.wait_said(rf"promoted {new.key} in place of {master.key} ", 60)
+    wait_until(lambda: leader.api("audit-recovery")[0]["IsSuccessful"], 60, raft.story)
+    (recovery,) = leader.api("audit-recovery")
+    assert not recovery["LostReplicas"]
+    assert "DisputedMaster" not in leader.said
+    new.execute("CREATE DATABASE acknowledged")
