@@ -34,6 +34,7 @@ class Console:
         """The last reply to each request, kept if the trial fails."""
         self._node, self._cluster = node, cluster
         self._earlier: set[int] = set()
+        self._successors: set[str] = set()
 
     def call(self, route: str, *servers: str, then: str = "") -> Any:
         keys = [f"{self._cluster[name].host}/{self._cluster[name].port}" for name in servers]
@@ -72,8 +73,10 @@ class Console:
 
     def rehearsal(self) -> Rehearsal:
         said = self.call(f"v2/clusters/{self._cluster[MASTER].key}/rehearsal")
-        prevented = any(one["Effect"] == "prevents" and not one["EndsAt"] for one in said["HeldBackBy"])
-        prevented |= any(one["Effect"] == "prevents" and one["SecondsLeft"] > 5 for one in said["HeldBackBy"])
+        prevented = any(  # the block after an earlier failover ends within seconds
+            one["Effect"] == "prevents" and (not one["EndsAt"] or one["SecondsLeft"] > 5)
+            for one in said["HeldBackBy"]
+        )
         return Rehearsal(
             successor="" if prevented else self._name(said["SuccessorKey"]),
             lossless=said["Loss"]["IsLossless"],
@@ -105,7 +108,7 @@ class Console:
             (name == MASTER, "; ".join(one["Reasons"]))
             for one in self.call("replication-analysis")
             if (name := self._name(one["AnalyzedInstanceKey"])) in self._cluster.servers
-            and one["Analysis"] != "NoProblem"
+            and (name == MASTER or one["Analysis"] != "NoProblem")
         ]
         return "; ".join(text for _, text in sorted(found))
 
@@ -116,17 +119,22 @@ class Console:
 
     def files(self) -> dict[str, str]:
         """The node's replies, and the lines of its log that concern this cluster."""
-        lines = [named for line in self._node.said.splitlines() if (named := self.with_names(line)) != line]
+        said = self._node.said
+        pairs = zip(said.splitlines(), self.with_names(said).splitlines(), strict=True)
+        lines = [named for line, named in pairs if named != line]
         replies = self.with_names(json.dumps(self.replies, indent=1))
         return {"node.log": "\n".join([*lines, ""]), "replies.json": replies}
 
     def _audit(self) -> list[dict[str, Any]]:
-        # A cluster is named after its master, which any of its servers may have been.
+        # A cluster is named after its master. The victim may have been promoted before it failed.
+        scenario = self._cluster.scenario
+        names = {MASTER, self._cluster.layout.master, scenario.co_master, scenario.victim} - {""}
         found = {
             one["Id"]: one
-            for server in self._cluster.servers.values()
-            for one in self.call(f"audit-recovery/cluster/{server.key}") or ()
+            for name in names | self._successors
+            for one in self.call(f"audit-recovery/cluster/{self._cluster[name].key}") or ()
         }
+        self._successors |= {self._name(one["SuccessorKey"]) for one in found.values()} - {""}
         return [found[number] for number in sorted(found.keys() - self._earlier)]
 
     def _reported_loss(self, uid: str) -> int:

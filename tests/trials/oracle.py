@@ -53,11 +53,7 @@ def expect(seen: Evidence) -> Expectation:
     if scenario.fault is Fault.RESTART_READ_ONLY and not seen.recoveries:
         return Expectation(Duty.MAY_REFUSE, "the master was back, read-only, before a recovery began")
     direct = _survivors(seen, MASTER)
-    eligible = [
-        name
-        for name in direct
-        if scenario.condition_of(name) not in _INELIGIBLE and scenario.co_master in ("", name)
-    ]
+    eligible = eligible_replicas(seen)
     if not eligible:
         return Expectation(Duty.MAY_REFUSE, "no surviving replica is eligible")
     if all(scenario.condition_of(name) is Condition.DOWNTIMED for name in direct):
@@ -65,6 +61,15 @@ def expect(seen: Evidence) -> Expectation:
     if seen.before[MASTER].lossless and (unsafe := _unsafe(seen, direct)):
         return unsafe
     return _after_promotion(seen, f"{', '.join(eligible)} can be promoted safely")
+
+
+def eligible_replicas(seen: Evidence) -> list[str]:
+    scenario = seen.scenario
+    return [
+        name
+        for name in _survivors(seen, MASTER)
+        if scenario.condition_of(name) not in _INELIGIBLE and scenario.co_master in ("", name)
+    ]
 
 
 def _survivors(seen: Evidence, source: str) -> list[str]:

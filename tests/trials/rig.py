@@ -9,7 +9,7 @@ import shutil
 import tempfile
 import threading
 from collections.abc import Iterable, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from services.sandbox.accounts import Accounts
@@ -72,6 +72,10 @@ class Rig:
         endings.callback(self.node.destroy)
         self.node.start()
         wait_until(lambda: self.node.leads, SETUP_SECONDS, lambda: self.node.said)
+        # The scheduler shares CPU time by session, so all actors together would get as much as one server.
+        for pid in self.node.marked.processes():
+            with suppress(OSError):
+                Path(f"/proc/{pid}/autogroup").write_text("-8")
 
     def run(self, scenario: Scenario, logs: Path, *, keep: bool) -> Verdict:
         folder = self._folder / f"t{next(self._numbers)}"

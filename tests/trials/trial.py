@@ -19,7 +19,7 @@ from tests.trials.evidence import Command, Evidence, Write
 from tests.trials.faults import Injection
 from tests.trials.oracle import Duty, counts_as_master, expect, master_fails, must_converge
 from tests.trials.preparation import Preparation
-from tests.trials.scenario import MASTER, Condition
+from tests.trials.scenario import MASTER, RESTARTS, Condition
 from tests.trials.verdict import Outcome, Verdict, judge
 
 _WATCH_SECONDS = 10  # a healthy master is watched for this long
@@ -79,6 +79,9 @@ class Trial:
         if not master_fails(self._scenario):
             time.sleep(_WATCH_SECONDS)
         self._restore_writes(seen)
+        if seen.master and not self._settles(seen):
+            seen.master = ""
+            self._restore_writes(seen)
         self._note(f"committing: {seen.master or 'none'}")
         self._collect(seen, preparation)
         self._note("end")
@@ -113,13 +116,19 @@ class Trial:
                 seen.master = min(writers, key=MASTER.__eq__)
                 return
             justified = seen.commands or expect(seen).duty in (Duty.MAY_REFUSE, Duty.PROMOTE)
-            if justified and self._new_command(seen, self._refusal(seen)):
+            decided = (
+                any(one.ended for one in seen.recoveries) or self._now() > seen.injected + _WATCH_SECONDS
+            )
+            if justified and decided and self._new_command(seen, self._refusal(seen)):
                 refused_at = refused_at or self._now()
                 if self._now() > refused_at + _PATIENCE_SECONDS and all(one.ended for one in seen.recoveries):
                     return
 
     def _refusal(self, seen: Evidence) -> str:
         """The errors of the last recovery of a master, or else the reasons of the analysis."""
+        is_back = self._scenario.fault in RESTARTS and not any(one.successor for one in seen.recoveries)
+        if is_back:  # a refusal to replace it is out of date
+            return self._console.reasons()
         masters = {MASTER, *(one.successor for one in seen.recoveries)}
         errors = "".join([one.errors for one in seen.recoveries if one.ended and one.failed in masters][-1:])
         return errors if self._new_command(seen, errors) else f"{errors} {self._console.reasons()}".strip()
@@ -131,9 +140,6 @@ class Trial:
 
     def _collect(self, seen: Evidence, preparation: Preparation) -> None:
         cluster, clients, console = self._cluster, self._clients, self._console
-        if seen.master:
-            _within(_CLEAN_UP_SECONDS, lambda: all(one.ended for one in console.recoveries()))
-            _within(_CONVERGE_SECONDS, lambda: self._has_one_master(seen))
         seen.after, seen.recoveries = cluster.states(), console.recoveries()
         clients.stop()
         if seen.master:
@@ -148,8 +154,12 @@ class Trial:
         if seen.master:
             seen.missing = sorted({one.row for one in seen.writes} - cluster.rows(seen.master))
 
-    def _has_one_master(self, seen: Evidence) -> bool:
+    def _settles(self, seen: Evidence) -> bool:
         """A master that restarted may commit for a moment before it is fenced and replaced."""
+        _within(_CLEAN_UP_SECONDS, lambda: all(one.ended for one in self._console.recoveries()))
+        return _within(_CONVERGE_SECONDS, lambda: self._has_one_master(seen))
+
+    def _has_one_master(self, seen: Evidence) -> bool:
         since = time.monotonic()
         time.sleep(0.5)
         states = self._cluster.states()
@@ -214,8 +224,10 @@ def _check_prepared(seen: Evidence) -> None:
         assert state is None or state.source == one.source, f"{one.name} before the fault: {state}"
 
 
-def _within(seconds: float, condition: Callable[[], bool]) -> None:
-    """Wait for the condition. If it never holds, the evidence shows it."""
+def _within(seconds: float, condition: Callable[[], bool]) -> bool:
     deadline = time.monotonic() + seconds
-    while not condition() and time.monotonic() < deadline:
+    while not condition():
+        if time.monotonic() > deadline:
+            return False
         time.sleep(0.5)
+    return True

@@ -10,7 +10,7 @@ from itertools import combinations
 
 from tests.chaos.checker import Violation
 from tests.trials.evidence import Evidence, Write
-from tests.trials.oracle import Duty, Expectation, counts_as_master, expect, must_converge
+from tests.trials.oracle import Duty, Expectation, counts_as_master, eligible_replicas, expect, must_converge
 from tests.trials.scenario import ABSENT, DEATHS, MASTER, NOT_APPLYING, RESTARTS, Condition, Fault
 
 
@@ -128,13 +128,16 @@ def _no_harm(seen: Evidence, expected: Expectation) -> Iterator[str]:
             yield "a healthy master was replaced or set read-only"
         if any(name == MASTER and at >= 0 for name, at in seen.disconnects):
             yield "client sessions of a healthy master were killed"
+    of_master = [one for one in seen.recoveries if one.failed == MASTER]
+    if seen.master not in ("", MASTER) and any(one.successor == seen.master for one in of_master[:-1]):
+        yield f"the old master was recovered again after {seen.master} had replaced it"
     for name, state in seen.after.items():
         condition = scenario.condition_of(name)
         if state.writable:
             if condition is Condition.MUST_NOT and not seen.commands:
                 yield f"{name} was promoted despite must_not"
-            if condition is Condition.SQL_STOPPED and expected.duty is Duty.FAIL_OVER:
-                yield f"the stopped SQL thread of {name} was started although {expected.why}"
+            if condition is Condition.SQL_STOPPED and eligible_replicas(seen) and not seen.commands:
+                yield f"the stopped SQL thread of {name} was started although another replica was eligible"
         elif name in seen.before and name != scenario.victim:
             if condition is Condition.SQL_STOPPED and state.sql_running:
                 yield f"the stopped SQL thread of {name} was started"
@@ -151,7 +154,8 @@ def _rehearsal(seen: Evidence, expected: Expectation) -> Iterator[str]:
         return
     promoted = _promoted_unaided(seen)
     conditions = {one.condition for one in scenario.replicas}
-    exact = scenario.idle and not scenario.in_flight and Condition.BACKUP_LOCK not in conditions
+    locked = conditions & {Condition.BACKUP_LOCK, Condition.LAGGING}  # no poll tells for how long
+    exact = scenario.idle and not scenario.in_flight and not locked
     if bool(said.successor) != bool(promoted) or (exact and said.successor != promoted):
         yield f"{promoted or 'no replica'} was promoted, but the rehearsal said: {said.summary!r}"
     elif promoted:

@@ -88,6 +88,7 @@ VIOLATIONS = {
     "liveness: no server commits": replace(REFUSAL, master="", commands=[]),
     f"liveness: `{FORCE.text}` did not restore": replace(REFUSAL, master=""),
     "no harm: a healthy master was replaced": replace(STALL, after=AFTER),
+    "no harm: the old master was recovered again": replace(FAILOVER, recoveries=[PROMOTION, PROMOTION]),
     "no harm: client sessions": replace(STALL, disconnects=[("m", 2)]),
     "no harm: the stopped SQL thread": replace(FAILOVER, scenario=scenario(Condition.SQL_STOPPED)),
     "no harm: the replication delay": replace(FAILOVER, before=BEFORE | {"c": replace(OF_M, delay=9)}),
