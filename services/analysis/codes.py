@@ -67,6 +67,7 @@ class AnalysisCode(str, Enum):
     MISSING_PRIVILEGES = "MissingPrivilegesStructureWarning"  # ours
     SEMI_SYNC_NOT_LOSSLESS = "SemiSyncNotLosslessStructureWarning"  # ours
     WRITABLE_REPLICA = "WritableReplicaStructureWarning"  # ours
+    LOST_REPLICA = "LostReplicaStructureWarning"  # ours
     DEPOSED_MASTER = "DeposedMasterStructureWarning"  # ours
 
     def __str__(self) -> str:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from services.analysis.facts import Facts
+from services.topology.instance import Instance
+from services.topology.tree import LOST_IN_RECOVERY
 
-__all__ = ["way_out"]
+__all__ = ["left_behind", "way_out"]
 
 
 def way_out(facts: Facts) -> str:
@@ -21,4 +23,20 @@ def way_out(facts: Facts) -> str:
     return (
         f"if {master.key} is really down, fail over with `{command}`; if that is refused, "
         f"`{command} --accept-loss` fails over even if transactions are lost"
+    )
+
+
+def left_behind(replica: Instance) -> str:
+    """For a reachable replica that a failover lost and that still does not replicate; otherwise ""."""
+    is_lost = replica.is_downtimed and replica.downtime_reason == LOST_IN_RECOVERY
+    if (
+        not is_lost
+        or not replica.is_last_check_valid
+        or not replica.is_replica
+        or replica.replication_running
+    ):
+        return ""
+    return (
+        f"{replica.key} was lost in a failover and serves stale data; the audit of that recovery has the "
+        "cause: fix it and relocate the replica to the new master, or rebuild it"
     )

@@ -10,7 +10,7 @@ from services.analysis.codes import AnalysisCode, Emergency, RecoveryKind
 from services.analysis.evidence import weigh
 from services.analysis.facts import Facts, observe
 from services.analysis.living_masters import more_exact
-from services.analysis.outages import way_out
+from services.analysis.outages import left_behind, way_out
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.problems import NO_PROBLEM, Problem, as_disputed, problem_of
 from services.analysis.semi_sync import semi_sync_gap
@@ -140,10 +140,11 @@ class _Gaps:
     semi_sync: str
     writable: str
     deposed: str
+    lost: str
 
     @property
     def texts(self) -> tuple[str, ...]:
-        return tuple(filter(None, (self.privileges, self.semi_sync, self.writable, self.deposed)))
+        return tuple(filter(None, (self.privileges, self.semi_sync, self.writable, self.deposed, self.lost)))
 
     @property
     def codes(self) -> tuple[AnalysisCode, ...]:
@@ -152,6 +153,7 @@ class _Gaps:
             (self.semi_sync, AnalysisCode.SEMI_SYNC_NOT_LOSSLESS),
             (self.writable, AnalysisCode.WRITABLE_REPLICA),
             (self.deposed, AnalysisCode.DEPOSED_MASTER),
+            (self.lost, AnalysisCode.LOST_REPLICA),
         )
         return tuple(code for gap, code in found if gap)
 
@@ -210,6 +212,7 @@ def analyze_instances(
             semi_sync=semi_sync_gap(facts) if topology.is_live else "",
             writable=_writable_gap(instance, topology, policy),
             deposed=_deposed_gap(instance, topology, policy),
+            lost=left_behind(instance) if topology.is_live else "",
         )
         if policy.reduce_analysis_count and not gaps.codes and _is_reduced_away(facts):
             continue

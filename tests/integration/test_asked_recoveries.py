@@ -19,6 +19,7 @@ from services.store.clusters import ClusterRecord
 from services.store.errors import StoreFullError
 from services.store.store import Store
 from services.store.times import utc_now
+from services.topology.departure import Departure, Position
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.records import MASTER_RECOVERY, AnalysisEntry, JournalPhase, Recovery
@@ -134,13 +135,17 @@ async def test_what_was_never_begun_is_not_said_to_be_interrupted(
 async def test_that_writes_will_wait_is_said_with_the_promotion(world: World, node: Node) -> None:
     """Semi-sync goes on on the new master, and nobody is left to acknowledge."""
     await has_identity(node)
-    seen = replace(world.seen[world.master.key], semi_sync_unbroken=False)
-    node.order = replace(node.order, seen=(seen, *node.order.seen[1:]))
     gone, left = world.replicas
+    released = Departure(key=gone.key, bound=Position(), is_overdue=True, is_released=True)
+    seen = replace(world.seen[world.master.key], departures=(released,))
+    node.order = replace(node.order, seen=(seen, *node.order.seen[1:]))
     gone.kill()
     world.master.kill()
     assert await node.recover() == left.key
-    said = f"writes on {left.key} will hang: they need 1 semi-sync acknowledgement(s), and only 0 replica(s)"
+    (recovery,) = await node.recoveries()
+    assert (recovery.is_successful, recovery.successor_key) == (False, left.key)
+    assert f"`orchestray -c disable-semi-sync-master -i {left.key}`" in recovery.all_errors[-1]
+    said = f"writes on {left.key} will hang"
     assert any(line.startswith("recovery: promoted") and said in line for line in node.events.said)
 
 

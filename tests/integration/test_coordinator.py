@@ -468,7 +468,7 @@ async def test_rule_3_without_semi_sync_a_hung_replica_is_waited_for_once(
 ) -> None:
     node = nodes[0]
     hangs, _ = world.replicas
-    seen = replace(world.seen[world.master.key], semi_sync_unbroken=False)
+    seen = replace(world.seen[world.master.key], semi_sync_master_timeout_ms=10_000)
     node.order = replace(node.order, seen=(seen, *node.order.seen[1:]))
     world.master.kill()
     view = await node.view()

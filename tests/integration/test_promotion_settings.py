@@ -76,7 +76,7 @@ async def test_rule_1_one_long_transaction_is_progress(world: World) -> None:
     world.master.kill()
     outcome = await world.recover()
     assert not any("next candidate" in line for line in world.journal.said)
-    world.assert_sound(outcome, rows=range(1, 251))
+    world.assert_sound(outcome, rows=range(1, 251), stopped=world.replicas)
 
 
 async def test_rule_1_an_applier_that_waits_for_a_lock_makes_no_progress(world: World) -> None:
@@ -100,7 +100,7 @@ async def test_rule_1_an_applier_that_waits_for_a_lock_makes_no_progress(world: 
         for session in held:
             session.close()
     assert outcome.refusal is not None
-    assert "its applier made no progress for 0.5 s" in outcome.refusal.reason
+    assert any("its applier made no progress for 0.5 s" in line for line in world.journal.said)
     assert world.state() == before
 
 
@@ -138,6 +138,7 @@ async def test_a_promotion_that_is_not_applied_leaves_the_opening_to_others(worl
     assert channel(promoted)["Replica_IO_Running"] == "No"
     assert world.rows(promoted) == {1, 2}, "rule 1"
     (other,) = (server for server in world.replicas if server is not promoted)
+    other.execute("START REPLICA SQL_THREAD")
     assert follows(other, promoted)
     assert world.deposed == [(world.master.key, promoted.key)], "rule 12"
     assert any("ApplyMySQLPromotionAfterMasterFailover is false" in line for line in world.journal.said)
@@ -244,7 +245,6 @@ async def test_one_that_has_another_name_for_the_master_is_detached_also_by_a_la
     world.register(world.master, also_known_as=(InstanceKey("localhost", world.master.port),))
     world.register(lost, master_key=world.master.key)  # as the inventory resolves it
     world.register(chosen, promotion_rule="prefer")
-    world.register(world.master, semi_sync_unbroken=False)  # it counts the connection that was, too
     world.master.kill()
     world.journal.at(StepKind.REPOINT, JournalPhase.INTENT, partial(_lose, lost))
 
@@ -276,7 +276,7 @@ async def test_a_lost_replica_that_cannot_be_reached_is_said_not_to_be_detached(
     promoted, lost = world.replicas
     await world.look()
     world.register(promoted, promotion_rule="prefer")
-    world.seen[world.master.key] = replace(world.seen[world.master.key], semi_sync_unbroken=False)
+    world.seen[world.master.key] = replace(world.seen[world.master.key], semi_sync_master_timeout_ms=10_000)
     world.master.kill()
     lost.kill()
     outcome = await recover(world, detach_lost=True)

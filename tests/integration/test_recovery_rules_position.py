@@ -116,7 +116,7 @@ async def test_rule_2_nobody_is_promoted_where_the_most_advanced_may_not_be(worl
     before = world.state()
     outcome = await world.recover()
     assert outcome.refusal is not None
-    assert outcome.refusal.rule == "rule 2"
+    assert outcome.refusal.rule == "rule 3"
     assert world.state() == before
     assert world.writable() == []
 

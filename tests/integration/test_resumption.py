@@ -230,7 +230,7 @@ def test_what_was_lost_is_still_said_to_be_lost(scene: Scene) -> None:
     gone = world.replicas[-1]
     master = world.seen[scene.order.failed]  # without lossless semi-sync nobody waits for who is gone
     others = [one for one in scene.order.seen if one is not master]
-    seen = (replace(master, semi_sync_unbroken=False), *others)
+    seen = (replace(master, semi_sync_master_timeout_ms=10_000), *others)
     gone.kill()
     code, _ = scene.run(seen=seen, ends_at="statement:SET GLOBAL read_only", when="after")
     assert code == -signal.SIGKILL
