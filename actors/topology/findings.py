@@ -169,6 +169,8 @@ class Findings:
                 ):
                     gap = f"it is read-only: allow writes with `orchestray -c set-writeable -i {key}`"
                 message = f"{key}: the failure is over, but {gap}" if gap else f"{key}: no problem any more"
+                if cluster.is_fragment and key == cluster.master_key:
+                    message = f"{key} is up again, but has been replaced as the master"
                 if finding is not None and AnalysisCode.NO_WRITEABLE_MASTER in finding.structure_analysis:
                     message = f"{key} is reachable, but read-only{reasons}"
             self._event("analysis", message, key, cluster.name)

@@ -32,6 +32,7 @@ async def wait_relay_log_executed(step: Step, env: Environment, session: ActingS
     """Until all that is complete in the relay log is executed, as long as the applier makes progress."""
     started, progress_at, last, pause = False, time.monotonic(), "", env.timing.poll
     progress = Progress(session, env.timing.no_progress)
+    began = time.monotonic()
     while True:
         channel = await channel_of(session)
         if channel is None:
@@ -52,6 +53,7 @@ async def wait_relay_log_executed(step: Step, env: Environment, session: ActingS
             return
         if await progress.has_ended(applied):
             raise NoProgressError(step, f"its applier made no progress for {env.timing.no_progress:g} s")
+        await env.reconsider(step, time.monotonic() - began)
         await asyncio.sleep(pause)
         pause = min(pause * 1.5, env.timing.poll * 10)
 

@@ -101,9 +101,10 @@ class DeadMasterRecovery:
         self._policy = PromotionPolicy()
         self._reconsidered: dict[int, float] = {}
 
-    def accept_loss(self, designated: InstanceKey) -> None:
-        """An operator forces the failover while it runs: further decisions are made as a forced one's."""
-        self._policy = replace(self._policy, forced=True, designated=designated)
+    def _check_forced(self) -> None:
+        designated = self._env.forced()
+        if designated is not None:
+            self._policy = replace(self._policy, forced=True, designated=designated)
 
     async def run(
         self,
@@ -167,6 +168,7 @@ class DeadMasterRecovery:
         return await self._abandon(error="no candidate could be prepared")
 
     async def _decide(self) -> Plan | Refusal:
+        self._check_forced()
         first = self._next_step()
         plan = plan_promotion(self._frozen, self._policy, first_step=first)
         if isinstance(plan, Plan) and (stops := plan_last_stops(self._frozen, plan, first_step=first)):
@@ -190,11 +192,18 @@ class DeadMasterRecovery:
 
     async def _reconsider(self, step: Step, waited: float) -> None:
         """Stop waiting for a slow replica once another one can be promoted without it."""
+        self._check_forced()
         patience = _FORCED_WAIT_SECONDS if self._policy.forced else self._env.timing.no_progress
         if step.kind is not StepKind.DRAIN or waited < self._reconsidered.get(step.number, patience - 1) + 1:
             return
         self._reconsidered[step.number] = waited
-        if is_dispensable(step.instance, await with_progress(self._env, self._frozen), self._policy):
+        policy = self._policy
+        if step.by_position:
+            done = {
+                run.step.instance for run in self._env.record.steps if run.step.by_position and not run.error
+            }
+            policy = replace(policy, drained=frozenset(done))
+        if is_dispensable(step.instance, await with_progress(self._env, self._frozen), policy):
             raise NoProgressError(
                 step, f"it has not applied its relay log after {waited:.0f} s, and another replica is ready"
             )

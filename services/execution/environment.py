@@ -152,6 +152,10 @@ async def _keep_waiting(_step: Step, _seconds: float) -> None:
     return
 
 
+def _not_forced() -> InstanceKey | None:
+    return None
+
+
 def _nobody_held(_old: InstanceKey, _new: InstanceKey) -> AbstractAsyncContextManager[None]:
     return nullcontext()
 
@@ -187,6 +191,8 @@ class Environment:
     """As ``Clients.held``, for (old master, new one)."""
     reconsider: Callable[[Step, float], Awaitable[None]] = _keep_waiting
     """Gets the seconds that a step has waited for an applier. Raises NoProgressError to end the wait."""
+    forced: Callable[[], InstanceKey | None] = _not_forced
+    """Not None once an operator forces the failover while it runs: the designated replica, or NO_KEY."""
     detach_lost: bool = False
     names: dict[InstanceKey, InstanceKey] = field(default_factory=dict)
     """Other names that replicas may use for a server, and that server."""

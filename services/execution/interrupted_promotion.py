@@ -45,7 +45,7 @@ async def _opened_candidate(env: Environment, entries: Sequence[JournalEntry]) -
             session = await env.sessions.on(key)
             is_closed = await session.is_read_only()
         except (ConnectError, LostError) as error:
-            if loop.time() > deadline:
+            if loop.time() > deadline or env.forced() is not None:
                 await _unanswered(env, key, error)
                 return None
             await asyncio.sleep(0.1)
@@ -63,5 +63,13 @@ async def _unanswered(env: Environment, key: InstanceKey, error: ConnectError | 
         await env.journal.note(f"{key} was about to be opened and refuses connections now: {error}")
         return
     text = f"{key} was about to be opened, and whether it is open is unknown: {error}"
-    await env.journal.note(f"{text}; no server is promoted before it answers or is stopped")
+    if env.forced() is not None:
+        await env.journal.note(
+            f"{text}; the failover is forced: set it read-only before clients can reach it"
+        )
+        return
+    await env.journal.note(
+        f"{text}; no server is promoted before it answers or is stopped, "
+        "or until force-master-failover is run with --accept-loss"
+    )
     raise RecoveryInterruptedError(text)

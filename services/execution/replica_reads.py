@@ -59,6 +59,7 @@ async def with_progress(env: Environment, frozen: Frozen) -> Frozen:
             executed_gtid_set=read.executed_gtid_set,
             gtid_binlog_state=read.gtid_binlog_state,
             gtid_slave_pos=read.gtid_slave_pos,
+            exec_coordinates=read.exec_coordinates,
             applier_state=read.applier_state,
             last_sql_errno=read.last_sql_errno,
         )
@@ -80,7 +81,7 @@ async def _read(env: Environment, replica: Instance) -> Instance:
 async def why_commits_hang(
     env: Environment, master: InstanceKey, steps: Sequence[Step], predicted: str
 ) -> str:
-    """Empty if the promoted server has the semi-sync clients that it waits for, or cannot be read.
+    """Empty if the promoted server has the semi-sync clients that it waits for, or does not report them.
 
     A prediction stands: the server may still count the connection of a dead co-master.
     """
@@ -92,6 +93,8 @@ async def why_commits_hang(
         try:
             rows = await (await env.sessions.on(master)).read(_CLIENTS)
         except MySQLError:
+            rows = []
+        if not rows:
             return ""
         if warning := hanging_writes(master, semi_sync, sum(int(row["Value"]) for row in rows)):
             await asyncio.sleep(env.timing.poll * 10)

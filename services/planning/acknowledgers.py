@@ -77,32 +77,32 @@ def includes(held: TransactionSet, position: Position, master: Instance) -> bool
 
 def after_replica_poll(master: Instance, before: Instance, after: Instance, now: float) -> Instance:
     """``master`` once ``after`` has been read from a server that is, or was, its replica."""
-    earlier = next((one for one in master.departures if one.key == after.key), None)
-    departure = _departure(master, before, after, earlier, now)
-    if departure == earlier:
+    kept = {(one.key, one.cause): one for one in master.departures}
+    absence = kept.pop((after.key, DepartureCause.UNREACHABLE), None)  # any contact ends it
+    new = _departure(master, before, after, absence, now)
+    if new is absence:
         return master
-    others = tuple(one for one in master.departures if one is not earlier)
-    return with_fields(master, {"departures": others if departure is None else (*others, departure)})
+    if new is not None:
+        kept[new.key, new.cause] = new
+    return with_fields(master, {"departures": tuple(kept.values())})
 
 
 def _departure(
-    master: Instance, before: Instance, after: Instance, earlier: Departure | None, now: float
+    master: Instance, before: Instance, after: Instance, absence: Departure | None, now: float
 ) -> Departure | None:
     new = Departure(key=after.key, server_id=after.server_id, since=now)
-    absence = earlier if earlier is not None and earlier.cause is DepartureCause.UNREACHABLE else None
-    on_contact = None if absence else earlier  # any contact ends a release
     if not _is_up(after):
-        return on_contact if after.last_check_outcome.is_answer else absence or new
+        return None if after.last_check_outcome.is_answer else absence or new
     if before.master_key != master.key or not acknowledges(before):
-        return on_contact
+        return None
     if after.master_key == master.key and _lost_relay_log(master, before, after):
-        # If it has reconnected, the master's heartbeat saw that after all that the replica has lost.
-        is_bounded = absence is not None and (absence.bound.is_known or after.master_server_id)
-        lost = absence if absence is not None and is_bounded else new
-        return replace(lost, cause=DepartureCause.RELAY_LOG_LOST, is_overdue=False, is_released=False)
+        # If it has reconnected, the master was polled for that, so after all that the replica has lost.
+        if absence is not None and (absence.bound.is_known or after.master_server_id):
+            new = replace(new, since=absence.since, bound=absence.bound)
+        return replace(new, cause=DepartureCause.RELAY_LOG_LOST)
     if after.master_key != master.key or not acknowledges(after):
         return _reconfigured(new, master, before, after)
-    return on_contact
+    return None
 
 
 def _reconfigured(new: Departure, master: Instance, before: Instance, after: Instance) -> Departure:

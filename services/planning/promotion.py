@@ -37,7 +37,7 @@ def promotion_of(
         dialled |= {"gtid_set": "", "by_position": True}
     what = "dial it once more, fence it if it answers (rule 12)"
     steps.add(stage, StepKind.DIAL_OLD_MASTER, failed, what, **dialled)
-    _enable_semi_sync(steps, stage, key, followers)
+    _enable_semi_sync(steps, stage, key, followers, required=not policy.forced)
     _run_fences(steps, key, failed, dialled, policy)
     place = str(chosen.instance.self_coordinates) if chosen.by_position else ""
     if place:
@@ -134,7 +134,9 @@ def _catch_up(steps: _Steps, option: Option, failed: InstanceKey) -> None:
         )  # fmt: skip
 
 
-def _enable_semi_sync(steps: _Steps, stage: int, key: InstanceKey, followers: Followers) -> None:
+def _enable_semi_sync(
+    steps: _Steps, stage: int, key: InstanceKey, followers: Followers, *, required: bool
+) -> None:
     semi_sync = followers.semi_sync
     if semi_sync is None:
         return
@@ -142,7 +144,15 @@ def _enable_semi_sync(steps: _Steps, stage: int, key: InstanceKey, followers: Fo
         f"semi-sync as on the failed master: {semi_sync.wait_point}, wait count {semi_sync.wait_count}, "
         f"time-out {semi_sync.timeout_ms} ms (rule 11)"
     )
-    steps.add(stage, StepKind.SEMI_SYNC_SOURCE, key, what, semi_sync=semi_sync, undo="switch it off")
+    steps.add(
+        stage,
+        StepKind.SEMI_SYNC_SOURCE,
+        key,
+        what,
+        semi_sync=semi_sync,
+        undo="switch it off",
+        required=required,
+    )
     # Before the first write: a replica does not acknowledge what it received without semi-sync.
     own = [
         one.key

@@ -86,16 +86,13 @@ def may_still_acknowledge(frozen: Frozen, candidates: Sequence[Candidate], optio
         return ""
     failed = _with_latest_departures(frozen)
     clients = clients_of(failed, (*frozen.reachable, *frozen.unreachable))
-    covered = {one.key for one in failed.departures if includes(option.has, one.bound, failed)}
-    released = {one.key for one in failed.departures if one.is_released} & covered
+    uncovered = [one for one in failed.departures if not includes(option.has, one.bound, failed)]
+    released = {one.key for one in failed.departures if one.is_released and one not in uncovered}
     unstopped = [
         one.key for one in frozen.unreachable if clients.may_include(one) and one.key not in released
     ]
-    doubts = {
-        one.key: f"{one.key} {_DEPARTED[one.cause]}"
-        for one in failed.departures
-        if one.cause in _DEPARTED and one.key not in covered
-    } | {
+    doubts = {one.key: f"{one.key} {_DEPARTED[one.cause]}" for one in uncovered if one.cause in _DEPARTED}
+    doubts |= {
         one.key: _cannot_hand_over(one, option)
         for one in candidates
         if acknowledges(one.instance) and one.holds & option.abandoned
@@ -147,7 +144,7 @@ def _cannot_hand_over(holder: Candidate, option: Option) -> str:
 
 def accepting_loss(failed: InstanceKey) -> str:
     return (
-        "bring the missing servers back, or fail over even if transactions are lost: "
+        "remove the cause, restore the master, or fail over even if transactions are lost: "
         f"`orchestray -c force-master-failover -i {failed} --accept-loss`"
     )
 
@@ -165,7 +162,7 @@ def way_to_a_candidate(frozen: Frozen, policy: PromotionPolicy) -> str:
 
     neutral, forced = (
         [replace(one, promotion_rule="neutral") for one in frozen.reachable],
-        replace(policy, forced=True),
+        replace(policy, forced=True, unfit={}),
     )
     if (key := best(neutral, policy)) is not None:
         return allow(key)

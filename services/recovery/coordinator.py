@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Protocol
@@ -336,6 +336,8 @@ class Coordinator:
             except NoClusterIdError as error:
                 raise RecoveryRefusedError(str(error)) from None
         await self._silent.check_ended(view.cluster.id)
+        if accept_loss:
+            await self._resume_now(view.cluster.id)
         operation = self._operations.on(view.cluster.id)
         if operation is not None:
             raise RecoveryRefusedError(f"the cluster is {operation}")
@@ -355,10 +357,10 @@ class Coordinator:
         text = "another recovery of this cluster is running; waiting for it to end"
         if request.accept_loss:
             text = "a recovery of this cluster is already running; it now accepts a loss of transactions"
-            self._runner.accept_loss(view.cluster.id, request.designated)
         self._observer.event("recovery", f"recover {key}: {text}", key, name)
         try:
-            promoted = await _result_of(running)
+            with self._runner.forcing(view.cluster.id, request):
+                promoted = await _result_of(running)
         except RecoveryRefusedError as error:
             raise TryAgainError(f"the recovery that was running did not promote a server: {error}") from None
         if promoted == NO_KEY:
@@ -453,16 +455,24 @@ class Coordinator:
         left = await self._store.unfinished(utc_now())
         self._preconditions.take_over(left.recoveries_off)
         for found in left.recoveries:
-            cluster_id = found.recovery.analysis_entry.cluster_id
-            if not self._states.may_enter(cluster_id, State.RESUMING):
-                continue
-            if self._preconditions.must_wait(cluster_id):
-                continue
+            if not self._preconditions.must_wait(found.recovery.analysis_entry.cluster_id):
+                self._start_resuming(found)
+        await self._witnesses.restore(left.witnesses)  # this may wait for servers that hang
+
+    async def _resume_now(self, cluster_id: str) -> None:
+        """An interrupted recovery blocks its cluster until it is resumed."""
+        with suppress(StoreError):  # the registration of the next recovery reports it
+            for found in await self._store.journal.open_recoveries():
+                if found.recovery.analysis_entry.cluster_id == cluster_id:
+                    self._start_resuming(found)
+
+    def _start_resuming(self, found: OpenRecovery) -> None:
+        cluster_id = found.recovery.analysis_entry.cluster_id
+        if self._states.may_enter(cluster_id, State.RESUMING):
             hold = self._states.enter(cluster_id, State.RESUMING)
             task = asyncio.ensure_future(self._resume(found.recovery.uid))
             self._running[cluster_id] = _Running(task, None)
             task.add_done_callback(partial(self._resumed, hold))
-        await self._witnesses.restore(left.witnesses)  # this may wait for servers that hang
 
     def _resumed(self, hold: Hold, task: asyncio.Task[InstanceKey]) -> None:
         self._ended(hold)

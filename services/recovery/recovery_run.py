@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import secrets
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Protocol
@@ -140,17 +140,23 @@ class RecoveryRunner:
         self._hooks = hooks
         self._before = before
         self._clients = clients
-        self._working: dict[str, DeadMasterRecovery] = {}
+        self._forced: dict[str, InstanceKey] = {}
         self._settled_at = time.monotonic() + _SETTLE_SECONDS
 
     def elected(self, earlier_for: float) -> None:
         """A new term. ``earlier_for``: as ``Coordinator.elected`` has it."""
         self._settled_at = time.monotonic() + max(_SETTLE_SECONDS, earlier_for)
 
-    def accept_loss(self, cluster_id: str, designated: InstanceKey) -> None:
-        """Force the recovery that is changing this cluster's servers, if there is one."""
-        if cluster_id in self._working:
-            self._working[cluster_id].accept_loss(designated)
+    @contextlib.contextmanager
+    def forcing(self, cluster_id: str, request: RecoveryRequest) -> Iterator[None]:
+        """While a request that accepts a loss waits for a running recovery, that one accepts it too."""
+        if request.accept_loss:
+            self._forced[cluster_id] = request.designated
+        try:
+            yield
+        finally:
+            if request.accept_loss:
+                self._forced.pop(cluster_id, None)
 
     async def register(self, attempt: Attempt) -> Recovery:
         """Record in the store that the cluster is being recovered. Raises RecoveryRefusedError."""
@@ -234,9 +240,7 @@ class RecoveryRunner:
                 replicas = as_they_were(view.replicas_of(key))
                 policy = self._policy(recovery, attempt, failed, replicas, hooks)
                 announce = partial(self._announce, recovery, hooks, mandate, journal)
-                work = self._working[view.cluster.id] = DeadMasterRecovery(
-                    env, view.cluster.id, key, announce
-                )
+                work = DeadMasterRecovery(env, view.cluster.id, key, announce)
                 below = indirect_replicas(failed, view.instances)
                 with self._clients.kept_from_failed(view.cluster.id):
                     result = await work.run(failed, replicas, policy, is_alive=is_alive, below=below)
@@ -249,7 +253,6 @@ class RecoveryRunner:
                 raise
             raise RecoveryRefusedError(f"the recovery stopped before it changed a server: {error}") from None
         finally:
-            self._working.pop(view.cluster.id, None)
             hooks.ended.set()
             await env.sessions.close()
             await journal.close()
@@ -398,6 +401,7 @@ class RecoveryRunner:
             depose=depose,
             timing=bounds,
             is_master=is_master,
+            forced=partial(self._forced.get, entry.cluster_id),
             detach_lost=settings.DetachLostReplicasAfterMasterFailover,
             waits=Waits(report_wait),
         )

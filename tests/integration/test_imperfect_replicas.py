@@ -224,26 +224,6 @@ async def test_force_promotes_a_replica_that_cannot_apply_its_relay_log(make_wor
     world.assert_sound(outcome, rows=(1,))
 
 
-async def test_force_ends_the_wait_of_a_running_recovery(world):
-    locked, other = world.replicas
-    world.timing = replace(world.timing, no_progress=600)
-    with world.block_applier(locked):
-        world.only_receives(locked)
-        world.write(1)
-        await kill_master(world)
-        env = world.environment()
-        recovery = DeadMasterRecovery(env, "c", world.master.key)
-
-        async def force():
-            recovery.accept_loss(FORCED.designated)
-
-        world.journal.at(StepKind.DRAIN, JournalPhase.INTENT, force)
-        master, *replicas = world.seen.values()
-        outcome = await asyncio.wait_for(recovery.run(master, replicas, PromotionPolicy()), 15)
-        await env.sessions.close()
-    assert (outcome.successor, set(outcome.lost)) == (other.key, {locked.key})
-
-
 async def test_a_master_that_restarts_read_only_hands_over_its_last_transaction(world):
     world.write(1)
     await kill_master(world)

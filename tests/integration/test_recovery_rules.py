@@ -485,6 +485,8 @@ async def test_rule_11_when_no_candidate_can_run_semi_sync_all_is_put_back(world
     assert not outcome.succeeded
     assert world.state() == before
     assert world.writable() == []
+    assert "--accept-loss" in " ".join(outcome.errors)
+    world.assert_sound(await world.recover(PromotionPolicy(forced=True)))
 
 
 async def test_rule_11_when_the_only_acknowledging_replica_is_promoted_writes_do_not_hang(

@@ -105,6 +105,7 @@ class Scene:
         rows = {*ROWS, 4711}
         for server in self.world.replicas:
             if server is not promoted:
+                server.execute("START REPLICA SQL_THREAD")  # the scene has stopped it
                 wait_until(lambda server=server: follows(server, promoted), describe=f"{server} follows")
             wait_until(lambda server=server: self.world.rows(server) == rows, 10, f"rows of {server}")
         (old,) = deposed

@@ -216,3 +216,10 @@ def test_a_deposed_master_that_answers_is_a_finding_where_that_is_to_be_reported
     (entry,) = found("1-6")
     assert any(f"m:3306 has 1 transactions that a:3306 has not: {gtid}:6" in one for one in entry.reasons)
     assert found("1-5", AnalysisPolicy()) == ()
+
+
+def test_a_replica_lost_in_a_failover_is_a_finding_until_it_replicates() -> None:
+    lost = {"is_downtimed": True, "downtime_reason": "lost-in-recovery"}
+    found = finding("a", server("m"), server("a", "m", CANNOT_CONNECT, lost))
+    assert "LostReplicaStructureWarning" in found.structure_analysis
+    assert not findings(server("m"), server("a", "m", lost))

@@ -185,3 +185,11 @@ def test_only_the_dump_thread_of_the_absent_replica_is_chosen():
     assert threads_of(processes, absent, {"10.0.0.2"}, set()) == [2]
     assert threads_of(processes, absent, {"b"}, {"10.0.0.1"}) == [2]
     assert threads_of(processes, absent, {"b"}, {"a"}) == []
+
+
+def test_a_lost_relay_log_is_remembered_through_a_later_outage(polls):
+    polls.down("m")
+    polls.replica("b", **RESTARTED)
+    polls.down("b")
+    polls.replica("b", **RESTARTED | {"uptime_seconds": 60})
+    assert not polls.fails_over()
