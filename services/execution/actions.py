@@ -13,7 +13,7 @@ from services.execution.environment import Environment
 from services.execution.errors import MasterAnswersError, StepFailedError
 from services.execution.fencing import accounts_not_bound, fence
 from services.execution.pointing import point_and_start, wait_receiving
-from services.execution.receivers import issue_stop
+from services.execution.receivers import await_stop, issue_stop
 from services.execution.recovery_record import remark
 from services.execution.relay_logs import (
     channel_of,
@@ -69,10 +69,7 @@ async def stop_receiver(step: Step, env: Environment) -> None:
     except LostError as error:
         if not error.timed_out:
             raise
-        session = await env.sessions.on(step.instance)
-        channel = await channel_of(session)
-        if channel is not None and channel["Replica_IO_Running"] == "Yes":
-            raise StepFailedError(step, "its receiver still runs after STOP") from None
+        await await_stop(step, env)
 
 
 async def cover(step: Step, env: Environment) -> None:

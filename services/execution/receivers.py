@@ -27,7 +27,7 @@ from services.mysql.errors import MySQLError
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
 
-__all__ = ["issue_stop"]
+__all__ = ["await_stop", "issue_stop"]
 
 _AT_ONCE_SECONDS = 0.05
 _MARIADB_SECONDS = 8.0
@@ -58,6 +58,15 @@ async def issue_stop(step: Step, env: Environment) -> None:
             return
         if time.monotonic() > deadline:
             raise StepFailedError(step, f"its receiver still runs after STOP ({state})")
+
+
+async def await_stop(step: Step, env: Environment) -> None:
+    """After a STOP that timed out, for example because the source is starting up and does not reply yet."""
+    deadline = time.monotonic() + _MARIADB_SECONDS
+    while await _receiver(await env.sessions.on(step.instance)) == "Yes":
+        if time.monotonic() > deadline:
+            raise StepFailedError(step, "its receiver still runs after STOP")
+        await asyncio.sleep(_AT_ONCE_SECONDS)
 
 
 async def _receiver(session: ActingSession) -> str:

@@ -10,18 +10,25 @@ from services.planning.candidates import PromotionPolicy
 from services.planning.operation import OperationPlan, OperationResult
 from services.planning.plan import Refusal
 from services.planning.rehearsal import rehearse
-from services.planning.request import OperationRequest
+from services.planning.request import FORCED_TAKEOVERS, OperationRequest
 from services.recovery.cluster_view import ClusterView
 from services.recovery.coordinator import Coordinator, RecoveryRefusedError, TryAgainError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from services.store.times import utc_now
+from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 
-__all__ = ["rehearsed", "replace_dead_master"]
+__all__ = ["is_failover", "rehearsed", "replace_dead_master"]
 
 _ATTEMPTS = 5
 """An automatic recovery that is being refused may be running at each attempt."""
+
+
+def is_failover(request: OperationRequest, master: Instance) -> bool:
+    """The command that a refusal names must also work once the master has restarted read-only."""
+    takes_no_writes = not master.is_last_check_valid or (request.force and master.read_only)
+    return request.name in FORCED_TAKEOVERS and takes_no_writes
 
 
 async def replace_dead_master(
@@ -61,7 +68,7 @@ def rehearsed(request: OperationRequest, view: ClusterView, policy: PromotionPol
         subject=request.key,
         successor=found.candidate,
         steps=tuple(steps),
-        notes=(f"{request.key} does not answer: it is recovered as a dead master", *left, *found.notes),
+        notes=(f"{request.key} takes no writes: it is recovered as a dead master", *left, *found.notes),
     )
     return OperationResult(plan=plan)
 

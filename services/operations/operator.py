@@ -19,12 +19,12 @@ from services.execution.errors import ExecutionError
 from services.execution.operation_run import OperationOutcome, OperationRun, hook_facts_of
 from services.execution.source_names import names_of
 from services.mysql.session import Mandate, MandateOverError
-from services.operations.dead_master import rehearsed, replace_dead_master
+from services.operations.dead_master import is_failover, rehearsed, replace_dead_master
 from services.operations.progress import request_entry
 from services.operations.takeover_hooks import context_of, result_of
 from services.operations.work import OperationRefusedError, Work, failure_text, registration, summary_of
 from services.planning.operation import PLAN_CHANGED, OperationPlan, OperationRefusal, OperationResult
-from services.planning.request import FORCED_TAKEOVERS, TAKEOVERS, OperationRequest, plan_operation
+from services.planning.request import TAKEOVERS, OperationRequest, plan_operation
 from services.policies.operations import operation_policy
 from services.policies.recovery import promotion_policy
 from services.recovery.cluster_holds import ClusterHeldError, Operation
@@ -92,7 +92,7 @@ class Operator:
         """Raises OperationRefusedError."""
         view = await view_of(())
         master = view.instance(request.key)
-        if request.name in FORCED_TAKEOVERS and master is not None and not master.is_last_check_valid:
+        if master is not None and is_failover(request, master):
             if dry_run or request.plan:
                 rehearsal = rehearsed(request, view, promotion_policy(self._settings()))
                 if dry_run:

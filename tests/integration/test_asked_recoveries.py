@@ -10,7 +10,9 @@ from typing import Any
 
 import pytest
 
+from services.operations.dead_master import is_failover, replace_dead_master
 from services.planning.plan import StepKind
+from services.planning.request import OperationRequest
 from services.recovery.cluster_view import ClusterView
 from services.recovery.coordinator import RecoveryRefusedError, TryAgainError
 from services.sandbox.binaries import Mysqld
@@ -88,6 +90,57 @@ async def test_a_candidate_that_was_asked_for_is_not_dropped(world: World, node:
     (refused,) = (one for one in ended if isinstance(one, RecoveryRefusedError))
     assert world.writable() == [world.server(promoted)]
     assert str(refused).startswith(f"{promoted} was promoted, not ")
+
+
+async def force(node: Node, view: ClusterView) -> InstanceKey:
+    request = OperationRequest(name="force-master-failover", key=node.order.failed, force=True)
+    assert is_failover(request, view.instance(request.key))
+    return (await replace_dead_master(request, view, node.coordinator, node.store)).plan.successor
+
+
+async def test_force_does_not_queue_behind_a_recovery_that_waits_for_an_applier(
+    world: World, node: Node
+) -> None:
+    await has_identity(node)
+    locked, other = world.replicas
+    with world.block_applier(locked):
+        world.only_receives(locked)
+        world.write(2)
+        world.master.kill()
+        view = await node.view()
+        come, go = node.hold_before(StepKind.DRAIN, JournalPhase.INTENT)
+        node.coordinator.consider(view)
+        await asyncio.wait_for(come.wait(), 20)
+        go.set()
+        assert await asyncio.wait_for(force(node, view), 9) == other.key
+    (recovery,) = await node.recoveries()
+    assert (recovery.is_successful, recovery.lost_replicas) == (True, (locked.key,))
+
+
+@pytest.mark.long
+async def test_force_replaces_a_candidate_that_hung_while_it_was_made_writable(
+    world: World, node: Node
+) -> None:
+    await has_identity(node)
+    hung, other = world.replicas
+    world.master.kill()
+    view = await node.view()
+    finding = next(one for one in view.findings if one.analyzed_instance_key == node.order.failed)
+    come, go = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
+    first = asyncio.ensure_future(node.coordinator.recover_now(view, finding, hung.key))
+    await asyncio.wait_for(come.wait(), 20)
+    hung.pause()
+    go.set()
+    with pytest.raises(RecoveryRefusedError, match="interrupted"):
+        await first
+    assert await force(node, view) == other.key
+
+
+async def test_force_replaces_a_master_that_is_read_only(world: World, node: Node) -> None:
+    await has_identity(node)
+    world.master.execute("SET GLOBAL super_read_only = 1")
+    promoted = world.server(await force(node, await node.view_of_living()))
+    assert (world.writable(), world.rows(promoted)) == ([promoted], {1})
 
 
 async def test_who_joins_what_is_only_put_back_is_not_told_that_it_was_recovered(
