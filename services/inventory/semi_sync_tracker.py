@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from services.inventory.known_instances import KnownInstances
 from services.inventory.poll_changes import Changes
-from services.planning.acknowledgers import after_master_poll, after_replica_poll
+from services.planning.acknowledgers import after_master_poll, after_replica_poll, may_be_out_of_order
 from services.planning.frozen import acknowledges
 from services.topology.departure import DepartureCause
 from services.topology.instance import CheckOutcome, Instance
@@ -36,7 +36,8 @@ class SemiSyncTracker:
                 master.semi_sync_master_enabled or master.semi_sync_master_clients or master.departures
             ):
                 self._touched.setdefault(key, master)
-                self._put(after_replica_poll(master, before, after, now))
+                if not may_be_out_of_order(before, after):
+                    self._put(after_replica_poll(master, before, after, now))
         if after.departures or has_lossless_settings(after):
             self._touched.setdefault(after.key, before)
 

@@ -27,6 +27,7 @@ HELLO = "SELECT @@global.version AS version, @@global.performance_schema AS perf
 
 RARE_SECONDS = 60.0
 _REPLICATION_TOPICS = (Topic.VARIABLES, Topic.CHANNELS, Topic.LOG)
+_STATUS_TOPICS = (Topic.PLUGINS, Topic.STATUS)
 _DEFAULT = DiscoveryPolicy()
 
 
@@ -141,14 +142,16 @@ class PolledServer:
         rows = [] if Topic.STATUS in self._refusals else self._answers.get(Topic.STATUS, [])
         return [str(row["Value"]) for row in rows if row["Variable_name"] in READER_COUNTS]
 
-    async def poll_replica(self, known: Instance, *, timeout: float) -> Instance:
+    async def poll_replica(self, known: Instance, *, timeout: float, with_status: bool = False) -> Instance:
         """``known`` with its variables, its channels and the end of its binary log read again.
 
-        Raises StatementError too.
+        ``with_status``: also its uptime and semi-sync state. Raises StatementError too.
         """
-        answers = await self._run(
-            [each for each in self._queries if each.topic in _REPLICATION_TOPICS], timeout
-        )
+        with_status = with_status and self._refusals.keys().isdisjoint(_STATUS_TOPICS)
+        topics = (*_REPLICATION_TOPICS, *(_STATUS_TOPICS if with_status else ()))
+        answers = await self._run([each for each in self._queries if each.topic in topics], timeout)
+        if with_status:
+            known = apply_semi_sync(known, answers[Topic.PLUGINS], answers[Topic.STATUS])
         instance = apply_variables(known, answers[Topic.VARIABLES][0])
         instance = apply_replica_status(instance, answers[Topic.CHANNELS])
         instance = apply_gtid_assignment(
@@ -158,7 +161,7 @@ class PolledServer:
 
     async def poll_restarted(self, known: Instance, *, timeout: float) -> Instance:
         """``known`` with what a restart may have changed: uptime, settings and semi-sync."""
-        topics = (Topic.SETTINGS, Topic.PLUGINS, Topic.STATUS)
+        topics = (Topic.SETTINGS, *_STATUS_TOPICS)
         answers = await self._run([each for each in self._queries if each.topic in topics], timeout)
         instance = apply_settings(known, answers[Topic.SETTINGS][0])
         return apply_semi_sync(instance, answers[Topic.PLUGINS], answers[Topic.STATUS])

@@ -347,7 +347,10 @@ class Watcher:
         late = Patience(policy.heartbeat + round_trips.allowance(2, self.key.hostname), watch_meanwhile)
         try:
             if light and self._read is not None:
-                self._read = await self._server.poll_replica(self._read, timeout=policy.read_timeout)
+                # Another connection may have reported since: an older uptime would look like a restart.
+                self._read = await self._server.poll_replica(
+                    self._read, timeout=policy.read_timeout, with_status=True
+                )
             else:
                 self._read = await self._server.poll(timeout=policy.read_timeout)
         finally:

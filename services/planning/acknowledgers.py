@@ -22,7 +22,15 @@ from services.topology.lossless import shortcomings
 from services.topology.merging import has_lossless_settings
 from services.topology.transactions import TransactionSet
 
-__all__ = ["Clients", "after_master_poll", "after_replica_poll", "clients_of", "includes", "still_connected"]
+__all__ = [
+    "Clients",
+    "after_master_poll",
+    "after_replica_poll",
+    "clients_of",
+    "includes",
+    "may_be_out_of_order",
+    "still_connected",
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +93,13 @@ def after_replica_poll(master: Instance, before: Instance, after: Instance, now:
     if new is not None:
         kept[new.key, new.cause] = new
     return with_fields(master, {"departures": tuple(kept.values())})
+
+
+def may_be_out_of_order(before: Instance, after: Instance) -> bool:
+    """Two polls of an unchanged replica overlapped, so a lower uptime or position means no loss."""
+    ended = before.seen_at + before.last_discovery_latency_ns / 1e9
+    is_same = (before.master_key, acknowledges(before)) == (after.master_key, acknowledges(after))
+    return _is_up(before) and _is_up(after) and is_same and after.seen_at < ended
 
 
 def _departure(

@@ -55,3 +55,25 @@ async def test_a_replica_that_mysql_counts_twice_is_counted_again_soon(make_topo
         await wait_until_async(lambda: counts[-1] == 2, 20, lambda: counts)
     finally:
         await watcher.stop()
+
+
+async def test_a_light_poll_reports_the_current_uptime(
+    mysql_server: StandaloneServer, mariadb_server: StandaloneServer
+) -> None:
+    """After a refresh on another connection, an older uptime would count as a restart."""
+
+    async def check(server: StandaloneServer) -> None:
+        seen: list[Observation] = []
+        watcher = Watcher(server.key, Login(server.user, server.password), WatchPolicy(poll=600), seen.append)
+        watcher.start()
+        try:
+            first = (await wait_until_async(lambda: seen))[0].instance.uptime_seconds
+            await wait_until_async(lambda: int(server.status("Uptime")) > first)
+            seen.clear()
+            watcher.check_now(burst=True, light=True)
+            assert (await wait_until_async(lambda: seen))[0].instance.uptime_seconds > first
+        finally:
+            await watcher.stop()
+
+    await check(mysql_server)
+    await check(mariadb_server)

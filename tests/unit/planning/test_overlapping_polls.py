@@ -1,0 +1,17 @@
+"""A probe's poll and a refresh may be reported in either order."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from services.planning.acknowledgers import may_be_out_of_order
+from services.topology.instance import CheckOutcome
+from tests.unit.planning.stories import acknowledging, key
+
+
+def test_only_overlapping_polls_of_an_unchanged_replica_are_not_compared() -> None:
+    polled = replace(acknowledging("a", "m:1-5"), last_check_outcome=CheckOutcome.OK)
+    before = replace(polled, seen_at=10.0, last_discovery_latency_ns=20_000_000)
+    assert may_be_out_of_order(before, replace(before, seen_at=10.01))
+    assert not may_be_out_of_order(before, replace(before, seen_at=10.03))
+    assert not may_be_out_of_order(before, replace(before, seen_at=10.01, master_key=key("b")))
