@@ -36,6 +36,7 @@ class Checker:
         self.deposed: set[InstanceKey] = set()
         self.promotions = self.refusals = self.repairs = self.resumptions = 0
         self.acknowledged = 0
+        self.accepts_loss = False
         self._servers = servers
         self._running: dict[InstanceKey, float] = {}
         self._two_since = 0.0
@@ -108,9 +109,9 @@ class Checker:
 
     def _has_all(self, server: Server) -> None:
         lost = self.acknowledged & ~server.executed
-        if lost:
+        if lost and not self.accepts_loss:
             raise BrokenPromiseError(
-                f"{server.name} is promoted without what was acknowledged: {self._servers.text(lost)}"
+                f"{server.name} is promoted without what was acknowledged: {self._servers.gtids.text(lost)}"
             )
 
     def acknowledges(self, server: Server, transaction: int, by: Collection[str], now: float) -> None:
@@ -121,6 +122,8 @@ class Checker:
         that was moved there a moment ago is not known. It counts until the last dial of the master, which
         shows it.
         """
+        if self.accepts_loss:
+            return
         began, stopped = self._frozen.get(server.key, (now, frozenset()))
         steady = [
             one for one in self._servers if one.name in by and one.key in stopped and one.started_at < began
@@ -130,7 +133,7 @@ class Checker:
         if server is not master and not is_promised:
             return
         if server is not master and not transaction & master.holds:
-            text = self._servers.text(transaction)
+            text = self._servers.gtids.text(transaction)
             raise BrokenPromiseError(f"{server.name} acknowledges {text}, and {master.name} has replaced it")
         if server.key in self._frozen and not is_promised:
             self._late[transaction] = now

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import re
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from typing import Any
@@ -10,11 +11,12 @@ from unittest.mock import patch
 
 from services.analysis import evidence, report
 from services.execution import dead_master
-from services.planning import candidates, master_recovery
+from services.planning import acknowledgers, candidates, master_recovery
 from services.planning.plan import Plan, StepKind
 from services.recovery import cluster_states, preconditions
+from tests.simulation.checker import BrokenPromiseError
 
-__all__ = ["MUTANTS", "mutant"]
+__all__ = ["MUTANTS", "first_to_catch", "mutant"]
 
 _Patch = tuple[Any, str, Any]
 
@@ -40,6 +42,18 @@ def _weigh_as_whole(problem: Any, facts: Any, failed_witness: bool, _is_fragment
 _bans, _exclusions = candidates._bans, preconditions.exclusions
 
 MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
+    "never promotes": (
+        "although a safe promotion exists",
+        ((master_recovery, "_doubt", lambda *_: ("rule 10", "always in doubt")),),
+    ),
+    "absent replicas are never released": (
+        "although a safe promotion exists",
+        ((acknowledgers, "_any_has", lambda *_: False),),
+    ),
+    "a refusal names no command": (
+        "no named command restores writes",
+        ((master_recovery, "accepting_loss", lambda _: ""),),
+    ),
     "must_not is no ban": (
         "its rule is must_not",
         ((candidates, "_bans", _without(_bans, lambda why: why == "promotion rule must_not")),),
@@ -53,16 +67,13 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
         (_plans_without(StepKind.DRAIN),),
     ),
     "others are not read from": ("promoted without what was acknowledged", (_plans_without(StepKind.COVER),)),
-    "unstopped replicas do not count": (
+    "rule 3 is removed": (
         "acknowledges .*, and .* has replaced it",
-        ((master_recovery, "may_still_acknowledge", lambda _frozen: ""),),
+        ((master_recovery, "may_still_acknowledge", lambda *_: ""),),
     ),
     "what replicas forgot is not missed": (
         "promoted without what was acknowledged",
-        (
-            (master_recovery, "forgotten", lambda *_: ""),
-            (master_recovery, "acknowledged_and_gone", lambda *_: ""),
-        ),
+        ((acknowledgers, "_lost_relay_log", lambda *_: False),),
     ),
     "no evidence of death is needed": (
         "is to be replaced and has worked for",
@@ -92,7 +103,7 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     ),
     "an open candidate is taken for closed": (
         "is undone, and .* is open",
-        ((dead_master.DeadMasterRecovery, "_promoted_candidate", lambda *_: _nobody()),),
+        ((dead_master, "promoted_candidate", lambda *_: _nobody()),),
     ),
 }
 """By what is missing: the promise that this breaks, and what is changed."""
@@ -112,3 +123,14 @@ def mutant(name: str) -> Iterator[None]:
         for where, what, instead in MUTANTS[name][1]:
             patches.enter_context(patch.object(where, what, instead))
         yield
+
+
+def first_to_catch(name: str, run: Callable[[int], object], seeds: Iterable[int]) -> int | None:
+    with mutant(name):
+        for seed in seeds:
+            try:
+                run(seed)
+            except BrokenPromiseError as error:
+                if re.search(MUTANTS[name][0], str(error)):
+                    return seed
+    return None

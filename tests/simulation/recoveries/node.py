@@ -7,18 +7,23 @@ how they are carried out, undone and resumed. ``Node`` connects them as ``Coordi
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, cast
 
-from services.analysis import AnalysisPolicy, RecoveryKind, ReplicationAnalysis, analyze
+from services.analysis import AnalysisPolicy, ReplicationAnalysis, analyze
 from services.config import Settings
-from services.execution.dead_master import DeadMasterRecovery
+from services.execution.dead_master import DeadMasterRecovery, RecoveryResult
 from services.execution.environment import Environment, Sessions
 from services.execution.errors import ExecutionError
 from services.execution.operation_run import OperationRun
+from services.inventory.known_instances import KnownInstances
+from services.inventory.poll_changes import Changes
+from services.inventory.semi_sync_tracker import SemiSyncTracker
 from services.mysql.connection import Login
+from services.planning.candidates import PromotionPolicy
 from services.planning.co_master import for_co_master
+from services.planning.frozen import indirect_replicas
 from services.planning.operation import OperationPlan
 from services.planning.orphans import Rounds
 from services.policies.recovery import promotion_policy
@@ -33,28 +38,34 @@ from services.topology.keys import InstanceKey
 from services.topology.merging import as_promoted, merge
 from services.topology.records import JournalEntry
 from services.topology.tree import ClusterIdentity, TreePolicy, derive
+from tests.simulation.recoveries import polls
 from tests.simulation.recoveries.checker import Checker
 from tests.simulation.recoveries.repairs import plan_of_repair, repair
-from tests.simulation.recoveries.servers import Servers
+from tests.simulation.recoveries.servers import Server, Servers
 from tests.simulation.recoveries.steps import Steps
 
 __all__ = ["Node"]
 
-_SETTINGS = Settings(
+_DEFAULTS = Settings(
     RecoverMasterClusterFilters=("*",),
     RecoverIntermediateMasterClusterFilters=("*",),
+    RecoveryRetryMaxSeconds=4,
+    AheadReplicaWaitSeconds=3,
+)
+_ALL_REPAIRS = replace(
+    _DEFAULTS,
     RecoverNonWriteableMaster=True,
     RecoverLockedSemiSyncMaster=True,
-    RecoveryRetryMaxSeconds=4,
+    CoMasterRecoveryMustPromoteOtherCoMaster=False,
 )
 _ANALYSIS = AnalysisPolicy(
     instance_poll_seconds=1,
     reasonable_locked_semi_sync_master_seconds=3,
-    recover_non_writeable_master=True,
     recovers_master=lambda _name, _alias: True,
     recovers_intermediate_master=lambda _name, _alias: True,
 )
 _TREE = TreePolicy(instance_poll_seconds=1)
+_NO_CHANGES = Changes()
 _POLL_SECONDS = 1.0
 _CLUSTER = "c"
 """The id of the only one."""
@@ -94,13 +105,29 @@ class _Journal:
 
 
 class Node:
-    def __init__(self, servers: Servers, checker: Checker, steps: Steps, say: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        servers: Servers,
+        checker: Checker,
+        steps: Steps,
+        say: Callable[[str], None],
+        *,
+        all_repairs: bool,
+    ) -> None:
+        self.results: list[RecoveryResult] = []
+        self.advice = ""
+        """What an operator was last told about the master."""
+        self._settings = _ALL_REPAIRS if all_repairs else _DEFAULTS
+        self._analysis = replace(_ANALYSIS, recover_non_writeable_master=all_repairs)
         self._servers = servers
         self._checker = checker
         self._steps = steps
         self.now = steps.now
         self._say = say
-        self._known = {server.key: servers.template(server) for server in servers}
+        self._known = KnownInstances(_TREE, self._analysis, lambda _key: True)
+        self._semi_sync = SemiSyncTracker(self._known, lambda *_: self._settings.AbsentReplicaSeconds)
+        for server in servers:
+            self._known.put(polls.template(servers, server))
         self._identity = ClusterIdentity(id=_CLUSTER, master_key=checker.master)
         self._open: list[_Journal] = []
         self._begin_term()
@@ -109,7 +136,7 @@ class Node:
         self._leads = True
         self._states = ClusterStates()
         self._operations = Operations(self._states, lambda _key: None)
-        self._preconditions = Preconditions(lambda: _SETTINGS)
+        self._preconditions = Preconditions(lambda: self._settings)
         self._preconditions.recoveries_enabled = True
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -117,18 +144,22 @@ class Node:
     def is_free(self) -> bool:
         return self._states.of(_CLUSTER) is State.WATCHED and not self._open
 
-    async def watch(self) -> None:
+    async def watch(self, delay: float = 0.0) -> None:
+        await asyncio.sleep(delay)
         while True:
             if self._leads:
-                self._poll()
+                self.poll()
                 if self._open:
                     self._resume()
                 for view in self._views():
                     self._consider(view)
-            for task in [task for task in self._tasks if task.done()]:
-                self._tasks.remove(task)
-                task.result()  # a broken promise, or a bug
+            self.raise_failures()
             await asyncio.sleep(_POLL_SECONDS)
+
+    def raise_failures(self) -> None:
+        for task in [task for task in self._tasks if task.done()]:
+            self._tasks.remove(task)
+            task.result()  # a broken promise, or a bug
 
     async def die(self) -> None:
         """Another node leads from now on, and has only what is in the store."""
@@ -141,23 +172,51 @@ class Node:
                 raise result
         self._begin_term()
 
-    def _poll(self) -> None:
-        now = self._steps.now()
-        for server in self._servers:
-            known, outcome = self._known[server.key], self._servers.answer(server)
-            instance = None
-            if outcome is CheckOutcome.OK:
-                if server.key in self._identity.deposed and not server.read_only:
-                    self._say(f"{server.name} is deposed and answers: it is closed")
-                    server.close()
-                instance = with_fields(known, self._servers.facts(server, now))
-                self._servers.seen |= 0 if server.read_only else server.executed
-            seen = Observation(key=server.key, outcome=outcome, error=outcome.value, instance=instance)
-            self._known[server.key] = merge(known, seen, now=now, utc=_UTC)
+    def poll(self, servers: Iterable[Server] = ()) -> None:
+        """These servers, by default all; then those that the semi-sync tracker asks for."""
+        due = list(servers or self._servers)
+        for later in (0.0, 0.001, 0.002):
+            now = self.now() + later
+            for server in due:
+                self._poll_one(server, now)
+            due = [
+                self._servers.by_key[key] for key in sorted(self._semi_sync.settle(_NO_CHANGES, now).recheck)
+            ]
+
+    def _poll_one(self, server: Server, now: float) -> None:
+        known, outcome = self._known.all[server.key], self._servers.answer(server)
+        instance = None
+        if outcome is CheckOutcome.OK:
+            if server.key in self._identity.deposed and not server.read_only:
+                self._say(f"{server.name} is deposed and answers: it is closed")
+                server.close()
+            instance = with_fields(known, polls.facts(self._servers, server, now))
+        seen = Observation(key=server.key, outcome=outcome, error=outcome.value, instance=instance)
+        merged = merge(known, seen, now=now, utc=_UTC)
+        self._known.put(merged)
+        self._semi_sync.observed(known, merged, now)
+
+    def register(self, key: InstanceKey, **registered: object) -> None:
+        self._known.put(with_fields(self._known.all[key], registered))
+
+    def promoted(self, old: InstanceKey, new: InstanceKey, *, deposes: bool = True) -> None:
+        deposed = (self._identity.deposed | ({old} if deposes else set())) - {new}
+        self._identity = replace(self._identity, master_key=new, deposed=deposed)
+        self._known.put(as_promoted(self._known.all[new], self._known.all[old]))
+
+    def recover(self, key: InstanceKey, designated: InstanceKey, *, forced: bool) -> None:
+        """On an operator's request."""
+        policy = replace(promotion_policy(self._settings), designated=designated, forced=forced)
+        hold = self._states.enter(_CLUSTER, State.CONFIRMING)
+        self._start(self._recover(self._fresh_view(key), key, policy, hold))
+
+    def _fresh_view(self, key: InstanceKey) -> ClusterView:
+        self.poll()
+        return next(one for one in self._views() if one.instance(key) is not None)
 
     def _views(self) -> list[ClusterView]:
-        topology = derive(self._known.values(), [self._identity], _TREE, self._steps.now())
-        findings = analyze(topology, _ANALYSIS)
+        topology = derive(self._known.all.values(), [self._identity], _TREE, self._steps.now())
+        findings = analyze(topology, self._analysis)
         return [
             ClusterView(
                 cluster=cluster,
@@ -177,6 +236,8 @@ class Node:
                     self._act(view, finding)
                 else:
                     self._consider_repair(view, finding)
+            elif finding.analyzed_instance_key == self._identity.master_key and self.is_free:
+                self.advice = next((one for one in finding.reasons if "`orchestray" in one), self.advice)
         self._preconditions.healthy({one.key for one in view.instances} - failing)
 
     def _act(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
@@ -187,11 +248,12 @@ class Node:
             return
         why = self._preconditions.why_not(view, finding) or self._operations.delay(cluster, key)
         if why is not None:
+            self.advice = str(why) if "`orchestray" in str(why) else self.advice
             self._say(f"{finding.analysis} of {key} is not recovered: {why}")
             return
         self._say(f"{finding.analysis} of {key}: recovering")
         hold = self._states.enter(cluster, State.CONFIRMING)
-        self._start(self._recover(view, finding, hold))
+        self._start(self._recover(view, key, promotion_policy(self._settings), hold))
 
     def _consider_repair(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
         """As ``Repairs.consider``."""
@@ -200,7 +262,7 @@ class Node:
         why = self._preconditions.why_not_repair(view, finding)
         if why is not None or not self._operations.may_hold(view.cluster.id):
             return
-        if plan_of_repair(view, finding, _SETTINGS, self._identity.deposed).steps:
+        if plan_of_repair(view, finding, self._settings, self._identity.deposed).steps:
             self._start(self._repair(view, finding))
 
     async def _repair(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
@@ -212,11 +274,10 @@ class Node:
         name = repair_name(view.cluster.id, key)
 
         def plan(now: ClusterView, before: Rounds) -> OperationPlan:
-            return plan_of_repair(now, finding, _SETTINGS, self._identity.deposed, before)
+            return plan_of_repair(now, finding, self._settings, self._identity.deposed, before)
 
         async def view_again() -> ClusterView:
-            self._poll()
-            return next(one for one in self._views() if one.instance(key) is not None)
+            return self._fresh_view(key)
 
         with self._operations.hold(view.cluster.id, f"the recovery of {key}") as operation:
             self._checker.begins(key, self._steps.now(), is_repair=True)
@@ -238,18 +299,22 @@ class Node:
     def _start(self, work: Any) -> None:
         self._tasks.append(asyncio.ensure_future(work))
 
-    async def _recover(self, view: ClusterView, finding: ReplicationAnalysis, hold: Hold) -> None:
-        key = finding.analyzed_instance_key
+    async def _recover(
+        self, view: ClusterView, key: InstanceKey, policy: PromotionPolicy, hold: Hold
+    ) -> None:
+        self._steps.reached.clear()
         self._checker.begins(key, self._steps.now(), [one.key for one in view.replicas_of(key)])
         hold.move_to(State.PREPARING)
         journal = _Journal(key, self._say, lambda: self._changes(hold, journal))
         failed, replicas = view.instance(key) or Instance(key=key), view.replicas_of(key)
-        policy = promotion_policy(_SETTINGS)
-        if finding.recovery is RecoveryKind.DEAD_CO_MASTER:
-            policy = for_co_master(failed, replicas, policy, must=False)
+        if failed.is_co_master:
+            must = self._settings.CoMasterRecoveryMustPromoteOtherCoMaster and not policy.forced
+            policy = for_co_master(failed, replicas, policy, must=must)
         work = DeadMasterRecovery(self._environment(journal), view.cluster.id, key)
         try:
-            result = await work.run(failed, replicas, policy)
+            result = await work.run(failed, replicas, policy, below=indirect_replicas(failed, view.instances))
+            self.results.append(result)
+            self.advice = "; ".join((*result.errors, result.warning))
             self._open.remove(journal)
             if result.refusal is not None:
                 self._checker.refusals += 1
@@ -303,9 +368,7 @@ class Node:
 
     def _environment(self, journal: _Journal) -> Environment:
         async def depose(failed: InstanceKey, promoted: InstanceKey) -> None:
-            deposed = (self._identity.deposed | {failed}) - {promoted}
-            self._identity = replace(self._identity, master_key=promoted, deposed=deposed)
-            self._known[promoted] = as_promoted(self._known[promoted], self._known.get(failed))
+            self.promoted(failed, promoted)
 
         async def is_master(key: InstanceKey) -> bool:
             return self._identity.master_key == key

@@ -1,21 +1,18 @@
 """Simulated MySQL servers: what each has executed and retrieved, and which acknowledgement it waits for.
 
-A transaction is a bit, and a set of them a number. Semi-sync waits for ever and before the commit, so it is
-lossless.
+A transaction is a bit, and a set of them a number. Semi-sync waits before the commit (AFTER_SYNC).
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any
 
 from services.planning.plan import SemiSync
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.gtid import GtidSet
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.instance import CheckOutcome, ThreadState
+from services.topology.keys import InstanceKey
 from services.topology.merging import LOSSLESS_TIMEOUT_MS
+from tests.simulation.recoveries.gtids import Gtids
 
 __all__ = ["NODE", "Server", "Servers", "lossless"]
 
@@ -24,7 +21,6 @@ NODE = "orchestray"
 _NOTICED_SECONDS = 3.0
 """A receiver notices so late that its source is silent (``replica_net_timeout``)."""
 _SLOW_SECONDS = 1.5
-_CANNOT_CONNECT = 2003
 
 
 def lossless(wait_count: int) -> SemiSync:
@@ -34,8 +30,8 @@ def lossless(wait_count: int) -> SemiSync:
 @dataclass(slots=True, eq=False, kw_only=True)
 class Server:
     name: str
-    uuid: str
     number: int
+    is_mariadb: bool
     promotion_rule: str = "neutral"
     starts_read_only: bool = True
     """As its option file has it."""
@@ -43,8 +39,16 @@ class Server:
     is_paused: bool = False
     is_slow: bool = False
     """It executes what it retrieved from time to time."""
-    forgets: bool = False
-    """A restart empties its relay log (``relay_log_recovery``)."""
+    is_delayed: bool = False
+    is_blocked: bool = False
+    """Its SQL thread waits for a lock."""
+    is_broken: bool = False
+    is_filtered: bool = False
+    is_refused: bool = False
+    """Its source has purged transactions that it needs."""
+    relay_log_recovery: bool = False
+    source_id: int = 0
+    """Zero until it has connected after its start."""
     read_only: bool = True
     source: Server | None = None
     receiver: ThreadState = ThreadState.NO_THREAD
@@ -58,6 +62,13 @@ class Server:
     """All in its binary log, with what waits for an acknowledgement."""
     executed: int = 0
     retrieved: int = 0
+    applied: int = 0
+    purged: int = 0
+    gaps: int = 0
+    """Transactions whose rows a filter dropped, here or upstream."""
+    confirmed: int = 0
+    """How many commits its clients were told of."""
+    unblocked_at: float = 0.0
     waiting: dict[int, set[str]] = field(default_factory=dict)
     """Its transactions that wait, each with the replicas that acknowledged it."""
     silent_since: float | None = None
@@ -79,11 +90,30 @@ class Server:
     def holds(self) -> int:
         return self.executed | self.retrieved
 
-    def point_to(self, source: Server) -> None:
-        """A change while both threads are stopped discards the relay log."""
-        if self.receiver is self.applier is ThreadState.STOPPED:
-            self.retrieved &= self.executed
-        self.source, self.receiver, self.applier = source, ThreadState.OTHER, ThreadState.RUNNING
+    @property
+    def is_lossless(self) -> bool:
+        return self.semi_sync is not None and self.semi_sync == lossless(self.semi_sync.wait_count)
+
+    def point_to(self, source: Server, *, applier: bool = True) -> None:
+        """Discards the relay log, except on MySQL while the SQL thread runs."""
+        if self.is_mariadb or self.applier is ThreadState.STOPPED:
+            self.retrieved = 0
+        self.source, self.receiver = source, ThreadState.OTHER
+        if applier:
+            self.start_applier()
+
+    def start_receiver(self) -> None:
+        if self.is_trapped:
+            self.retrieved = 0
+        self.receiver = ThreadState.OTHER
+
+    def start_applier(self) -> None:
+        self.applier = ThreadState.STOPPED if self.is_broken else ThreadState.RUNNING
+
+    @property
+    def is_trapped(self) -> bool:
+        """MariaDB discards its relay log at a START while both threads are stopped."""
+        return self.is_mariadb and self.receiver is self.applier is ThreadState.STOPPED
 
     def stop_receiver(self) -> None:
         if self.source is not None:
@@ -105,63 +135,32 @@ class Server:
 class Servers:
     """All of them, and the network."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, mariadb: bool) -> None:
         self.wait_count = 0
         """For how many replicas a semi-sync master waits; 0: all is asynchronous."""
-        self.seen = 0
-        """What the node has seen masters commit."""
         self.by_key: dict[InstanceKey, Server] = {}
         self.cut: set[frozenset[str]] = set()
-        self._written: dict[str, list[int]] = {}
-        self._bits = 0
-        self._texts: dict[int, str] = {0: ""}
+        self.gtids = Gtids(mariadb=mariadb)
 
     def __iter__(self) -> Iterator[Server]:
         return iter(self.by_key.values())
 
-    def add(self, server: Server) -> Server:
-        self.by_key[server.key] = server
-        self._written[server.uuid] = []
-        return server
-
-    # transactions
-
-    def write(self, server: Server) -> None:
+    def write(self, server: Server, domain: int = 0) -> int:
         """By a client, who then waits for the "OK"."""
-        bit = 1 << self._bits
-        self._bits += 1
-        self._written[server.uuid].append(bit)
+        bit = self.gtids.new(server.number, server.logged, domain)
         server.logged |= bit
-        if server.semi_sync is None:
-            server.executed |= bit
-        else:
-            server.waiting[bit] = set()
+        server.waiting[bit] = set()
+        return bit
 
-    def text(self, transactions: int) -> str:
-        """As a server prints the set."""
-        found = self._texts.get(transactions)
-        if found is None:
-            pieces = []
-            for uuid, bits in self._written.items():
-                numbers = [str(number) for number, bit in enumerate(bits, 1) if bit & transactions]
-                if numbers:
-                    is_whole = int(numbers[-1]) - int(numbers[0]) == len(numbers) - 1
-                    inside = f"{numbers[0]}-{numbers[-1]}" if is_whole else ":".join(numbers)
-                    pieces.append(f"{uuid}:{inside}")
-            found = self._texts[transactions] = ",".join(pieces)
-        return found
-
-    def transactions(self, text: str) -> int:
-        found = 0
-        for one in GtidSet.parse(text).each():
-            uuid, _, number = one.rpartition(":")
-            found |= self._written[uuid][int(number) - 1]
-        return found
+    def connected_to(self, source: Server) -> list[Server]:
+        return [
+            one for one in self if one.source is source and one.receiver is ThreadState.RUNNING and one.is_up
+        ]
 
     # the network
 
     def are_linked(self, one: str, other: str) -> bool:
-        return frozenset((one, other)) not in self.cut
+        return not self.cut or frozenset((one, other)) not in self.cut
 
     def answer(self, server: Server) -> CheckOutcome:
         """To the node."""
@@ -181,13 +180,27 @@ class Servers:
                     self._apply(server)
         for server in self:
             if server.works and server.waiting:
-                needed = server.semi_sync.wait_count if server.semi_sync is not None else 0
+                needed = self._needed(server, now)
                 for bit in [bit for bit, by in server.waiting.items() if len(by) >= needed]:
                     by = server.waiting.pop(bit)
                     server.executed |= bit
-                    if needed:
+                    server.confirmed += 1
+                    if server.is_lossless:
                         yield server, bit, by
+            if not server.waiting:
+                server.unblocked_at = now
             self._note_health(server, now)
+
+    def _needed(self, server: Server, now: float) -> int:
+        """Acknowledgements for a commit."""
+        semi_sync = server.semi_sync
+        if semi_sync is None or 1000 * (now - server.unblocked_at) > semi_sync.timeout_ms:
+            return 0
+        waits = semi_sync.wait_no_replica or self.clients_of(server) >= semi_sync.wait_count
+        return semi_sync.wait_count if waits else 0
+
+    def clients_of(self, source: Server) -> int:
+        return sum(one.connected_to_acknowledge for one in self.connected_to(source))
 
     def _receive(self, replica: Server, source: Server, now: float) -> None:
         if replica.receiver not in (ThreadState.RUNNING, ThreadState.OTHER):
@@ -201,8 +214,13 @@ class Servers:
             return
         replica.silent_since = None
         if replica.receiver is ThreadState.OTHER:
-            replica.receiver = ThreadState.RUNNING
+            replica.is_refused = bool(source.purged & ~replica.holds)
+            if replica.is_refused:
+                replica.receiver = ThreadState.STOPPED
+                return
+            replica.receiver, replica.source_id = ThreadState.RUNNING, source.number
             replica.connected_to_acknowledge = replica.acknowledges
+        replica.gaps |= source.gaps & ~replica.holds
         replica.retrieved |= source.logged & ~replica.executed
         if replica.connected_to_acknowledge:
             for bit, by in source.waiting.items():
@@ -211,14 +229,16 @@ class Servers:
 
     def _apply(self, replica: Server) -> None:
         left = replica.retrieved & ~replica.executed
-        if replica.applier is ThreadState.RUNNING and left:
+        if replica.applier is ThreadState.RUNNING and not (replica.is_delayed or replica.is_blocked):
+            replica.gaps |= left * replica.is_filtered
+            replica.applied |= left
             replica.executed |= left
             replica.logged |= left
 
     def _note_health(self, server: Server, now: float) -> None:
-        answers = self.answer(server) is CheckOutcome.OK
-        if not answers:
-            server.away_at = now
+        if self.answer(server) is CheckOutcome.OK:
+            return
+        server.away_at = now
         trying = [
             self.are_linked(one.name, server.name)
             for one in self
@@ -226,7 +246,7 @@ class Servers:
             and one.receiver in (ThreadState.RUNNING, ThreadState.OTHER)
             and self.answer(one) is CheckOutcome.OK
         ]
-        is_cut_off = not answers and bool(trying) and not any(trying)
+        is_cut_off = bool(trying) and not any(trying)
         if is_cut_off or not server.works:
             server.ill_at = now
 
@@ -236,67 +256,9 @@ class Servers:
         server.read_only = server.starts_read_only
         server.executed |= server.logged
         server.waiting.clear()
-        only_retrieved = server.retrieved & ~server.executed
-        if server.forgets and not only_retrieved & ~self.seen:  # what no poll has seen cannot be missed
-            server.retrieved &= server.executed
+        server.is_blocked, server.source_id = False, 0
+        if server.relay_log_recovery or server.is_mariadb:
+            server.retrieved = 0
         if server.source is not None:
-            server.receiver, server.applier = ThreadState.OTHER, ThreadState.RUNNING
-
-    # what a poll reads
-
-    def template(self, server: Server) -> Instance:
-        """What never changes."""
-        return Instance(
-            key=server.key,
-            server_id=server.number,
-            server_uuid=server.uuid,
-            version="8.4.3",
-            flavor="MySQL",
-            binlog_format="ROW",
-            log_bin_enabled=True,
-            log_replica_updates_enabled=True,
-            gtid_mode="ON",
-            semi_sync_available=True,
-            semi_sync_priority=min(1, self.wait_count),
-            data_center="here",
-            promotion_rule=server.promotion_rule,
-        )
-
-    def facts(self, server: Server, now: float) -> dict[str, Any]:
-        """What its last template or poll has to be changed in."""
-        source, semi_sync = server.source, server.semi_sync
-        cannot_connect = server.receiver is ThreadState.OTHER
-        clients = sum(
-            one.source is server
-            and one.receiver is ThreadState.RUNNING
-            and one.connected_to_acknowledge
-            and one.is_up
-            for one in self
-        )
-        return {
-            "read_only": server.read_only,
-            "super_read_only": server.read_only,
-            "uptime_seconds": int(now - server.started_at),
-            "self_coordinates": BinlogCoordinates("binlog.000001", 4 + 100 * server.logged.bit_count()),
-            "executed_gtid_set": self.text(server.executed),
-            "retrieved_gtid_set": self.text(server.retrieved),
-            "master_key": source.key if source is not None else NO_KEY,
-            "source_host": source.name if source is not None else "",
-            "master_uuid": source.uuid if source is not None else "",
-            "using_oracle_gtid": source is not None,
-            "receiver_state": server.receiver,
-            "applier_state": server.applier,
-            "last_io_errno": _CANNOT_CONNECT if cannot_connect else 0,
-            "last_io_error": "error connecting to source" if cannot_connect else "",
-            "last_sql_errno": 0,
-            "replication_lag_seconds": 0 if source is not None else None,
-            "semi_sync_master_enabled": semi_sync is not None,
-            "semi_sync_master_status": semi_sync is not None,
-            "semi_sync_master_timeout_ms": LOSSLESS_TIMEOUT_MS,
-            "semi_sync_master_wait_count": semi_sync.wait_count if semi_sync is not None else 1,
-            "semi_sync_master_wait_point": "AFTER_SYNC",
-            "semi_sync_master_clients": clients if semi_sync is not None else 0,
-            "semi_sync_replica_enabled": server.acknowledges,
-            "semi_sync_replica_status": server.receiver is ThreadState.RUNNING
-            and server.connected_to_acknowledge,
-        }
+            server.receiver = ThreadState.OTHER
+            server.start_applier()

@@ -11,10 +11,11 @@ from services.execution.actions import Action
 from services.execution.environment import Environment
 from services.execution.errors import MasterAnswersError, NoProgressError, StepFailedError
 from services.mysql.errors import ConnectError
-from services.planning.plan import Step, StepKind
+from services.planning.plan import DISCARD_SURPLUS, START_APPLIER, SemiSync, Step, StepKind
 from services.topology.instance import CheckOutcome, Instance, ThreadState
 from services.topology.instance_fields import with_fields
 from services.topology.keys import InstanceKey
+from tests.simulation.recoveries import polls
 from tests.simulation.recoveries.checker import Checker
 from tests.simulation.recoveries.servers import Server, Servers, lossless
 
@@ -36,10 +37,14 @@ class _Session:
 
     async def read_replica(self, known: Instance, *, timeout: float) -> Instance:
         server = await self._steps.reach(self._server.key)
-        facts = self._steps.servers.facts(server, self._steps.now())
+        facts = polls.facts(self._steps.servers, server, self._steps.now())
         return with_fields(
             known, {**facts, "last_check_outcome": CheckOutcome.OK, "is_last_check_valid": True}
         )
+
+    async def read(self, _sql: str) -> list[dict[str, int]]:
+        """The only query is that for the number of semi-sync clients."""
+        return [{"Value": self._steps.servers.clients_of(await self._steps.reach(self._server.key))}]
 
     async def is_read_only(self) -> bool:
         return (await self._steps.reach(self._server.key)).read_only
@@ -53,6 +58,7 @@ class Steps:
         self.now = now
         self._checker = checker
         self._chance = chance
+        self.reached: set[InstanceKey] = set()
         self.actions: Mapping[StepKind, Action] = {
             StepKind.STOP_RECEIVER: self._stop_receiver,
             StepKind.DRAIN: self._drain,
@@ -63,12 +69,14 @@ class Steps:
             StepKind.SEMI_SYNC_SOURCE_OFF: self._semi_sync_source_off,
             StepKind.SEMI_SYNC_REPLICA: self._semi_sync_replica,
             StepKind.RESTART_RECEIVER: self._restart_receiver,
-            StepKind.RELEASE_WRITES: self._release_writes,
+            StepKind.RELEASE_WRITES: self._only_connect,
             StepKind.DEPOSE: self._depose,
             StepKind.OPEN: self._open,
             StepKind.FORGET_SOURCE: self._forget_source,
             StepKind.REPOINT: self._repoint,
             StepKind.MOVE: self._repoint,
+            StepKind.ABORT_APPLIER: self._abort_applier,
+            StepKind.KEEP_RELAY_LOG: self._only_connect,
             StepKind.VERIFY: self._verify,
         }
 
@@ -77,6 +85,9 @@ class Steps:
 
     async def prepare(self, _instances: Iterable[Instance]) -> None:
         """Each step opens its session."""
+
+    def has_reached(self, key: InstanceKey) -> bool:
+        return key in self.reached
 
     async def on(self, key: InstanceKey) -> Any:
         return _Session(self, await self.reach(key))
@@ -90,27 +101,49 @@ class Steps:
             if outcome.is_unanswered:
                 await asyncio.sleep(patience)
             raise ConnectError(key, outcome, outcome.value)
+        self.reached.add(key)
         return server
 
     async def _stop_receiver(self, step: Step, _env: Environment) -> None:
-        (await self.reach(step.instance)).stop_receiver()
-
-    async def _drain(self, step: Step, _env: Environment) -> None:
-        wanted = self.servers.transactions(step.gtid_set)
         server = await self.reach(step.instance)
-        server.applier = ThreadState.RUNNING
-        before, since = server.executed, self.now()
+        if server.is_mariadb and step.argument == START_APPLIER and not server.is_trapped:
+            server.start_applier()
+        is_spared = server.is_mariadb and server.applier is ThreadState.STOPPED and not step.argument
+        if not is_spared:
+            server.stop_receiver()
+
+    async def _abort_applier(self, step: Step, _env: Environment) -> None:
+        server = await self.reach(step.instance)
+        server.receiver = server.applier = ThreadState.STOPPED
+
+    async def _drain(self, step: Step, env: Environment) -> None:
+        wanted = self.servers.gtids.parse(step.gtid_set)
+        server = await self.reach(step.instance)
+        if step.argument == START_APPLIER:
+            server.is_delayed = False
+        elif server.is_trapped:
+            server.retrieved = 0
+        server.start_applier()
+        before, since, began = server.executed, self.now(), self.now()
         while wanted & ~server.executed:
             if server.executed != before:
                 before, since = server.executed, self.now()
-            if self.now() - since > _PROGRESS_SECONDS:
+            is_late = self.now() - since > _PROGRESS_SECONDS
+            if is_late and step.kind is StepKind.COVER and server.receiver is not ThreadState.RUNNING:
+                raise StepFailedError(step, f"it cannot read from {step.source}")
+            if is_late or server.is_broken:
                 raise NoProgressError(step, "its applier made no progress")
+            await env.reconsider(step, self.now() - began)
             await asyncio.sleep(_PAUSE_SECONDS)
             await self.reach(step.instance)
 
     async def _cover(self, step: Step, env: Environment) -> None:
         (await self.reach(step.instance)).point_to(self.servers.by_key[step.source])
-        await self._drain(step, env)
+        try:
+            await self._drain(step, env)
+        except StepFailedError:
+            (await self.reach(step.instance)).stop_receiver()
+            raise
         (await self.reach(step.instance)).stop_receiver()
 
     async def _dial(self, step: Step, env: Environment) -> None:
@@ -118,12 +151,14 @@ class Steps:
             server = await self.reach(step.instance, patience=_DIAL_SECONDS)
         except ConnectError:
             return
-        facts = self.servers.facts(server, self.now())
+        facts = polls.facts(self.servers, server, self.now())
         await env.remember(with_fields(Instance(key=server.key), facts), step)
         server.close()
-        ahead = server.executed & ~self.servers.transactions(step.gtid_set)
+        ahead = server.executed & ~self.servers.gtids.parse(step.gtid_set)
         if ahead:
-            raise MasterAnswersError(step, f"it answers again and has more: {self.servers.text(ahead)}")
+            text = self.servers.gtids.text(ahead)
+            surplus = text if env.before[server.key].read_only else ""
+            raise MasterAnswersError(step, f"it answers again and has more: {text}", surplus=surplus)
 
     async def _semi_sync_source(self, step: Step, _env: Environment) -> None:
         (await self.reach(step.instance)).semi_sync = step.semi_sync or lossless(self.servers.wait_count)
@@ -139,8 +174,8 @@ class Steps:
         if server.source is not None:
             server.receiver = ThreadState.OTHER
 
-    async def _release_writes(self, step: Step, _env: Environment) -> None:
-        """Here a replica that acknowledges confirms all that it has."""
+    async def _only_connect(self, step: Step, _env: Environment) -> None:
+        """For steps whose effect the simulated servers do not need."""
         await self.reach(step.instance)
 
     async def _depose(self, step: Step, env: Environment) -> None:
@@ -154,14 +189,20 @@ class Steps:
     async def _forget_source(self, step: Step, _env: Environment) -> None:
         (await self.reach(step.instance)).forget_source()
 
-    async def _repoint(self, step: Step, _env: Environment) -> None:
+    async def _repoint(self, step: Step, env: Environment) -> None:
         """What it retrieved is executed by it or by the new source."""
         server, source = await self.reach(step.instance), self.servers.by_key[step.source]
-        if server.retrieved & ~server.executed & ~source.executed:
+        if step.argument == DISCARD_SURPLUS:
+            await self._abort_applier(step, env)
+            surplus = self.servers.gtids.parse(step.gtid_set) & ~source.executed
+            if surplus & server.executed:
+                raise StepFailedError(step, f"it has executed what {step.source} lacks")
+            server.retrieved &= ~surplus
+        if server.retrieved & ~server.executed & ~source.logged:
             raise StepFailedError(step, f"its relay log holds what {step.source} does not have")
         server.acknowledges = server.acknowledges or step.semi_sync_replica
         before = server.source
-        server.point_to(source)
+        server.point_to(source, applier=step.threads != "receiver")
         since = self.now()
         while server.receiver is not ThreadState.RUNNING:
             if self.now() - since > _CONNECTED_SECONDS:
@@ -180,7 +221,14 @@ class Steps:
     ) -> None:
         """In place of ``services.execution.undoing.restore``, which says why."""
         server = await self.reach(before.key)
-        semi_sync = lossless(before.semi_sync_master_wait_count) if before.semi_sync_master_enabled else None
+        semi_sync = None
+        if before.semi_sync_master_enabled:
+            semi_sync = SemiSync(
+                wait_point=before.semi_sync_master_wait_point,
+                wait_count=max(1, before.semi_sync_master_wait_count),
+                timeout_ms=before.semi_sync_master_timeout_ms,
+                wait_no_replica=before.semi_sync_master_wait_no_replica,
+            )
         if before.key == failed_master:
             server.semi_sync = semi_sync
             if not before.read_only:
@@ -192,7 +240,11 @@ class Steps:
             server.semi_sync = semi_sync
         if StepKind.COVER in kinds:
             server.point_to(self.servers.by_key[failed_master])
+        if server.is_trapped and server.retrieved & ~server.executed:
+            raise ValueError("a start would discard its relay log")
         if server.source is not None and before.receiver_state is not ThreadState.STOPPED:
-            server.receiver = ThreadState.OTHER
+            server.start_receiver()
         if server.source is not None and before.applier_state is ThreadState.RUNNING:
-            server.applier = ThreadState.RUNNING
+            server.start_applier()
+        elif server.source is not None and before.applier_state is ThreadState.STOPPED:
+            server.applier = ThreadState.STOPPED

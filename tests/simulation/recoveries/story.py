@@ -3,62 +3,40 @@
 from __future__ import annotations
 
 import asyncio
-import random
-from unittest.mock import patch
 
-from services.execution import executor
-from services.execution.operation_actions import ALL_ACTIONS
-from services.recovery import preconditions
 from services.topology.instance import ThreadState
-from tests.simulation.recoveries.checker import Checker
-from tests.simulation.recoveries.clock import BEGAN, VirtualLoop, run
 from tests.simulation.recoveries.faults import Faults
-from tests.simulation.recoveries.node import Node
-from tests.simulation.recoveries.servers import Server, Servers, lossless
-from tests.simulation.recoveries.steps import Steps
+from tests.simulation.recoveries.servers import Server, lossless
+from tests.simulation.recoveries.world import TICK_SECONDS, World
 
 __all__ = ["Story", "story"]
 
 _SUFFERING_SECONDS = 10.0
 _HEALED_SECONDS = 5.0
-_TICK_SECONDS = 0.25
 _LEADER_DIES = 0.06
 """Probability in each tick of a recovery."""
 _RULES = ("neutral", "neutral", "neutral", "prefer", "prefer_not", "must_not")
 
 
-class Story:
+class Story(World):
     def __init__(self, seed: int, *, aloud: bool = False) -> None:
-        self.chance = random.Random(seed)
-        self.loop = VirtualLoop()
-        self.servers = Servers()
-        self.told: list[str] = []
-        self._aloud = aloud
-        master = self._draw_topology()
-        self.checker = Checker(self.servers, master.key)
-        self.steps = Steps(self.servers, self.checker, self.chance, self.loop.time)
-        self.node = Node(self.servers, self.checker, self.steps, self.say)
+        super().__init__(seed, aloud=aloud)
+        self.add_node(self._draw_topology(), all_repairs=True)
         self.faults = Faults(self.chance, self.servers, self.checker, self.node, self.say)
-        self.is_well = False
-
-    def say(self, text: str) -> None:
-        line = f"{self.loop.time() - BEGAN:8.3f}  {text}"
-        self.told.append(line)
-        if self._aloud:
-            print(line)
+        self.outcome = ""
 
     def _draw_topology(self) -> Server:
         chance, count = self.chance, self.chance.randint(2, 5)
         wait_count = chance.choice((0, 1, 1, 1, 2)) if count > 2 else chance.choice((0, 1))
         self.servers.wait_count = wait_count
-        master = self._add(0, read_only=False, starts_read_only=False)
+        master = self.add("db0", read_only=False, starts_read_only=False)
         if wait_count:
             master.semi_sync = lossless(wait_count)
         for number in range(1, count + 1):
-            replica = self._add(number, promotion_rule=chance.choice(_RULES))
+            replica = self.add(f"db{number}", promotion_rule=chance.choice(_RULES))
             replica.acknowledges = bool(wait_count) and (number <= wait_count or chance.random() < 0.7)
             replica.is_slow = chance.random() < 0.4
-            replica.forgets = chance.random() < 0.7
+            replica.relay_log_recovery = chance.random() < 0.7
             above = [one for one in self.servers if one not in (master, replica)]
             is_first_tier = number <= max(1, wait_count) or chance.random() < 0.7
             replica.point_to(master if is_first_tier else chance.choice(above))
@@ -70,13 +48,6 @@ class Story:
         )
         self.say(f"semi-sync waits for {wait_count}; {rules}")
         return master
-
-    def _add(self, number: int, **more: object) -> Server:
-        uuid = f"{number + 1:08x}-0000-0000-0000-000000000000"
-        now = self.loop.time()
-        server = Server(name=f"db{number}", uuid=uuid, number=number + 1, started_at=now, **more)  # type: ignore[arg-type]
-        server.ill_at = server.away_at = now
-        return self.servers.add(server)
 
     async def happen(self) -> None:
         watching = asyncio.ensure_future(self.node.watch())
@@ -95,23 +66,11 @@ class Story:
         while self.loop.time() < end or not (self.node.is_free or self.loop.time() > end + 100):
             await self._pass(watching)
         self.checker.finish(is_free=self.node.is_free)
-        master = self.servers.by_key[self.checker.master]
-        self.is_well = not master.read_only
+        self.outcome = "read-only in the end" if self.master.read_only else "writable in the end"
 
     async def _pass(self, watching: asyncio.Task[None]) -> None:
-        for server in self.servers:
-            if (
-                server.works
-                and not server.read_only
-                and len(server.waiting) < 3
-                and self.chance.random() < 0.4
-            ):
-                self.servers.write(server)
-        now = self.loop.time()
-        for server, transaction, by in self.servers.replicate(now):
-            self.checker.acknowledges(server, transaction, by, now)
-        self.checker.passes(now)
-        await asyncio.sleep(_TICK_SECONDS)
+        self.tick(write_chance=0.4)
+        await asyncio.sleep(TICK_SECONDS)
         if watching.done():
             watching.result()
 
@@ -128,10 +87,5 @@ class Story:
 def story(seed: int, *, aloud: bool = False) -> Story:
     """Raises BrokenPromiseError, or what else went wrong."""
     told = Story(seed, aloud=aloud)
-    with (
-        patch.dict(ALL_ACTIONS, told.steps.actions, clear=True),
-        patch.object(executor, "restore", told.steps.restore),
-        patch.object(preconditions, "time", told.loop),
-    ):
-        run(told.loop, told.happen())
+    told.run(told.happen())
     return told

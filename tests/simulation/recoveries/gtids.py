@@ -1,0 +1,63 @@
+"""GTIDs of simulated transactions, as either flavour prints them. A transaction is a bit, a set an int."""
+
+from __future__ import annotations
+
+from services.topology.gtid_text import parse_gtids
+
+__all__ = ["Gtids", "uuid_of"]
+
+
+def uuid_of(server_id: int) -> str:
+    return f"{server_id:08x}-0000-0000-0000-000000000000"
+
+
+class Gtids:
+    def __init__(self, *, mariadb: bool) -> None:
+        self.mariadb = mariadb
+        self._all: list[tuple[int, int, int]] = []  # domain, server id and sequence number, by bit
+        self._texts: dict[int, str] = {0: ""}
+
+    def _each(self, transactions: int) -> list[tuple[int, int, int]]:
+        return [gtid for at, gtid in enumerate(self._all) if transactions >> at & 1]
+
+    def new(self, server_id: int, logged: int, domain: int = 0) -> int:
+        """The next transaction of a server whose binary log has ``logged``."""
+        if self.mariadb:
+            earlier = [number for of, _, number in self._each(logged) if of == domain]
+        else:
+            earlier = [number for _, by, number in self._all if by == server_id]
+        self._all.append((domain, server_id, max(earlier, default=0) + 1))
+        return 1 << len(self._all) - 1
+
+    def text(self, transactions: int) -> str:
+        """MySQL's GTID set, or MariaDB's binlog state."""
+        if transactions not in self._texts:
+            self._texts[transactions] = (self._state if self.mariadb else self._set)(transactions)
+        return self._texts[transactions]
+
+    def position(self, transactions: int) -> str:
+        """MariaDB: the last GTID of each domain."""
+        return ",".join(map(_dashed, {gtid[0]: gtid for gtid in self._each(transactions)}.values()))
+
+    def _state(self, transactions: int) -> str:
+        return ",".join(map(_dashed, {gtid[:2]: gtid for gtid in self._each(transactions)}.values()))
+
+    def _set(self, transactions: int) -> str:
+        by_server: dict[int, list[int]] = {}
+        for _, server_id, number in self._each(transactions):
+            by_server.setdefault(server_id, []).append(number)
+        pieces = []
+        for server_id, numbers in by_server.items():
+            is_whole = numbers[-1] - numbers[0] == len(numbers) - 1
+            inside = f"{numbers[0]}-{numbers[-1]}" if is_whole else ":".join(map(str, numbers))
+            pieces.append(f"{uuid_of(server_id)}:{inside}")
+        return ",".join(pieces)
+
+    def parse(self, text: str) -> int:
+        named = parse_gtids(text, mariadb=self.mariadb)
+        bits = (1 << at for at in range(len(self._all)))
+        return sum(bit for bit in bits if parse_gtids(self.text(bit), mariadb=self.mariadb) <= named)
+
+
+def _dashed(gtid: tuple[int, int, int]) -> str:
+    return f"{gtid[0]}-{gtid[1]}-{gtid[2]}"

@@ -1,0 +1,74 @@
+"""What all runs share: servers, their clients, the node and the checker, under a virtual clock."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Coroutine
+from typing import Any
+from unittest.mock import patch
+
+from services.execution import executor, replica_reads
+from services.execution.operation_actions import ALL_ACTIONS
+from services.recovery import preconditions
+from tests.simulation.recoveries.checker import Checker
+from tests.simulation.recoveries.clock import BEGAN, VirtualLoop, run
+from tests.simulation.recoveries.node import Node
+from tests.simulation.recoveries.servers import Server, Servers
+from tests.simulation.recoveries.steps import Steps
+
+__all__ = ["TICK_SECONDS", "World"]
+
+TICK_SECONDS = 0.25
+_CLIENTS = 3
+
+
+class World:
+    """``add`` the servers, then ``add_node``, then ``run``."""
+
+    def __init__(self, seed: int, *, aloud: bool, mariadb: bool = False) -> None:
+        self.chance = random.Random(seed)
+        self.loop = VirtualLoop()
+        self.servers = Servers(mariadb=mariadb)
+        self.told: list[str] = []
+        self._aloud = aloud
+
+    def say(self, text: str) -> None:
+        line = f"{self.loop.time() - BEGAN:8.3f}  {text}"
+        self.told.append(line)
+        if self._aloud:
+            print(line)
+
+    def add(self, name: str, **more: Any) -> Server:
+        number, mariadb = len(self.servers.by_key) + 1, self.servers.gtids.mariadb
+        server = Server(name=name, number=number, is_mariadb=mariadb, **more)
+        self.servers.by_key[server.key] = server
+        return server
+
+    def add_node(self, master: Server, *, all_repairs: bool) -> None:
+        self.checker = Checker(self.servers, master.key)
+        self.steps = Steps(self.servers, self.checker, self.chance, self.loop.time)
+        self.node = Node(self.servers, self.checker, self.steps, self.say, all_repairs=all_repairs)
+
+    @property
+    def master(self) -> Server:
+        return self.servers.by_key[self.checker.master]
+
+    def tick(self, write_chance: float) -> None:
+        """Clients write to every writable server, and replication takes a step."""
+        for server in self.servers:
+            takes_writes = server.works and not server.read_only and len(server.waiting) < _CLIENTS
+            if takes_writes and self.chance.random() < write_chance:
+                self.servers.write(server)
+        now = self.loop.time()
+        for server, transaction, by in self.servers.replicate(now):
+            self.checker.acknowledges(server, transaction, by, now)
+        self.checker.passes(now)
+
+    def run(self, work: Coroutine[Any, Any, None]) -> None:
+        with (
+            patch.dict(ALL_ACTIONS, self.steps.actions, clear=True),
+            patch.object(executor, "restore", self.steps.restore),
+            patch.object(preconditions, "time", self.loop),
+            patch.object(replica_reads, "time", self.loop),
+        ):
+            run(self.loop, work)
