@@ -303,6 +303,7 @@ class Node:
         self, view: ClusterView, key: InstanceKey, policy: PromotionPolicy, hold: Hold
     ) -> None:
         self._steps.reached.clear()
+        self.advice = ""
         self._checker.begins(key, self._steps.now(), [one.key for one in view.replicas_of(key)])
         hold.move_to(State.PREPARING)
         journal = _Journal(key, self._say, lambda: self._changes(hold, journal))
@@ -361,6 +362,7 @@ class Node:
             self._resolve(journal.failed, succeeded=result.succeeded)
         except ExecutionError as error:
             self._say(f"interrupted again: {error}")
+            self.advice = str(error)
             self._preconditions.failed(_CLUSTER)
         finally:
             self._checker.ended(journal.failed)

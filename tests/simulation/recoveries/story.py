@@ -23,7 +23,6 @@ class Story(World):
         super().__init__(seed, aloud=aloud)
         self.add_node(self._draw_topology(), all_repairs=True)
         self.faults = Faults(self.chance, self.servers, self.checker, self.node, self.say)
-        self.outcome = ""
 
     def _draw_topology(self) -> Server:
         chance, count = self.chance, self.chance.randint(2, 5)

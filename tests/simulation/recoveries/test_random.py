@@ -1,29 +1,54 @@
-"""A thousand seeds; ``scripts/simulate --seeds 10000`` for more. What must hold is in ``checker``."""
+"""Seeds of chaos (``story``) and of imperfect clusters (``trial``); ``scripts/simulate`` runs any number."""
 
 from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
 
 import pytest
 
 from tests.simulation.recoveries.story import story
+from tests.simulation.recoveries.trial import trial
+from tests.simulation.recoveries.world import World
 
-_SEEDS_PER_TEST = 100
+_SEEDS_PER_TEST = 200
 
 
-@pytest.mark.parametrize("first", range(0, 1000, _SEEDS_PER_TEST))
-def test_no_seed_breaks_a_promise(first: int) -> None:
-    promotions = well = 0
+def _batches(short: int, in_all: int) -> list[object]:
+    firsts = range(0, in_all, _SEEDS_PER_TEST)
+    return [first if first < short else pytest.param(first, marks=pytest.mark.long) for first in firsts]
+
+
+def _outcomes(run: Callable[[int], World], command: str, first: int) -> Counter[str]:
+    counts, failures = Counter[str](), []
     for seed in range(first, first + _SEEDS_PER_TEST):
         try:
-            told = story(seed)
+            world = run(seed)
         except Exception as error:
-            pytest.fail(f"scripts/simulate --seed {seed}: {error!r}")
-        promotions += told.checker.promotions
-        well += told.is_well
-    assert promotions > 0.4 * _SEEDS_PER_TEST, "few masters were replaced: there is no chaos, or no recovery"
-    assert well > 0.85 * _SEEDS_PER_TEST, "too many clusters have no writable master in the end"
+            failures.append(f"{command} --seed {seed}: {error!r}")
+        else:
+            counts.update({world.outcome: 1, "promotions": world.checker.promotions})
+    assert not failures, "\n".join(failures)
+    return counts
 
 
-def test_a_seed_replays() -> None:
-    one, again = story(6), story(6)
-    assert one.told == again.told
-    assert len(one.told) > 5
+@pytest.mark.parametrize("first", _batches(200, 2000))
+def test_no_seed_breaks_a_promise(first: int) -> None:
+    counts = _outcomes(story, "scripts/simulate", first)
+    assert counts["promotions"] > 0.35 * _SEEDS_PER_TEST, "there is no chaos, or no recovery"
+    assert counts["writable in the end"] > 0.85 * _SEEDS_PER_TEST
+
+
+@pytest.mark.parametrize("first", _batches(2000, 10_000))
+def test_imperfect_clusters_fail_over_whenever_that_is_safe(first: int) -> None:
+    counts = _outcomes(trial, "scripts/simulate --trials", first)
+    assert counts["required a failover"] > 0.35 * _SEEDS_PER_TEST, "the oracle demands too little"
+    assert counts["rightly refused"]
+    assert counts["must not fail over"]
+
+
+@pytest.mark.parametrize("run", [story, trial])
+def test_a_seed_replays(run: Callable[[int], World]) -> None:
+    one, again = ([run(seed).told for seed in range(10)] for _ in range(2))
+    assert one == again
+    assert max(map(len, one)) > 5

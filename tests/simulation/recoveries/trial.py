@@ -32,8 +32,6 @@ _REFUSALS_MAX = 3
 
 
 class Trial(ImperfectCluster):
-    outcome = ""
-
     async def happen(self) -> None:
         await self.prepare()
         excuse = why_refusal_is_allowed(self)
@@ -107,6 +105,8 @@ class Trial(ImperfectCluster):
         def may_intervene() -> bool:
             if not node.is_free or "`orchestray" not in node.advice:
                 return False
+            if self.master is self.named.get(self.scenario.victim):  # it failed right after its promotion
+                return True
             if self.master is not self[MASTER]:
                 return self._lacks_replicas()
             is_back = self.master.works and self.master.read_only

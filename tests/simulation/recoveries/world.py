@@ -30,6 +30,7 @@ class World:
         self.loop = VirtualLoop()
         self.servers = Servers(mariadb=mariadb)
         self.told: list[str] = []
+        self.outcome = ""
         self._aloud = aloud
 
     def say(self, text: str) -> None:
