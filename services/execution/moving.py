@@ -29,6 +29,7 @@ from services.execution.relay_logs import (
     keep_nothing_unexecuted,
     read_text,
     retrieved_by,
+    start_would_discard,
 )
 from services.execution.source_names import source_of
 from services.mysql.connection import Row
@@ -62,6 +63,8 @@ async def move(step: Step, env: Environment) -> None:
     try:
         if session.dialect.mariadb:
             await _wait_until_source_has_all(step, env, session)
+            if step.threads == "receiver":  # once both threads are stopped, any START discards the relay log
+                await keep_nothing_unexecuted(step, env, session, channel, await executed_on(session))
         await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
         if session.dialect.mariadb:
             await _wait_until_source_has_all(step, env, session)
@@ -127,7 +130,7 @@ async def _go_back(step: Step, env: Environment, before: _Before, error: Excepti
             await session.act(stop, change, step=number, timeout=timeout)
         if before.receives and before.applies:
             await session.act(dialect.start_replica, step=number, timeout=timeout)
-        elif before.receives:
+        elif before.receives and not await start_would_discard(session):
             await session.act(dialect.start_receiver, step=number, timeout=timeout)
     except MySQLError as second:
         there = f"{before.host}:{before.port}"

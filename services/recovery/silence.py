@@ -20,6 +20,7 @@ from typing import Any, Protocol
 
 from services.config import Settings, settings_for
 from services.execution.witness_receiver import Found, Report, stop_seconds
+from services.host import round_trips
 from services.planning.witness import Witness, choose_witnesses
 from services.policies.polling import login
 from services.recovery.cluster_states import ClusterStates, State
@@ -78,7 +79,7 @@ class Silence:
         self.master = master
         self.is_over = False
         self._was_alive = False
-        self.failed_witnesses: dict[InstanceKey, Instance] = {}
+        self.restarted: dict[InstanceKey, Instance] = {}
         self.update(view, may_test=True)
         # An older check says nothing about the time since.
         self._since = max(master.checked_at, self._updated_at - 2 * self._heartbeat)
@@ -93,6 +94,7 @@ class Silence:
 
     def update(self, view: ClusterView, *, may_test: bool) -> None:
         self._view, self._may_test, self._updated_at = view, may_test, time.monotonic()
+        self._is_view_outdated = False
         self._settings = settings_for(self._context.settings(), view.cluster.name, view.cluster.alias)
         self._heartbeat = self._settings.InstanceHeartbeatMilliseconds / 1000
 
@@ -105,11 +107,17 @@ class Silence:
     def is_connect_unanswered(self) -> bool:
         """Whether a connection attempt has been waiting for a heartbeat, and no later one was answered."""
         oldest = min(self._connects, default=math.inf)
-        return self.has_lasted and time.monotonic() - oldest >= self._heartbeat
+        patience = self._heartbeat + round_trips.allowance(round_trips.LOGIN, self.master.key.hostname)
+        return self.has_lasted and time.monotonic() - oldest >= patience
 
     @property
     def _deadline(self) -> float:
         return self._since + self._settings.UnresponsiveMasterSeconds
+
+    @property
+    def _wait_seconds(self) -> float:
+        """For a witness to log in. Its distance to the master is unknown: the longest measured counts."""
+        return self._settings.WitnessWaitMilliseconds / 1000 + round_trips.allowance(round_trips.LOGIN)
 
     async def run(self) -> None:
         try:
@@ -132,6 +140,8 @@ class Silence:
     async def _step(self) -> None:
         context, cluster_id = self._context, self._view.cluster.id
         if cluster_id in context.states.recovering():
+            self._is_view_outdated = True
+        if self._is_view_outdated:
             return
         witnesses = choose_witnesses(self.master, self._view.replicas_of(self.master.key))
         for replica in (one.replica for one in witnesses if one.replica.key not in self._read):
@@ -187,7 +197,7 @@ class Silence:
             self._connects.remove(began)
 
     def _restart_at(self, witness: Witness) -> float:
-        connect_seconds = math.ceil(self._settings.WitnessWaitMilliseconds / 1000)
+        connect_seconds = math.ceil(self._wait_seconds)
         return self._deadline - _MARGIN_SECONDS - connect_seconds - stop_seconds(witness.replica)
 
     async def _test(self, witnesses: tuple[Witness, ...]) -> None:
@@ -207,9 +217,11 @@ class Silence:
             self._not_before = time.monotonic() + _PAUSE_SECONDS
         if self._since != since or self.is_over:
             return
-        # A replica that was already disconnected does not outweigh one that is connected and untested.
+        # A replica that was already disconnected does not outweigh a connected one whose test broke down.
         is_contested = any(
-            report.found is Found.UNKNOWN and witness.replica.receiver_state is ThreadState.RUNNING
+            report.found is Found.UNKNOWN
+            and not witness.obstacle
+            and witness.replica.receiver_state is ThreadState.RUNNING
             for witness, report in zip(witnesses, reports, strict=True)
         )
         failed = [report for report in reports if report.found is Found.DEAD]
@@ -226,24 +238,27 @@ class Silence:
             await asyncio.sleep(pause)
         if self._since != since or self.is_over:
             return Report(Found.UNKNOWN, "")
-        wait_seconds = self._settings.WitnessWaitMilliseconds / 1000
-        report = await self._context.witnesses.test(self._view.cluster.id, self.master, witness, wait_seconds)
+        report = await self._context.witnesses.test(
+            self._view.cluster.id, self.master, witness, self._wait_seconds
+        )
         if report.found is Found.ALIVE:
             self._alive(report.text)
-        elif report.was_restarted:
-            self.failed_witnesses[witness.replica.key] = witness.replica
+        if report.was_restarted:
+            self.restarted[witness.replica.key] = witness.replica
         return report
 
     async def _resume_witnesses(self) -> None:
         context, cluster_id = self._context, self._view.cluster.id
         if not context.states.may_enter(cluster_id, State.CHECKING_BY_WITNESS):
             return
-        failed, self.failed_witnesses, self._must_resume = self.failed_witnesses.values(), {}, False
-        if not failed:
+        replicas, self.restarted, self._must_resume = self.restarted.values(), {}, False
+        if not replicas:
             return
         hold = context.states.enter(cluster_id, State.CHECKING_BY_WITNESS)
         try:
-            await asyncio.gather(*(context.witnesses.resume(cluster_id, self.master, one) for one in failed))
+            await asyncio.gather(
+                *(context.witnesses.resume(cluster_id, self.master, one) for one in replicas)
+            )
         finally:
             hold.end()
         context.observer.poll_again(self.master.key)

@@ -67,7 +67,7 @@ class SilentMasters:
 
     def as_they_were(self, replicas: Iterable[Instance]) -> tuple[Instance, ...]:
         """An IO thread that a poll caught in the middle of our restart was not stopped by an operator."""
-        restarted = {key for silence in self._silences.values() for key in silence.failed_witnesses}
+        restarted = {key for silence in self._silences.values() for key in silence.restarted}
         return tuple(
             replace(one, receiver_state=ThreadState.OTHER)
             if one.key in restarted and one.receiver_state is ThreadState.STOPPED

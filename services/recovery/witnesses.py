@@ -12,6 +12,7 @@ import math
 import zlib
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import replace
+from weakref import WeakValueDictionary
 
 import structlog
 
@@ -39,6 +40,7 @@ from services.topology.records import ReportEvent
 __all__ = ["Witnesses"]
 
 _ERRORS = (MySQLError, MandateOverError, StoreError)
+_SETTLE_SECONDS = 0.2
 _log = structlog.get_logger(__name__)
 
 
@@ -59,6 +61,7 @@ class Witnesses:
         self._event = event
         self._states = states
         self._net_timeouts: dict[InstanceKey, int] = {}  # still to be restored
+        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def test(self, cluster_id: str, master: Instance, witness: Witness, wait_seconds: float) -> Report:
         """Whether the witness can connect to the master."""
@@ -77,18 +80,24 @@ class Witnesses:
                 async with self._recorded(cluster_id, session) as net_timeout:
                     await reconnect(session, math.ceil(wait_seconds))
                     report = await watch(session, wait_seconds, was_restarted=True)
-                    # With the short timeout, a connection to an idle master would break after a second.
-                    restore = reconnect if report.found is Found.ALIVE else set_net_timeout
-                    await restore(session, net_timeout)
+                    await set_net_timeout(session, net_timeout)
                 return replace(report, was_restarted=True)
         except _ERRORS as error:
             return Report(Found.UNKNOWN, f"{key} gives no evidence: {error}")
 
     async def resume(self, cluster_id: str, master: Instance, replica: Instance) -> None:
-        """Reconnect a failed witness to a master that is back. By default it would wait a minute to retry."""
+        """Reconnect a witness, with its own timeout, to a master that is up.
+
+        After a failed connect it would wait a minute by default; a connection with the short timeout would
+        break whenever the master is idle. Connected witnesses take turns, so that others keep acknowledging.
+        """
         try:
-            async with self._session(replica.key) as session:
+            async with self._session(replica.key) as session, contextlib.AsyncExitStack() as turn:
                 now = await choose_channel(session)
+                if not now.last_io_errno:
+                    await turn.enter_async_context(self._turns.setdefault(cluster_id, asyncio.Lock()))
+                    await asyncio.sleep(_SETTLE_SECONDS)
+                    now = await choose_channel(session)
                 is_started = now.receiver_state is not ThreadState.STOPPED
                 if is_started and _follows(now, replica, master) and _keeps_relay_log(session, now):
                     async with self._recorded(cluster_id, session) as net_timeout:

@@ -130,6 +130,21 @@ async def test_two_servers_with_the_default_semi_sync_timeout_fail_over(
         await node.until(lambda: not node.coordinator.busy_clusters)
 
 
+@pytest.mark.parametrize("net_timeout", [60, 1], ids=["connected", "disconnected"])
+async def test_a_replica_with_a_stopped_sql_thread_does_not_outvote_a_failed_witness(
+    make_each_topology: MakeTopology, tmp_path: Path, net_timeout: int
+) -> None:
+    topology = make_each_topology(replicas=2, semi_sync=None)
+    stopped, witness = topology.replicas
+    witness.execute(f"SET GLOBAL {dialect_for(witness.variable('version')).net_timeout} = {net_timeout}")
+    await configure(topology, HEARTBEAT_PERIOD=0.3)
+    stopped.execute("STOP REPLICA SQL_THREAD")
+    async with live_node(topology, tmp_path) as node:
+        topology.master.pause()
+        await node.until(lambda: node.promoted_to == [witness.key], 15)
+        await node.until(lambda: not node.coordinator.busy_clusters)
+
+
 async def test_a_stall_leaves_a_stopped_sql_thread_and_its_relay_log_alone(
     make_each_topology: MakeTopology, tmp_path: Path
 ) -> None:
