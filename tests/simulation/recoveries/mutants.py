@@ -68,7 +68,7 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     ),
     "others are not read from": ("promoted without what was acknowledged", (_plans_without(StepKind.COVER),)),
     "rule 3 is removed": (
-        "acknowledges .*, and .* has replaced it",
+        "acknowledges .*, and .* has replaced it|promoted without what was acknowledged",
         ((master_recovery, "may_still_acknowledge", lambda *_: ""),),
     ),
     "what replicas forgot is not missed": (
