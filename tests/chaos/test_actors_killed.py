@@ -44,6 +44,7 @@ def test_topology(watched: Watched, remembered: object) -> None:
     promise.kept(fresh, lambda: [(n, one["SecondsSinceLastSeen"]) for n, one in node.instances().items()])
 
 
+@pytest.mark.long
 def test_topology_and_gateway_at_once(watched: Watched, remembered: object) -> None:
     """No reply ever shows an empty topology."""
     node = watched.node

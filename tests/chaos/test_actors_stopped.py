@@ -34,6 +34,7 @@ def test_leader(watched: Watched) -> None:
     node.wait_said(r"supervision +leader did not answer for 5 s: ended")
 
 
+@pytest.mark.long
 def test_topology(watched: Watched) -> None:
     node = watched.node
     victim = node.actor("topology")
@@ -50,6 +51,7 @@ def test_topology(watched: Watched) -> None:
     node.wait_said(r"supervision +topology did not answer for 5 s: ended")
 
 
+@pytest.mark.long
 def test_gateway(watched: Watched) -> None:
     node = watched.node
     victim = node.actor("gateway")
@@ -59,6 +61,7 @@ def test_gateway(watched: Watched) -> None:
     node.wait_said(r"supervision +gateway:head did not answer for 5 s: ended")
 
 
+@pytest.mark.long
 def test_probe(watched: Watched) -> None:
     """The polls of the other servers go on in time meanwhile."""
     node, replica = watched.node, watched.topology.replicas[-1]

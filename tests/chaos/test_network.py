@@ -50,6 +50,7 @@ with networked() as (network, why):
 """
 
 
+@pytest.mark.long
 def test_cuts() -> None:
     """In a process of its own, which moves into the network."""
     if reason := why_none():

@@ -154,6 +154,7 @@ async def test_a_transaction_that_was_not_written_whole_was_never_acknowledged(s
     assert world.rows(promoted) == set(range(1, 9))
 
 
+@pytest.mark.long
 async def test_logs_that_cannot_be_read_end_the_recovery_or_are_passed_over(scene: Scene) -> None:
     world, nowhere = scene.world, "/no/such/directory"
     before = world.state()
@@ -165,6 +166,7 @@ async def test_logs_that_cannot_be_read_end_the_recovery_or_are_passed_over(scen
 
 
 @pytest.mark.skipif(bool(ssh_hosts.why_none()), reason=ssh_hosts.why_none())
+@pytest.mark.long
 async def test_the_files_come_from_another_host_by_ssh(scene: Scene) -> None:
     folder, port, address = scene.folder, free_port(), "127.0.0.5"
     key = ssh_hosts.make_key(folder)

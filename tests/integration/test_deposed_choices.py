@@ -76,6 +76,7 @@ async def test_what_only_the_old_master_has_is_made_harmless(
         await node.until(lambda: node.heard("it is not deposed any more"))
 
 
+@pytest.mark.long
 async def test_the_old_master_becomes_a_clone_of_the_new_one(
     make_topology: MakeTopology, tmp_path: Path
 ) -> None:

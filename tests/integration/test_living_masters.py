@@ -163,6 +163,7 @@ async def test_a_busy_master_loses_nothing_that_it_acknowledged(topology: MySQLT
     assert written <= world.rows(promoted)
 
 
+@pytest.mark.long
 async def test_a_leader_that_dies_after_the_closing_leaves_nobody_closed(topology: MySQLTopology) -> None:
     """The next term opens the master again."""
     world = World(topology)
@@ -210,6 +211,7 @@ class _Holder:
         self._client.join(10)
 
 
+@pytest.mark.long
 async def test_a_global_read_lock_is_told_apart(topology: MySQLTopology, tmp_path: Path) -> None:
     settings = {**QUICK, "ReplaceLivingMasterAfterSeconds": {"MasterWithStuckCommits": 1}}
     async with live_node(topology, tmp_path, **settings) as node:
@@ -224,6 +226,7 @@ async def test_a_global_read_lock_is_told_apart(topology: MySQLTopology, tmp_pat
         await node.until(lambda: not finding(node, "MasterWithStuckCommits"))
 
 
+@pytest.mark.long
 async def test_an_idle_master_is_none_and_is_looked_at_rarely(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:
@@ -287,6 +290,7 @@ async def test_used_up_connections_are_found_by_the_one_that_the_node_has(
         await node.until(lambda: not finding(node, "MasterWithTooManyConnections"))
 
 
+@pytest.mark.long
 async def test_a_master_without_a_free_connection_is_closed_before_it_is_replaced(
     make_topology: MakeTopology, tmp_path: Path
 ) -> None:

@@ -57,6 +57,7 @@ async def _sequence(topology: MySQLTopology, seed: int, seconds: float) -> int:
     return len(done)
 
 
+@pytest.mark.long
 async def test_a_short_random_sequence(topology: MySQLTopology) -> None:
     assert await _sequence(topology, seed=14, seconds=5) > 3
 

@@ -72,6 +72,7 @@ async def test_all_killed_at_once_lose_nothing(setup: Setup) -> None:
     assert [command for _, command in await leader.ask("commands")] == [str(number) for number in range(20)]
 
 
+@pytest.mark.long
 async def test_a_stopped_leader_may_not_act_when_it_goes_on(setup: Setup) -> None:
     leader = await setup.leader()
     term, _, _ = await leader.ask("leadership")
@@ -135,6 +136,7 @@ async def test_a_handed_over_leadership_arrives(setup: Setup) -> None:
     await setup.leader()
 
 
+@pytest.mark.long
 async def test_a_command_that_fails_is_recorded_and_the_next_is_applied(setup: Setup) -> None:
     leader = await setup.leader()
     with pytest.raises(RuntimeError, match=r"CommandFailedError.*poison cannot be applied"):
@@ -144,6 +146,7 @@ async def test_a_command_that_fails_is_recorded_and_the_next_is_applied(setup: S
     await setup.equal()
 
 
+@pytest.mark.long
 async def test_a_machine_that_cannot_work_now_leaves_nothing_out_and_does_not_lead(setup: Setup) -> None:
     leader = await setup.leader()
     await leader.ask("propose", "before")
@@ -171,9 +174,8 @@ async def test_a_machine_that_cannot_work_now_leaves_nothing_out_and_does_not_le
     await successor.start()
 
 
-@pytest.mark.parametrize(
-    "what", ["defect", *(pytest.param(one, marks=pytest.mark.long) for one in ("memory", "os"))]
-)
+@pytest.mark.parametrize("what", ["defect", "memory", "os"])
+@pytest.mark.long
 async def test_an_error_of_one_member_passes_nothing_over_there(setup: Setup, what: str) -> None:
     """It is no senseless command: others can apply it. The member says so, does not lead, and tries again."""
     leader = await setup.leader()
@@ -195,6 +197,7 @@ async def test_an_error_of_one_member_passes_nothing_over_there(setup: Setup, wh
     assert commands == ["before", "while broken", "after"]
 
 
+@pytest.mark.long
 async def test_leadership_is_not_handed_to_who_is_not_there(setup: Setup) -> None:
     leader = await setup.leader()
     held, gone = await leader.ask("leadership"), setup.others(leader)[0]
@@ -266,6 +269,7 @@ async def test_a_log_that_is_not_there_or_not_right(setup: Setup, state: str) ->
     await setup.leader()  # the vote of who lost its disk is needed, and there
 
 
+@pytest.mark.long
 async def test_a_full_disk_stops_the_member_and_freeing_space_mends_it(setup: Setup) -> None:
     leader = await setup.leader()
     await leader.ask("propose", "before")
@@ -286,6 +290,7 @@ def _size_of_journal(file: Path) -> int:
     return file.with_name(f"{file.name}-wal").stat().st_size
 
 
+@pytest.mark.long
 async def test_a_second_process_on_one_log_takes_no_part(setup: Setup, tmp_path: Path) -> None:
     first = setup.members["a"]
     order = {**first.order, "bind": ["127.0.0.1", free_port()]}
@@ -316,6 +321,7 @@ async def test_a_wrong_secret_is_not_let_in(setup: Setup) -> None:
     assert SECRET not in leader.log()
 
 
+@pytest.mark.long
 async def test_who_is_far_behind_gets_a_snapshot_in_parts(tmp_path: Path) -> None:
     """4 MB of state, more than one frame may have; heartbeats go on meanwhile: the leader stays."""
     setup = Setup(tmp_path, snapshot_every=20, keep_entries=2)

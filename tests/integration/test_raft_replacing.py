@@ -64,6 +64,7 @@ async def test_a_dead_member_is_replaced_and_nothing_stops(setup: Setup) -> None
     assert len(commands) == len(set(commands)) == 9
 
 
+@pytest.mark.long
 async def test_who_was_alone_becomes_three(tmp_path: Path) -> None:
     setup = Setup(tmp_path, names="a")
     await setup.start()
@@ -80,6 +81,7 @@ async def test_who_was_alone_becomes_three(tmp_path: Path) -> None:
         await setup.stop()
 
 
+@pytest.mark.long
 async def test_who_was_removed_and_comes_back_with_its_old_list_disturbs_nobody(setup: Setup) -> None:
     gone = setup.members.pop("c")
     await gone.kill()

@@ -109,6 +109,7 @@ async def test_rule_1_a_replica_found_with_both_threads_stopped_is_never_started
     assert all(world.rows(server) == set() for server in others)
 
 
+@pytest.mark.long
 async def test_rule_1_one_with_both_threads_stopped_and_nothing_that_others_lack_follows(
     world: World,
 ) -> None:
@@ -125,6 +126,7 @@ async def test_rule_1_one_with_both_threads_stopped_and_nothing_that_others_lack
     world.assert_sound(outcome, rows=(1, 2), stopped=[trapped])
 
 
+@pytest.mark.long
 async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_holds_as_much(
     world: World,
 ) -> None:
@@ -143,6 +145,7 @@ async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_
     assert world.writable() == [promoted]
 
 
+@pytest.mark.long
 async def test_rule_1_nobody_is_promoted_while_the_only_holder_cannot_execute_it(world: World) -> None:
     """It is not started again either: that would throw away the only copy."""
     stuck, *others = world.replicas
@@ -220,6 +223,7 @@ async def test_rule_2_what_only_one_has_that_may_not_be_promoted_goes_to_the_can
     world.assert_sound(outcome, rows=(1, 2, 3))
 
 
+@pytest.mark.long
 async def test_rule_2_the_one_that_holds_most_is_promoted(world: World) -> None:
     ahead = world.replicas[2]
     world.only_receives(ahead)
@@ -232,6 +236,7 @@ async def test_rule_2_the_one_that_holds_most_is_promoted(world: World) -> None:
     world.assert_sound(outcome, rows=(1, 2, 3))
 
 
+@pytest.mark.long
 async def test_rule_2_one_with_errant_transactions_is_not_preferred(world: World) -> None:
     errant = min(world.replicas, key=lambda server: server.key)  # which would be the first of equals
     errant.execute("SET SESSION gtid_domain_id = 7", "CREATE DATABASE its_own")
@@ -263,6 +268,7 @@ async def test_rule_2_a_history_that_the_master_did_not_know_is_unknown_and_refu
     assert world.state() == before
 
 
+@pytest.mark.long
 async def test_rule_2_one_without_log_slave_updates_is_not_promoted_and_follows(world: World) -> None:
     silent = min(world.replicas, key=lambda server: server.key)
     silent.options["log-slave-updates"] = "OFF"
@@ -278,6 +284,7 @@ async def test_rule_2_one_without_log_slave_updates_is_not_promoted_and_follows(
     world.assert_sound(outcome, rows=(1,))
 
 
+@pytest.mark.long
 async def test_rule_2_one_made_from_a_backup_follows_and_may_be_promoted(world: World) -> None:
     """Its binary log knows nothing of what came before: only its position tells, in the master's history."""
     world.write(1, 2)
@@ -321,6 +328,7 @@ async def test_rule_3_an_acknowledging_replica_that_is_not_stopped_keeps_everybo
     assert all(state_of(server)["receives"] for server in others)
 
 
+@pytest.mark.long
 async def test_rule_3_without_lossless_semi_sync_it_is_lost_and_said_to_be(world: World) -> None:
     world.master.execute("SET GLOBAL rpl_semi_sync_master_timeout = 1000")
     gone = world.replicas[1]
@@ -337,6 +345,7 @@ async def test_rule_3_without_lossless_semi_sync_it_is_lost_and_said_to_be(world
 # Rule 6 and the fences of design, "Acting"
 
 
+@pytest.mark.long
 async def test_rule_6_a_newer_term_cancels_before_the_opening(world: World) -> None:
     await world.look()
     world.master.kill()
@@ -385,6 +394,7 @@ async def test_rule_6_the_servers_own_guard_stops_what_comes_without_the_lock_or
     assert server.variable("read_only") == "1"
 
 
+@pytest.mark.long
 async def test_rule_6_a_newer_term_ends_the_older_ones_session_and_not_the_other_way_round(
     world: World,
 ) -> None:
@@ -441,6 +451,7 @@ async def test_rule_8_the_old_master_is_made_read_only_and_who_may_write_neverth
     assert user not in finding
 
 
+@pytest.mark.long
 async def test_rule_8_what_cannot_be_listed_is_said_to_be_so(world: World) -> None:
     await world.look()
     world.master.kill()
@@ -524,6 +535,7 @@ async def test_rule_11_semi_sync_is_on_before_the_new_master_is_opened(world: Wo
 # Rule 12
 
 
+@pytest.mark.long
 async def test_rule_12_an_old_master_that_is_back_with_more_is_left_the_master(world: World) -> None:
     world.write(1)
     await world.look()
@@ -576,6 +588,7 @@ def _waits_for_acknowledgement(server: MySQLServer) -> bool:
 # States, and what is shown
 
 
+@pytest.mark.long
 async def test_what_is_shown_is_what_the_reference_shows_of_mariadb(world: World) -> None:
     await world.look()
     master, replica = (instance_to_wire(world.seen[s.key]) for s in (world.master, world.replicas[0]))
@@ -620,6 +633,7 @@ async def test_what_the_states_say_is_what_the_servers_have(world: World) -> Non
         assert seen.master_server_id == world.master.port
 
 
+@pytest.mark.long
 async def test_a_replica_is_detached_once_it_has_executed_what_it_retrieved(world: World) -> None:
     replica, torn, _ = world.replicas
     torn.execute("STOP SLAVE SQL_THREAD")

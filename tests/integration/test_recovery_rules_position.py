@@ -106,6 +106,7 @@ async def test_rule_2_the_most_advanced_is_promoted_its_equals_follow_and_the_ot
     assert world.rows(follower) == {1, 2, 3, 4711}
 
 
+@pytest.mark.long
 async def test_rule_2_nobody_is_promoted_where_the_most_advanced_may_not_be(world: World) -> None:
     ahead = world.replicas[0]
     world.only_receives(ahead)
@@ -121,6 +122,7 @@ async def test_rule_2_nobody_is_promoted_where_the_most_advanced_may_not_be(worl
     assert world.writable() == []
 
 
+@pytest.mark.long
 async def test_rule_1_nobody_is_promoted_while_the_most_advanced_cannot_execute_what_it_has(
     world: World,
 ) -> None:
@@ -141,6 +143,7 @@ async def test_rule_1_nobody_is_promoted_while_the_most_advanced_cannot_execute_
     assert world.writable() == []
 
 
+@pytest.mark.long
 async def test_rule_12_an_old_master_that_is_back_is_left_the_master(world: World) -> None:
     """Without GTID nobody can tell whether it has more."""
     world.write(1)
@@ -160,6 +163,7 @@ async def test_rule_12_an_old_master_that_is_back_is_left_the_master(world: Worl
     assert world.writable() == [world.master]
 
 
+@pytest.mark.long
 async def test_a_candidate_on_which_somebody_writes_meanwhile_is_not_opened(world: World) -> None:
     """The others would begin at the wrong place of its binary log."""
     world.write(1)

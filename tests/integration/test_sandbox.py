@@ -53,6 +53,7 @@ def test_a_topology_replicates_with_gtid(make_topology: MakeTopology) -> None:
     assert len({server.variable("server_uuid") for server in topology.servers}) == 4
 
 
+@pytest.mark.long
 def test_a_killed_server_comes_back_as_it_was_configured(make_topology: MakeTopology) -> None:
     topology = make_topology(replicas=1)
     replica, account = topology.replicas[0], topology.accounts.application
@@ -69,6 +70,7 @@ def test_a_killed_server_comes_back_as_it_was_configured(make_topology: MakeTopo
     wait_until(lambda: replica.query("SHOW TABLES FROM app"), describe=replica.log_tail)
 
 
+@pytest.mark.long
 def test_a_paused_server_keeps_its_connections_and_says_nothing(stage: Stage) -> None:
     server = stage.server()
     with server.root(timeout_seconds=0.3) as connection, connection.cursor() as cursor:
@@ -83,6 +85,7 @@ def test_a_paused_server_keeps_its_connections_and_says_nothing(stage: Stage) ->
     assert not server.is_running
 
 
+@pytest.mark.long
 def test_replica_net_timeout_is_what_was_asked_for(make_topology: MakeTopology) -> None:
     topology = make_topology(replicas=1, replica_net_timeout=2)
     assert [server.variable("replica_net_timeout") for server in topology.servers] == ["2", "2"]
@@ -133,6 +136,7 @@ def test_lossless_semi_sync_is_really_on(make_topology: MakeTopology) -> None:
     assert master.status("Rpl_semi_sync_source_status") == "ON"
 
 
+@pytest.mark.long
 def test_the_semi_sync_timeout_is_at_its_maximum(stage: Stage) -> None:
     """The server takes the longest that fits its variable, cuts what is longer, and waits all the same."""
     topology = stage.topology(TopologySpec(replicas=1, semi_sync="lossless"))
@@ -176,6 +180,7 @@ def test_a_folder_too_long_for_a_socket_is_refused(mysqld: Mysqld, tmp_path: Pat
     assert not folder.exists()
 
 
+@pytest.mark.long
 def test_the_general_log_tells_who_said_what(stage: Stage) -> None:
     server = stage.server()
     start_general_log(server)

@@ -134,6 +134,7 @@ def test_up_status_down(sandbox: Command) -> None:
     assert "no sandbox is up" in complaint
 
 
+@pytest.mark.long
 def test_up_and_status_of_mariadb(sandbox: Command, mariadbd: Mysqld) -> None:
     assert "--image: only for docker" in sandbox("up", "mariadb", "--image", "x")[2]
     options = ("--replicas", "1", "--intermediate", "--no-semi-sync")
@@ -159,6 +160,7 @@ def test_a_second_sandbox_is_refused_and_the_first_left_alone(sandbox: Command) 
     assert "2 of 2 servers run" in sandbox("status")[1]
 
 
+@pytest.mark.long
 def test_down_finds_the_servers_of_a_start_that_was_killed(sandbox: Command) -> None:
     code = "import sys; from api.cli.sandbox import run; sys.exit(run(['up']))"
     with subprocess.Popen([sys.executable, "-c", code], env=sandbox._environment) as starting:

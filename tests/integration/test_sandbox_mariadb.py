@@ -22,6 +22,7 @@ def _waits_for_acknowledgement(server: MySQLServer) -> bool:
     return any("semi-sync" in str(row["State"]).lower() and row["Command"] == "Query" for row in rows)
 
 
+@pytest.mark.long
 def test_a_topology_replicates_with_gtid(make_mariadb_topology: MakeTopology) -> None:
     topology = make_mariadb_topology(replicas=2, below_last=1, semi_sync=None)
     with connect(topology.master, topology.accounts.application) as client, client.cursor() as cursor:
@@ -46,6 +47,7 @@ def test_a_topology_replicates_with_gtid(make_mariadb_topology: MakeTopology) ->
     assert {server.variable("gtid_strict_mode") for server in topology.servers} == {"1"}
 
 
+@pytest.mark.long
 def test_a_killed_server_comes_back_as_it_was_configured(make_mariadb_topology: MakeTopology) -> None:
     topology = make_mariadb_topology(replicas=1)
     replica = topology.replicas[0]
@@ -107,6 +109,7 @@ def test_lossless_semi_sync_is_really_on(make_mariadb_topology: MakeTopology) ->
     assert master.status("Rpl_semi_sync_master_status") == "ON"
 
 
+@pytest.mark.long
 def test_the_general_log_tells_who_said_what(mariadb_stage: Stage) -> None:
     server = mariadb_stage.server()
     start_general_log(server)

@@ -53,6 +53,7 @@ class TestEnding:
         assert "Traceback" not in node.said
         assert lease_of(node) == ("", 1)
 
+    @pytest.mark.long
     def test_sigterm_while_it_starts(self, make_node: MakeNode) -> None:
         node = make_node().launch()
         wait_until(lambda: any("gcs_server" in title for title in node.marked.processes().values()), 30)
@@ -338,6 +339,7 @@ def test_the_sandbox_of_mariadb_is_found(make_node: MakeNode, mariadbd: Mysqld) 
     assert_nothing_left(node)
 
 
+@pytest.mark.long
 def test_the_sandbox_is_told_to_stop_while_it_starts(make_node: MakeNode) -> None:
     node = make_node(None, "--sandbox").launch()
     wait_until(lambda: any("mysqld" in title for title in node.marked.processes().values()), 30)
@@ -346,6 +348,7 @@ def test_the_sandbox_is_told_to_stop_while_it_starts(make_node: MakeNode) -> Non
     assert_nothing_left(node)
 
 
+@pytest.mark.long
 def test_the_sandbox_dies_with_a_killed_service(make_node: MakeNode) -> None:
     node = make_node(None, "--sandbox").launch()
     wait_until(lambda: any("gcs_server" in title for title in node.marked.processes().values()), 60)

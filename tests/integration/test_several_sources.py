@@ -140,6 +140,7 @@ async def test_it_is_put_under_the_new_master_and_goes_on_with_the_other(both: B
     _assert_untouched(both, before)
 
 
+@pytest.mark.long
 async def test_it_is_moved_on_the_channel_of_its_cluster(both: Both) -> None:
     moves = Moves(both.world.topology)
     start_general_log(both.replica)
@@ -153,6 +154,7 @@ async def test_it_is_moved_on_the_channel_of_its_cluster(both: Both) -> None:
     _assert_untouched(both, before)
 
 
+@pytest.mark.long
 async def test_it_is_put_back_when_nobody_is_promoted(both: Both) -> None:
     world = both.world
     world.write(1)
@@ -172,6 +174,7 @@ async def test_it_is_put_back_when_nobody_is_promoted(both: Both) -> None:
     _assert_untouched(both, threads)
 
 
+@pytest.mark.long
 async def test_a_later_term_puts_it_back(both: Both) -> None:
     """What it needs for that is in the journal."""
     world = both.world
@@ -187,6 +190,7 @@ async def test_a_later_term_puts_it_back(both: Both) -> None:
     _assert_untouched(both, threads)
 
 
+@pytest.mark.long
 async def test_one_that_somebody_removed_meanwhile_is_left_so(both: Both) -> None:
     """There is nothing to start any more, which the servers say with an error of their own each."""
     world = both.world

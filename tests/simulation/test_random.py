@@ -13,9 +13,13 @@ from tests.simulation.changes import story_of_changes
 from tests.simulation.chaos import story
 
 _SEEDS_PER_TEST = 30
+_FIRST_SEEDS = [
+    first if first < 90 else pytest.param(first, marks=pytest.mark.long)
+    for first in range(0, 300, _SEEDS_PER_TEST)
+]
 
 
-@pytest.mark.parametrize("first", range(0, 300, _SEEDS_PER_TEST))
+@pytest.mark.parametrize("first", _FIRST_SEEDS)
 def test_no_seed_breaks_a_promise_while_members_are_changed(first: int) -> None:
     """By restarts with another configuration, half of which are undone or overtaken by a failure."""
     acknowledged = changes = 0
@@ -30,7 +34,7 @@ def test_no_seed_breaks_a_promise_while_members_are_changed(first: int) -> None:
     assert changes > _SEEDS_PER_TEST / 2, "few changes were agreed on"
 
 
-@pytest.mark.parametrize("first", range(0, 300, _SEEDS_PER_TEST))
+@pytest.mark.parametrize("first", _FIRST_SEEDS)
 def test_no_seed_breaks_a_promise(first: int) -> None:
     acknowledged = terms = 0
     for seed in range(first, first + _SEEDS_PER_TEST):
