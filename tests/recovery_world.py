@@ -183,6 +183,7 @@ class World:
 
     topology: MySQLTopology
     timing: Timing = TIMING
+    detach_lost: bool = False
     seen: dict[InstanceKey, Instance] = field(default_factory=dict)
     journal: MemoryJournal = field(default_factory=MemoryJournal)
     mandate: FakeMandate = field(default_factory=FakeMandate)
@@ -283,6 +284,7 @@ class World:
             utc_now=lambda: "2026-11-23T08:00:00Z",
             depose=depose,
             timing=self.timing,
+            detach_lost=self.detach_lost,
         )
 
     async def recover(

@@ -161,13 +161,8 @@ class Findings:
             message = f"{code}: {key}{reasons}"
             if code == _NO_PROBLEM:
                 gap = finding.semi_sync_gap if finding is not None else ""
-                if (
-                    finding is not None
-                    and finding.is_master
-                    and finding.is_read_only
-                    and not cluster.is_fragment
-                ):
-                    gap = f"it is read-only: allow writes with `orchestray -c set-writeable -i {key}`"
+                if finding is not None and finding.is_master and finding.is_read_only:
+                    gap = f"it is read-only{reasons}"
                 message = f"{key}: the failure is over, but {gap}" if gap else f"{key}: no problem any more"
                 if cluster.is_fragment and key == cluster.master_key:
                     message = f"{key} is up again, but has been replaced as the master"

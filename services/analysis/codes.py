@@ -67,6 +67,7 @@ class AnalysisCode(str, Enum):
     MISSING_PRIVILEGES = "MissingPrivilegesStructureWarning"  # ours
     SEMI_SYNC_NOT_LOSSLESS = "SemiSyncNotLosslessStructureWarning"  # ours
     WRITABLE_REPLICA = "WritableReplicaStructureWarning"  # ours
+    COMMITS_BLOCKED = "SemiSyncCommitsBlockedStructureWarning"  # ours
     LOST_REPLICA = "LostReplicaStructureWarning"  # ours
     DEPOSED_MASTER = "DeposedMasterStructureWarning"  # ours
 

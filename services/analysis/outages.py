@@ -12,7 +12,8 @@ __all__ = ["left_behind", "way_out"]
 def way_out(facts: Facts) -> str:
     """For a cluster's master whose finding is not actionable; "" if it may be taking writes as usual."""
     master = facts.instance
-    if facts.is_valid and facts.is_read_only_master:
+    is_lost = master.is_downtimed and master.downtime_reason == LOST_IN_RECOVERY
+    if facts.is_valid and facts.is_read_only_master and not is_lost and not master.master_key.is_detached:
         return (
             f"{master.key} is the master and is read-only; unless that is intended, make it writable with "
             f"`orchestray -c set-writeable -i {master.key}`"

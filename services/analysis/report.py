@@ -13,7 +13,7 @@ from services.analysis.living_masters import more_exact
 from services.analysis.outages import left_behind, way_out
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.problems import NO_PROBLEM, Problem, as_disputed, problem_of
-from services.analysis.semi_sync import semi_sync_gap
+from services.analysis.semi_sync import blocked_commits, semi_sync_gap
 from services.analysis.structure import structure_problems_of
 from services.topology.ancestry import is_unread
 from services.topology.coordinates import BinlogCoordinates
@@ -141,10 +141,15 @@ class _Gaps:
     writable: str
     deposed: str
     lost: str
+    blocked: str
 
     @property
     def texts(self) -> tuple[str, ...]:
-        return tuple(filter(None, (self.privileges, self.semi_sync, self.writable, self.deposed, self.lost)))
+        return tuple(
+            filter(
+                None, (self.privileges, self.semi_sync, self.writable, self.deposed, self.lost, self.blocked)
+            )
+        )
 
     @property
     def codes(self) -> tuple[AnalysisCode, ...]:
@@ -154,6 +159,7 @@ class _Gaps:
             (self.writable, AnalysisCode.WRITABLE_REPLICA),
             (self.deposed, AnalysisCode.DEPOSED_MASTER),
             (self.lost, AnalysisCode.LOST_REPLICA),
+            (self.blocked, AnalysisCode.COMMITS_BLOCKED),
         )
         return tuple(code for gap, code in found if gap)
 
@@ -212,6 +218,7 @@ def analyze_instances(
             semi_sync=semi_sync_gap(facts) if topology.is_live else "",
             writable=_writable_gap(instance, topology, policy),
             deposed=_deposed_gap(instance, topology, policy),
+            blocked=_blocked_gap(facts, topology),
             lost=left_behind(instance) if topology.is_live else "",
         )
         if policy.reduce_analysis_count and not gaps.codes and _is_reduced_away(facts):
@@ -265,6 +272,13 @@ def _writable_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy
         f"{instance.key} is a replica and takes writes: close it (`orchestray -c set-read-only -i "
         f"{instance.key}`), and write read_only = ON into its option file"
     )
+
+
+def _blocked_gap(facts: Facts, topology: Topology) -> str:
+    """Not for a deposed master: its commits must stay blocked."""
+    cluster = topology.cluster_of(facts.instance.key)
+    is_master = cluster is not None and not cluster.is_fragment and cluster.master_key == facts.instance.key
+    return blocked_commits(facts) if is_master and topology.is_live else ""
 
 
 def _deposed_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> str:

@@ -6,9 +6,11 @@ A cluster without any semi-sync is taken to be asynchronous on purpose.
 from __future__ import annotations
 
 from services.analysis.facts import Facts
-from services.topology.lossless import shortcomings
+from services.topology.instance import CheckOutcome
+from services.topology.lossless import shortcomings, too_few_acknowledge
+from services.topology.merging import has_lossless_settings
 
-__all__ = ["semi_sync_gap"]
+__all__ = ["blocked_commits", "semi_sync_gap"]
 
 
 def semi_sync_gap(facts: Facts) -> str:
@@ -36,3 +38,25 @@ def semi_sync_gap(facts: Facts) -> str:
         return ""
     fix = f" (fix: {'; '.join(fixes)})" if fixes else ""
     return f"a failover from {master.key} can lose committed writes: {'; '.join(gaps)}{fix}"
+
+
+def blocked_commits(facts: Facts) -> str:
+    """For a lossless master with too few semi-sync replicas; otherwise ""."""
+    master = facts.instance
+    if (
+        not facts.is_valid
+        or master.read_only
+        or not has_lossless_settings(master)
+        or not master.semi_sync_master_status
+    ):
+        return ""
+    wanted, clients = master.awaited_acknowledgements, _connected_at_most(facts)
+    return too_few_acknowledge(master.key, wanted, clients) if clients < wanted else ""
+
+
+def _connected_at_most(facts: Facts) -> int:
+    """The dump thread of a replica that is down can stay for minutes."""
+    listed = {one.server_id for one in facts.instance.registered_replicas}
+    down = [one for one in facts.replicas if one.last_check_outcome is CheckOutcome.REFUSED]
+    stale = sum(one.server_id in listed and one.semi_sync_replica_status for one in down)
+    return max(0, facts.instance.semi_sync_master_clients - stale)

@@ -36,7 +36,7 @@ from services.planning.frozen import Frozen
 from services.planning.living_master import closed_first
 from services.planning.master_recovery import plan_drain, plan_freeze, plan_last_stops, plan_promotion
 from services.planning.plan import Plan, Refusal, Step, StepKind, turning_point
-from services.planning.replanning import after_failure, is_dispensable, plan_fetch
+from services.planning.replanning import after_failure, is_dispensable, plan_fetch, plan_substitutes
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import JournalEntry, JournalPhase
@@ -242,7 +242,7 @@ class DeadMasterRecovery:
         for detail in details:  # not in the journals of earlier versions
             names = [InstanceKey(*name) for name in detail.get("names", ())]
             self._env.names.update(dict.fromkeys(names, self._failed))
-        opened = await promoted_candidate(self._env, entries, steps)
+        opened = await promoted_candidate(self._env, self._failed, entries, steps)
         if opened is None:
             begun = {entry.step_no for entry in entries if entry.phase is JournalPhase.INTENT}
             self._touched = [step for step in steps if step.number in begun]
@@ -253,7 +253,7 @@ class DeadMasterRecovery:
         await self._env.journal.note(f"{opened} was {what} before the interruption: completing the recovery")
         lost = lost_from_json(details[-1])
         outcome = await self._complete(opened, turning, rest, lost)
-        return replace(outcome, warning=await why_commits_hang(self._env, opened, steps, ""))
+        return replace(outcome, warning=await why_commits_hang(self._env, opened, steps))
 
     def _remember(self, before: Mapping[InstanceKey, Instance]) -> None:
         self._env.before.update(before)
@@ -299,9 +299,18 @@ class DeadMasterRecovery:
         return replace(
             outcome,
             errors=(*errors, *outcome.errors),
-            warning=await why_commits_hang(self._env, plan.candidate, plan.steps, plan.warning),
+            warning=await self._secure_acknowledgements(plan, outcome.lost),
             abandoned=plan.abandoned,
         )
+
+    async def _secure_acknowledgements(self, plan: Plan, lost: Mapping[InstanceKey, str]) -> str:
+        """Replace acknowledging replicas that failed to follow. Returns why commits still hang, or ""."""
+        failed = {key for key, why in lost.items() if plan.lost.get(key) != why}
+        steps = plan_substitutes(plan, failed)
+        failed |= (await self._executor.run(steps)).keys() - {plan.candidate}
+        await self._executor.flush()
+        able = {*plan.acknowledging, *(step.instance for step in steps)} - failed - {plan.candidate}
+        return await why_commits_hang(self._env, plan.candidate, plan.steps, at_most=len(able))
 
     async def _complete(
         self, successor: InstanceKey, turning: Step, rest: Sequence[Step], lost: dict[InstanceKey, str]

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
-from services.execution.relay_logs import channel_of, is_torn
+from services.execution.relay_logs import channel_of, executed_on, has_backlog
 from services.execution.source_names import source_of
 from services.mysql.connection import Row
 from services.mysql.literals import quoted_file, quoted_host
@@ -33,14 +33,14 @@ async def detach(step: Step, env: Environment) -> None:
     has_auto_position = str(channel.get("Auto_Position", 0)) == "1"
     applies = channel["Replica_SQL_Running"] == "Yes"
     if not has_auto_position or not applies:
-        _refuse_if_torn(step, channel)
+        await _refuse_backlog(step, session, channel)
     await session.act(session.dialect.stop_receiver, step=number, timeout=env.timing.stop)
     if has_auto_position:
         await session.act(by_gtid, session.dialect.start_receiver, step=number)
         return
     channel = await channel_of(session) or channel
     try:
-        _refuse_if_torn(step, channel)  # it may have received something meanwhile
+        await _refuse_backlog(step, session, channel)  # it may have received something meanwhile
     except StepFailedError:
         await session.act(session.dialect.start_receiver, step=number)
         raise
@@ -57,8 +57,8 @@ def _at_its_place(step: Step, session: ActingSession, host: str, channel: Row) -
     return session.dialect.change_position_to(host, step.source.port, quoted_file(file), position)
 
 
-def _refuse_if_torn(step: Step, channel: Row) -> None:
-    if is_torn(channel):
+async def _refuse_backlog(step: Step, session: ActingSession, channel: Row) -> None:
+    if has_backlog(session, channel, await executed_on(session)):
         raise StepFailedError(
             step, "it has not executed all that it retrieved, which detaching it would throw away"
         )

@@ -19,17 +19,19 @@ _RESUME_PATIENCE_SECONDS = 5.0
 
 
 async def promoted_candidate(
-    env: Environment, entries: Sequence[JournalEntry], steps: Sequence[Step]
+    env: Environment, failed: InstanceKey, entries: Sequence[JournalEntry], steps: Sequence[Step]
 ) -> InstanceKey | None:
     if any(entry.kind == StepKind.OPEN.value for entry in entries):
-        return await _opened_candidate(env, entries)
+        return await _opened_candidate(env, failed, entries)
     if not any(entry.kind == StepKind.DEPOSE.value for entry in entries):
         return None
     candidate = turning_point(steps).source
     return candidate if await env.is_master(candidate) else None
 
 
-async def _opened_candidate(env: Environment, entries: Sequence[JournalEntry]) -> InstanceKey | None:
+async def _opened_candidate(
+    env: Environment, failed: InstanceKey, entries: Sequence[JournalEntry]
+) -> InstanceKey | None:
     """The server that was to be opened, if it is open. One that does not answer is polled for a while."""
     opening = [entry for entry in entries if entry.kind == StepKind.OPEN.value]
     if not opening:
@@ -46,14 +48,16 @@ async def _opened_candidate(env: Environment, entries: Sequence[JournalEntry]) -
             is_closed = await session.is_read_only()
         except (ConnectError, LostError) as error:
             if loop.time() > deadline or env.forced() is not None:
-                await _unanswered(env, key, error)
+                await _unanswered(env, failed, key, error)
                 return None
             await asyncio.sleep(0.1)
         else:
             return None if is_closed else key
 
 
-async def _unanswered(env: Environment, key: InstanceKey, error: ConnectError | LostError) -> None:
+async def _unanswered(
+    env: Environment, failed: InstanceKey, key: InstanceKey, error: ConnectError | LostError
+) -> None:
     """It was about to be opened, and it is unknown whether it is open.
 
     A server that refuses connections takes no writes, and no replica replicates from this one yet: it
@@ -68,8 +72,9 @@ async def _unanswered(env: Environment, key: InstanceKey, error: ConnectError | 
             f"{text}; the failover is forced: set it read-only before clients can reach it"
         )
         return
-    await env.journal.note(
-        f"{text}; no server is promoted before it answers or is stopped, "
-        "or until force-master-failover is run with --accept-loss"
+    text += (
+        "; no server is promoted before it answers or is stopped; if its host is down, run "
+        f"`orchestray -c force-master-failover -i {failed} --accept-loss`"
     )
+    await env.journal.note(text)
     raise RecoveryInterruptedError(text)

@@ -23,6 +23,7 @@ __all__ = [
     "channel_and_executed",
     "channel_of",
     "executed_on",
+    "has_backlog",
     "is_torn",
     "keep_applier_running",
     "keep_nothing_unexecuted",
@@ -67,11 +68,9 @@ async def keep_nothing_unexecuted(
     step: Step, env: Environment, session: ActingSession, channel: Row, executed: TransactionSet
 ) -> None:
     """What it retrieved is executed by it, or contained in what the new source has executed."""
-    if session.dialect.mariadb and channel.get("Using_Gtid") == "No":
-        if is_torn(channel):
-            at, to = _places(channel)
-            raise StepFailedError(step, f"it does not use GTID, and executed up to {at} of {to} only")
-        return
+    if session.dialect.mariadb and channel.get("Using_Gtid") == "No" and is_torn(channel):
+        at, to = _places(channel)
+        raise StepFailedError(step, f"it does not use GTID, and executed up to {at} of {to} only")
     left = read_text(session, retrieved_by(channel)) - executed
     if not left:
         return
@@ -116,6 +115,11 @@ async def start_would_discard(session: ActingSession) -> str:
     if channel["Replica_IO_Running"] != "No" or channel["Replica_SQL_Running"] != "No":
         return ""
     return str(read_text(session, retrieved_by(channel)) - executed)
+
+
+def has_backlog(session: ActingSession, channel: Row, executed: TransactionSet) -> bool:
+    """After ``pin_relay_log`` the positions are equal, and only the GTIDs show what is left."""
+    return is_torn(channel) or bool(read_text(session, retrieved_by(channel)) - executed)
 
 
 def is_torn(channel: Row) -> bool:

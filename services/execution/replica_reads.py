@@ -11,8 +11,8 @@ from services.execution.environment import Environment
 from services.execution.source_names import named_as_known
 from services.mysql.errors import MySQLError
 from services.planning.frozen import Frozen, is_spared
-from services.planning.hanging_writes import hanging_writes
-from services.planning.plan import Step, StepKind
+from services.planning.hanging_writes import hanging_writes, semi_sync_of
+from services.planning.plan import Step
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
 
@@ -79,17 +79,17 @@ async def _read(env: Environment, replica: Instance) -> Instance:
 
 
 async def why_commits_hang(
-    env: Environment, master: InstanceKey, steps: Sequence[Step], predicted: str
+    env: Environment, master: InstanceKey, steps: Sequence[Step], *, at_most: int | None = None
 ) -> str:
     """Empty if the promoted server has the semi-sync clients that it waits for, or does not report them.
 
-    A prediction stands: the server may still count the connection of a dead co-master.
+    ``at_most`` replicas can acknowledge: the server may also count the connection of a dead co-master.
     """
-    semi_sync = next(
-        (one.semi_sync for one in reversed(steps) if one.kind is StepKind.SEMI_SYNC_SOURCE), None
-    )
-    warning, deadline = predicted or hanging_writes(master, semi_sync, 0), time.monotonic() + _CLIENTS_SECONDS
-    while warning and not predicted and time.monotonic() < deadline:
+    semi_sync = semi_sync_of(steps)
+    if at_most is not None and (warning := hanging_writes(master, semi_sync, at_most)):
+        return warning
+    warning, deadline = hanging_writes(master, semi_sync, 0), time.monotonic() + _CLIENTS_SECONDS
+    while warning and time.monotonic() < deadline:
         try:
             rows = await (await env.sessions.on(master)).read(_CLIENTS)
         except MySQLError:

@@ -1,11 +1,13 @@
-"""Explains which server settings limit the lossless guarantee of a cluster."""
+"""Explains which server settings limit what a failover can guarantee."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
 from services.planning.frozen import acknowledges
+from services.planning.holdings import none_of
 from services.topology.instance import Instance, ThreadState
+from services.topology.log_prefix import LogPrefix
 from services.topology.merging import has_lossless_settings
 
 __all__ = ["caveats"]
@@ -41,6 +43,11 @@ _OF_ACKNOWLEDGERS: tuple[tuple[Callable[[Instance], bool], str], ...] = (
 
 
 def caveats(master: Instance, replicas: Sequence[Instance]) -> Iterator[str]:
+    if len(replicas) > 1 and isinstance(none_of(master, replicas), LogPrefix):
+        effect = (
+            ", and without it commits on the new master may hang" if has_lossless_settings(master) else ""
+        )
+        yield f"without GTID, a replica that is behind the promoted one is lost{effect}: enable GTID"
     if not has_lossless_settings(master):
         return
     for applies, text in _OF_ACKNOWLEDGERS:

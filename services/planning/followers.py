@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from services.planning.candidates import Candidate, PromotionPolicy, Stall, is_older, why_not_follow
 from services.planning.frozen import Frozen, acknowledges
@@ -25,6 +25,7 @@ class Followers:
     lost: dict[InstanceKey, str]
     """All that will not get the new master's writes, even if they are re-pointed."""
     acknowledging: tuple[Instance, ...]
+    substitutes: tuple[Instance, ...]
     semi_sync: SemiSync | None
     """For the new master."""
 
@@ -46,11 +47,12 @@ def followers_of(
             why = _why_broken(one, chosen, failed, policy)
         if why:
             lost[one.key] = why
-    semi_sync, acknowledging = None, list[Instance]()
+    semi_sync, able, acknowledging = None, list[Instance](), list[Instance]()
     if policy.apply_promotion and failed.semi_sync_master_enabled:
         wait_count = max(1, failed.semi_sync_master_wait_count)
         own = [one for one in frozen.below if one.master_key == chosen.key and _is_receiving(one)]
-        acknowledging = _acknowledging([*(one.instance for one in repointed), *own], wait_count)
+        able = _able_to_acknowledge([*(one.instance for one in repointed), *own])
+        acknowledging = able[: max(sum(map(acknowledges, able)), wait_count)]
         # Waiting for replicas that do not exist protects nothing, unless the wait is the guarantee.
         waits = len(acknowledging) >= wait_count or (has_lossless_settings(failed) and not policy.forced)
         semi_sync = SemiSync(
@@ -59,11 +61,15 @@ def followers_of(
             timeout_ms=failed.semi_sync_master_timeout_ms,
             wait_no_replica=failed.semi_sync_master_wait_no_replica and waits,
         )
+        if not waits and chosen.instance.semi_sync_master_clients > sum(map(acknowledges, own)):
+            # It still counts the connection of a dead server, and would wait for that one.
+            semi_sync = replace(semi_sync, timeout_ms=0)
     return Followers(
         repointed=tuple(repointed),
         left=tuple(left),
         lost=with_their_replicas(lost, frozen.below),
         acknowledging=tuple(acknowledging),
+        substitutes=tuple(able[len(acknowledging) :]),
         semi_sync=semi_sync,
     )
 
@@ -129,8 +135,8 @@ def _is_receiving(replica: Instance) -> bool:
     return replica.is_last_check_valid and replica.receiver_state is ThreadState.RUNNING
 
 
-def _acknowledging(replicas: Sequence[Instance], wait_count: int) -> list[Instance]:
-    """Rule 11: those that acknowledged before, and others if these are too few.
+def _able_to_acknowledge(replicas: Sequence[Instance]) -> list[Instance]:
+    """Rule 11: those that acknowledged before come first.
 
     Semi-sync is not enabled on a replica with several sources: MySQL's plugin would use it for all its
     receivers, and those of asynchronous sources break.
@@ -145,4 +151,4 @@ def _acknowledging(replicas: Sequence[Instance], wait_count: int) -> list[Instan
         for one in replicas
         if acknowledges(one) or (one.semi_sync_available and not one.has_several_sources)
     ]
-    return sorted(able, key=preference)[: max(sum(map(acknowledges, able)), wait_count)]
+    return sorted(able, key=preference)

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from services.planning.plan import SemiSync
+from collections.abc import Sequence
+
+from services.planning.plan import SemiSync, Step
 from services.topology.keys import InstanceKey
+from services.topology.lossless import too_few_acknowledge
 from services.topology.merging import LOSSLESS_TIMEOUT_MS
 
-__all__ = ["hanging_writes"]
+__all__ = ["hanging_writes", "semi_sync_of"]
 
 
 def hanging_writes(master: InstanceKey, semi_sync: SemiSync | None, replicas: int) -> str:
@@ -15,8 +18,9 @@ def hanging_writes(master: InstanceKey, semi_sync: SemiSync | None, replicas: in
         return ""
     if not semi_sync.wait_no_replica or semi_sync.timeout_ms < LOSSLESS_TIMEOUT_MS:
         return ""
-    return (
-        f"writes on {master} will hang: its semi-sync wait count is {semi_sync.wait_count}, and "
-        f"{replicas or 'none'} of its replicas can acknowledge; add a replica, or disable semi-sync: "
-        f"`orchestray -c disable-semi-sync-master -i {master}`"
-    )
+    return too_few_acknowledge(master, semi_sync.wait_count, replicas)
+
+
+def semi_sync_of(steps: Sequence[Step]) -> SemiSync | None:
+    """The settings that the promoted server was given."""
+    return next((step.semi_sync for step in reversed(steps) if step.semi_sync is not None), None)

@@ -160,6 +160,9 @@ class Plan:
     notes: tuple[str, ...] = ()  # what an operator should know about the result
     abandoned: str = ""
     """Possibly acknowledged transactions that reachable replicas hold and the candidate does not get."""
+    acknowledging: tuple[InstanceKey, ...] = ()
+    substitutes: tuple[InstanceKey, ...] = ()
+    """Replicas that can acknowledge in place of those that fail to follow, the best first."""
     warning: str = ""
     """Why the new master will not be able to commit; also in ``notes``."""
 

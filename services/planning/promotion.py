@@ -9,7 +9,7 @@ from services.planning.candidates import Candidate, PromotionPolicy, Stall
 from services.planning.followers import Followers, followers_of, is_guaranteed
 from services.planning.frozen import Frozen, acknowledges, was_never_seen
 from services.planning.hanging_writes import hanging_writes
-from services.planning.plan import DISCARD_SURPLUS, START_APPLIER, Plan, Ranked, Step, StepKind
+from services.planning.plan import DISCARD_SURPLUS, START_APPLIER, Plan, Ranked, SemiSync, Step, StepKind
 from services.planning.ranking import Option
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
@@ -55,6 +55,8 @@ def promotion_of(
         lost=followers.lost,
         notes=tuple(filter(None, (warning, *_notes(frozen.failed, option, followers, policy)))),
         abandoned="" if is_guaranteed(frozen.failed, policy) else str(option.abandoned),
+        acknowledging=tuple(one.key for one in followers.acknowledging),
+        substitutes=tuple(one.key for one in followers.substitutes),
         warning=warning,
     )
 
@@ -200,11 +202,10 @@ def _notes(failed: Instance, option: Option, followers: Followers, policy: Promo
     for one in followers.repointed:
         if one.stall in (Stall.STOPPED, Stall.TRAPPED):
             yield f"the SQL thread of {one.key} was stopped and stays stopped"
-    if semi_sync is not None and semi_sync.wait_no_replica != failed.semi_sync_master_wait_no_replica:
-        names = NEW_NAMES if chosen.instance.semi_sync_master_new_names else OLD_NAMES
+    if restore := _relaxed_settings(failed, chosen.instance, semi_sync):
         yield (
             f"too few replicas are left to acknowledge, so {chosen.key} commits without them; once they "
-            f"are back, run SET GLOBAL {names.wait_no_replica} = ON there"
+            f"are back, run SET GLOBAL {restore} there"
         )
     if not policy.apply_promotion and failed.semi_sync_master_enabled:
         yield (
@@ -216,3 +217,13 @@ def _notes(failed: Instance, option: Option, followers: Followers, policy: Promo
             f"{failed.key} was already down at the first poll, so its semi-sync settings are unknown: "
             f"semi-sync is not enabled on {chosen.key}"
         )
+
+
+def _relaxed_settings(failed: Instance, promoted: Instance, semi_sync: SemiSync | None) -> str:
+    """The assignments that restore the failed master's settings; "" if it has them."""
+    names, found = NEW_NAMES if promoted.semi_sync_master_new_names else OLD_NAMES, []
+    if semi_sync is not None and semi_sync.wait_no_replica != failed.semi_sync_master_wait_no_replica:
+        found.append(f"{names.wait_no_replica} = ON")
+    if semi_sync is not None and semi_sync.timeout_ms != failed.semi_sync_master_timeout_ms:
+        found.append(f"{names.timeout} = {failed.semi_sync_master_timeout_ms}")
+    return ", ".join(found)

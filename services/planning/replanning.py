@@ -1,16 +1,19 @@
-"""How a recovery changes its plan when a step before the promotion fails or takes long."""
+"""How a recovery changes its plan when a step fails or takes long."""
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
+from itertools import count
 
 from services.planning.candidates import PromotionPolicy
 from services.planning.frozen import Frozen
+from services.planning.hanging_writes import semi_sync_of
 from services.planning.master_recovery import plan_promotion
 from services.planning.plan import Plan, Step, StepKind
 from services.topology.keys import InstanceKey
 
-__all__ = ["after_failure", "is_dispensable", "plan_fetch"]
+__all__ = ["after_failure", "is_dispensable", "plan_fetch", "plan_substitutes"]
 
 
 def after_failure(
@@ -58,3 +61,34 @@ def plan_fetch(frozen: Frozen, candidate: InstanceKey, surplus: str, *, number: 
         what="disable source-side semi-sync",
     )
     return Plan(cluster_id=frozen.cluster_id, failed=failed.key, candidate=candidate, steps=(off, fetch))
+
+
+def plan_substitutes(plan: Plan, failed: Collection[InstanceKey]) -> list[Step]:
+    """After a promotion: enable semi-sync on further replicas in place of those that ``failed`` to follow."""
+    semi_sync = semi_sync_of(plan.steps)
+    needed = semi_sync.wait_count - sum(key not in failed for key in plan.acknowledging) if semi_sync else 0
+    keys = [key for key in plan.substitutes if key not in failed][: max(0, needed)]
+    stages = (
+        (StepKind.SEMI_SYNC_REPLICA, keys, "1", "enable semi-sync in place of a lost replica"),
+        (StepKind.RESTART_RECEIVER, keys, "", "restart its IO thread"),
+        (
+            StepKind.RELEASE_WRITES,
+            [plan.candidate] if keys else [],
+            "",
+            "have the waiting commits acknowledged",
+        ),
+    )
+    numbers = count(plan.steps[-1].number + len(plan.lost) + len(failed) + 1)  # after the steps that detach
+    return [
+        Step(
+            number=next(numbers),
+            stage=stage,
+            kind=kind,
+            instance=key,
+            argument=argument,
+            what=what,
+            required=False,
+        )
+        for stage, (kind, instances, argument, what) in enumerate(stages, 1)
+        for key in instances
+    ]

@@ -70,7 +70,7 @@ def downtimed(finding: ReplicationAnalysis, failed: Instance | None, cluster: Cl
         return WhyNot(
             "downtime",
             "all its replicas are downtimed",
-            "end a downtime with `orchestray -c end-downtime -i REPLICA`",
+            f"end one of the downtimes, or run `orchestray -c recover -i {key}`",
         )
     is_master = cluster.id and cluster.master_key == key and not cluster.is_fragment
     if failed.downtime_reason == LOST_IN_RECOVERY and is_master:

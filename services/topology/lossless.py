@@ -10,10 +10,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from services.topology.instance import Instance
+from services.topology.keys import InstanceKey
 from services.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES
 
-__all__ = ["Shortcoming", "lossless_settings", "shortcomings"]
+__all__ = ["Shortcoming", "lossless_settings", "shortcomings", "too_few_acknowledge"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,3 +52,11 @@ def shortcomings(master: Instance) -> Iterator[Shortcoming]:
         yield Shortcoming(f"{names.wait_no_replica} is OFF", f"{put} {names.wait_no_replica} = ON")
     if not master.semi_sync_master_status:
         yield Shortcoming(f"{names.source_status.capitalize()} was OFF when it was last seen")
+
+
+def too_few_acknowledge(master: InstanceKey, wait_count: int, replicas: int) -> str:
+    return (
+        f"writes on {master} will hang: its semi-sync wait count is {wait_count}, and "
+        f"{replicas or 'none'} of its replicas can acknowledge; add a replica, or disable semi-sync: "
+        f"`orchestray -c disable-semi-sync-master -i {master}`"
+    )

@@ -31,7 +31,7 @@ def make_world(request):
     make = request.getfixturevalue(request.param)
 
     def made(**spec):
-        world = World(make(**{"replicas": 2, **spec}))
+        world = World(make(**{"replicas": 2, **spec}), detach_lost=True)
         world.create_table()
         return world
 
@@ -253,6 +253,27 @@ async def test_a_promoted_intermediate_master_gets_acknowledgements_from_its_rep
     await kill_master(world)
     assert not rehearsal(world).decided.warning
     world.assert_sound(await world.recover(), rows=(1,))
+
+
+async def test_another_replica_acknowledges_if_the_planned_one_dies(make_world):
+    world = make_world(replicas=3)
+    chosen, dies, spare = world.replicas
+    stop_acknowledging(spare)
+    world.write(1)
+    await kill_master(world)
+    waiting = []
+
+    async def die():
+        dies.kill()
+        waiting.append(
+            asyncio.ensure_future(asyncio.to_thread(chosen.execute, "INSERT INTO app.t VALUES (2)"))
+        )
+
+    world.journal.at(StepKind.REPOINT, JournalPhase.INTENT, die)
+    outcome = await world.recover(PromotionPolicy(designated=chosen.key))
+    await waiting[0]
+    assert not outcome.warning
+    world.assert_sound(outcome, rows=(1, 2), lost=[dies])
 
 
 async def test_a_partly_received_transaction_delays_nothing(make_world):

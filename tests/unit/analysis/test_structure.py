@@ -19,6 +19,7 @@ from tests.unit.analysis.stories import (
     server,
     structure,
 )
+from tests.unit.planning.stories import LOSSLESS
 
 NOT_LOGGING = {"log_replica_updates_enabled": False}
 
@@ -223,3 +224,15 @@ def test_a_replica_lost_in_a_failover_is_a_finding_until_it_replicates() -> None
     found = finding("a", server("m"), server("a", "m", CANNOT_CONNECT, lost))
     assert "LostReplicaStructureWarning" in found.structure_analysis
     assert not findings(server("m"), server("a", "m", lost))
+
+
+def test_a_detached_replica_is_not_advised_to_become_writable() -> None:
+    detached = server("a", "//m", CANNOT_CONNECT, read_only=True)
+    assert "set-writeable" not in str(findings(detached, server("b", "a")))
+
+
+def test_a_lossless_master_without_replicas_is_a_finding_with_a_command() -> None:
+    found = finding("m", server("m", "", LOSSLESS))
+    assert "SemiSyncCommitsBlockedStructureWarning" in found.structure_analysis
+    assert "`orchestray -c disable-semi-sync-master -i m:3306`" in found.reasons[-1]
+    assert not findings(server("m", "", LOSSLESS, semi_sync_master_clients=1))

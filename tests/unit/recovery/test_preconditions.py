@@ -191,7 +191,9 @@ def test_hold_down_of_a_cluster_goes_before_that_of_all(clock: Clock) -> None:
     assert checks.held_for(view_of(), view_of().findings[0]) == 0.5
 
 
-DOWNTIMED = "all its replicas are downtimed: end a downtime with `orchestray -c end-downtime -i REPLICA`"
+DOWNTIMED = (
+    "all its replicas are downtimed: end one of the downtimes, or run `orchestray -c recover -i m:3306`"
+)
 
 
 def test_what_is_downtimed_is_acted_upon_once_that_ends(clock: Clock) -> None:
