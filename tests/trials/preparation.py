@@ -61,6 +61,7 @@ class Preparation:
             case Change.FAILOVER:
                 self._fail_over(name)
             case Change.RESTART:
+                name = MASTER if name == cluster.master else name  # before these two swap their roles
                 cluster[name].restart()
             case Change.DURABILITY:
                 cluster.set_durability(self._scenario.durability)

@@ -1,0 +1,26 @@
+"""Ten fixed seeds of ``scripts/trials``, chosen to cover both flavours and each kind of duty."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.trials.running import RUN_SECONDS, run_trials
+from tests.trials.scenario import scenario_of
+from tests.trials.verdict import Outcome
+
+SEEDS = (20, 25, 6, 9, 33, 22, 16, 28, 31, 34)  # the slowest first
+
+
+@pytest.mark.alone
+@pytest.mark.timeout(RUN_SECONDS)
+@pytest.mark.usefixtures("mariadbd")
+def test_fixed_seeds(tmp_path: Path) -> None:
+    verdicts = run_trials(map(scenario_of, SEEDS), tmp_path)
+    assert {seed: one for seed, one in verdicts.items() if not one.passed} == {}
+    assert {one.outcome for one in verdicts.values()} >= {
+        Outcome.FAILED_OVER,
+        Outcome.REFUSED,
+        Outcome.STAYED,
+    }
