@@ -103,12 +103,13 @@ class Console:
         ]
 
     def reasons(self) -> str:
-        """Of the problems that the analysis reports for the cluster, those of the master last."""
+        """Of the problems that the analysis reports for the cluster, those of its master last."""
+        promoted = self._successors - {MASTER}
         found = [
-            (name == MASTER, "; ".join(one["Reasons"]))
+            ((name in promoted, name == MASTER), "; ".join(one["Reasons"]))
             for one in self.call("replication-analysis")
             if (name := self._name(one["AnalyzedInstanceKey"])) in self._cluster.servers
-            and (name == MASTER or one["Analysis"] != "NoProblem")
+            and (name in {MASTER, *promoted} or one["Analysis"] != "NoProblem")
         ]
         return "; ".join(text for _, text in sorted(found))
 

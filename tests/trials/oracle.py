@@ -1,4 +1,7 @@
-"""What must happen in a trial, derived from the fault and the servers' own state, never from the node."""
+"""What must happen in a trial, derived from the fault and the servers' own state.
+
+The node's records are used for one fact only: whether a recovery began before a restarted master was back.
+"""
 
 from __future__ import annotations
 
@@ -52,6 +55,10 @@ def expect(seen: Evidence) -> Expectation:
         return _after_promotion(seen, "the master is back, unless it was replaced")
     if scenario.fault is Fault.RESTART_READ_ONLY and not seen.recoveries:
         return Expectation(Duty.MAY_REFUSE, "the master was back, read-only, before a recovery began")
+    if _successor_is_back(seen):
+        return Expectation(
+            Duty.MAY_REFUSE, "the new master was back, read-only, before its own recovery began"
+        )
     direct = _survivors(seen, MASTER)
     eligible = eligible_replicas(seen)
     if not eligible:
@@ -61,6 +68,14 @@ def expect(seen: Evidence) -> Expectation:
     if seen.before[MASTER].lossless and (unsafe := _unsafe(seen, direct)):
         return unsafe
     return _after_promotion(seen, f"{', '.join(eligible)} can be promoted safely")
+
+
+def _successor_is_back(seen: Evidence) -> bool:
+    victim = seen.scenario.victim
+    state = seen.unaided.get(victim)
+    was_promoted = any(one.successor == victim for one in seen.recoveries)
+    was_recovered = any(one.failed == victim for one in seen.recoveries)
+    return state is not None and not state.writable and was_promoted and not was_recovered
 
 
 def eligible_replicas(seen: Evidence) -> list[str]:
