@@ -189,6 +189,7 @@ def _challenge_an_extended_lease(core: type[Raft], *, restart: bool) -> None:
     table = Table(core)
     table.elect("a", "b", "c")
     table.raft["a"].set_round_trip(0.4)
+    table.pump("a")  # it stores that it extends leases before it requests an extension
     table.beat("a", "b")
     table.burn()
     if restart:

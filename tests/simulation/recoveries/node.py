@@ -129,6 +129,7 @@ class Node:
         for server in servers:
             self._known.put(polls.template(servers, server))
         self._identity = ClusterIdentity(id=_CLUSTER, master_key=checker.master)
+        self._forced: InstanceKey | None = None
         self._open: list[_Journal] = []
         self._begin_term()
 
@@ -143,6 +144,10 @@ class Node:
     @property
     def is_free(self) -> bool:
         return self._states.of(_CLUSTER) is State.WATCHED and not self._open
+
+    @property
+    def is_working(self) -> bool:
+        return not all(task.done() for task in self._tasks)
 
     async def watch(self, delay: float = 0.0) -> None:
         await asyncio.sleep(delay)
@@ -207,8 +212,17 @@ class Node:
     def recover(self, key: InstanceKey, designated: InstanceKey, *, forced: bool) -> None:
         """On an operator's request."""
         policy = replace(promotion_policy(self._settings), designated=designated, forced=forced)
-        hold = self._states.enter(_CLUSTER, State.CONFIRMING)
-        self._start(self._recover(self._fresh_view(key), key, policy, hold))
+
+        async def requested() -> None:
+            self._forced = designated if forced else None
+            if self._open:
+                await self._complete(self._open[0], self._states.enter(_CLUSTER, State.RESUMING))
+            self._forced = None
+            if self.is_free:
+                hold = self._states.enter(_CLUSTER, State.CONFIRMING)
+                await self._recover(self._fresh_view(key), key, policy, hold)
+
+        self._start(requested())
 
     def _fresh_view(self, key: InstanceKey) -> ClusterView:
         self.poll()
@@ -384,4 +398,5 @@ class Node:
             utc_now=lambda: _UTC,
             depose=depose,
             is_master=is_master,
+            forced=lambda: self._forced,
         )

@@ -58,6 +58,7 @@ class Steps:
         self.now = now
         self._checker = checker
         self._chance = chance
+        self.unanswered_open: InstanceKey | None = None
         self.reached: set[InstanceKey] = set()
         self.actions: Mapping[StepKind, Action] = {
             StepKind.STOP_RECEIVER: self._stop_receiver,
@@ -182,7 +183,11 @@ class Steps:
         await env.depose(step.instance, step.source)
 
     async def _open(self, step: Step, _env: Environment) -> None:
-        server = await self.reach(step.instance)
+        try:
+            server = await self.reach(step.instance)
+        except ConnectError as error:
+            self.unanswered_open = step.instance if error.outcome.is_unanswered else None
+            raise
         self._checker.opens(server, self.now())
         server.read_only = False
 

@@ -103,8 +103,10 @@ class Trial(ImperfectCluster):
             return bool(commits()) and self._is_reachable(self.master) and node.is_free
 
         def may_intervene() -> bool:
-            if not node.is_free or "`orchestray" not in node.advice:
+            if "`orchestray" not in node.advice or node.is_working:
                 return False
+            if self.steps.unanswered_open is not None:  # the candidate may be writable behind a partition
+                return True
             if self.master is self.named.get(self.scenario.victim):  # it failed right after its promotion
                 return True
             if self.master is not self[MASTER]:
