@@ -192,7 +192,7 @@ def test_hold_down_of_a_cluster_goes_before_that_of_all(clock: Clock) -> None:
 
 
 DOWNTIMED = (
-    "all its replicas are downtimed: end one of the downtimes, or run `orchestray -c recover -i m:3306`"
+    "all its replicas are downtimed: end one of the downtimes, or run `orchestray -c recover -i db1:3306`"
 )
 
 
