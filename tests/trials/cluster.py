@@ -182,11 +182,11 @@ class Cluster:
         values = self._read(name)
         return State(
             source=self.name_of(values.get("source_host", "")),
-            writable=values["read_only"] == "OFF",
+            writable=values["read_only"] in (0, "OFF"),
             io_running=values.get("replica_io_running") == "Yes",
             sql_running=values.get("replica_sql_running") == "Yes",
-            acknowledges=values["rpl_semi_sync_replica_enabled"] == "ON",
-            lossless=values["rpl_semi_sync_source_enabled"] == "ON"
+            acknowledges=values["rpl_semi_sync_replica_enabled"] == 1,
+            lossless=values["rpl_semi_sync_source_enabled"] == 1
             and values["rpl_semi_sync_source_wait_point"] == "AFTER_SYNC"
             and int(values["rpl_semi_sync_source_timeout"]) >= _NO_TIMEOUT,
             delay=values.get("sql_delay", 0),
@@ -207,7 +207,7 @@ class Cluster:
             cursor.execute(
                 self.dialect("SELECT " + ", ".join(f"@@global.{one} AS {one}" for one in variables))
             )
-            values |= {key: {0: "OFF", 1: "ON"}.get(one, one) for key, one in cursor.fetchone().items()}
+            values |= cursor.fetchone()
         return {
             key.lower().replace("master", "source").replace("slave", "replica"): value
             for key, value in values.items()
