@@ -295,7 +295,9 @@ class Coordinator:
         return running
 
     def _ended(self, hold: Hold) -> None:
-        del self._running[hold.cluster]
+        task = self._running.pop(hold.cluster).task
+        if not task.cancelled() and task.exception() is None and task.result() != NO_KEY:
+            self._silent.replaced(hold.cluster)
         hold.end()
 
     async def recover_now(

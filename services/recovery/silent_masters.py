@@ -46,6 +46,11 @@ class SilentMasters:
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
 
+    def replaced(self, cluster_id: str) -> None:
+        """The cluster has a new master. Topology may never report the old one again."""
+        if cluster_id in self._silences:
+            self._silences.pop(cluster_id).is_over = True
+
     def why_not(self, view: ClusterView, key: InstanceKey) -> WhyNot | None:
         """Why this master may not be fenced or replaced yet."""
         master, silence = view.instance(key), self._silences.get(view.cluster.id)

@@ -117,6 +117,17 @@ async def test_a_replica_that_missed_the_crash_does_not_block_the_failover(
         await node.until(lambda: not node.coordinator.busy_clusters)
 
 
+async def test_a_crash_needs_no_witness_even_afterwards(
+    make_each_topology: MakeTopology, tmp_path: Path
+) -> None:
+    topology = make_each_topology(replicas=2)
+    async with live_node(topology, tmp_path) as node:
+        topology.master.kill()
+        await node.until(lambda: node.promoted_to)
+        await asyncio.sleep(3.5)  # past the limit
+        assert not node.heard("witness: ")
+
+
 async def test_two_servers_with_the_default_semi_sync_timeout_fail_over(
     make_each_topology: MakeTopology, tmp_path: Path
 ) -> None:
