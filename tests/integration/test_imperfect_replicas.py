@@ -108,6 +108,14 @@ async def test_a_stopped_sql_thread_stays_stopped(world):
     assert world.has_table(stopped)
 
 
+async def test_a_downtimed_replica_is_passed_over(world):
+    downtimed, other = sorted(world.replicas, key=lambda one: one.key)
+    world.write(1)
+    await kill_master(world)
+    world.register(downtimed, is_downtimed=True, promotion_rule="prefer")
+    assert world.assert_sound(await world.recover(), rows=(1,)) is other
+
+
 async def test_a_refusal_keeps_the_only_copy_until_its_sql_thread_is_started(world):
     stopped, _ = world.replicas
     world.only_receives(stopped)
