@@ -62,7 +62,7 @@ class Checker:
             return
         if self._is_in_fragment(server):
             raise BrokenPromiseError(f"a fragment is recovered: {failed} is a deposed master, or below one")
-        if not is_repair and now - server.ill_at > _STALE_SECONDS:
+        if not (is_repair or self.accepts_loss) and now - server.ill_at > _STALE_SECONDS:
             raise BrokenPromiseError(
                 f"{failed} is to be replaced and has worked for {now - server.ill_at:.1f} s"
             )

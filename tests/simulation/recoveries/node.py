@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, cast
 
-from services.analysis import AnalysisPolicy, ReplicationAnalysis, analyze
+from services.analysis import AnalysisPolicy, RecoveryKind, ReplicationAnalysis, analyze
 from services.config import Settings
 from services.execution.dead_master import DeadMasterRecovery, RecoveryResult
 from services.execution.environment import Environment, Sessions
@@ -244,6 +244,8 @@ class Node:
     def _consider(self, view: ClusterView) -> None:
         failing = set()
         for finding in view.findings:
+            if finding.recovery is RecoveryKind.LIVING_MASTER:
+                continue  # only reported, by default
             if finding.actionable:
                 failing.add(finding.analyzed_instance_key)
                 if replaces_master(view, finding):
