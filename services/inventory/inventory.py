@@ -22,6 +22,7 @@ from services.inventory.poll_changes import (
     privileges_message,
 )
 from services.inventory.semi_sync_tracker import SemiSyncTracker
+from services.planning.acknowledgers import after_promotion
 from services.topology.change_log import ChangeLog
 from services.topology.earlier_failover import origins_of
 from services.topology.instance import CheckOutcome, Instance, Observation, ThreadState
@@ -181,7 +182,8 @@ class Inventory(NamedInstances):
         """Show it as a master, although its last poll, from before the promotion, says otherwise."""
         known = self._instances.get(successor)
         if known is not None and known.master_key == failed:
-            self._set(as_promoted(known, self._instances.get(failed)))
+            old = self._instances.get(failed)
+            self._set(as_promoted(known, None) if old is None else after_promotion(known, old))
 
     def read(
         self, reports: Iterable[tuple[InstanceKey, Report]], *, now: float, utc: str

@@ -17,6 +17,7 @@ from services.topology.merging import has_lossless_settings
 __all__ = ["SemiSyncTracker"]
 
 _EARLY_POLLS_SECONDS = 60.0
+_NEED_POLLS = (DepartureCause.UNREACHABLE, DepartureCause.RELAY_LOG_LOST)
 
 
 class SemiSyncTracker:
@@ -112,9 +113,7 @@ def _has_lapsed(master: Instance) -> bool:
 
 
 def _is_unsettled(master: Instance) -> bool:
-    waiting = any(
-        one.cause is not DepartureCause.RECONFIGURED and not one.is_released for one in master.departures
-    )
+    waiting = any(one.cause in _NEED_POLLS and not one.is_released for one in master.departures)
     return _has_lapsed(master) or (waiting and has_lossless_settings(master))
 
 

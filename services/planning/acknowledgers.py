@@ -16,15 +16,16 @@ from services.planning.holdings import executed_by, holdings_of, none_of, number
 from services.topology.departure import NO_POSITION, Departure, DepartureCause, Position
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.instance_fields import with_fields
-from services.topology.keys import InstanceKey
+from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.log_prefix import LogPrefix
 from services.topology.lossless import shortcomings
-from services.topology.merging import has_lossless_settings
+from services.topology.merging import as_promoted, has_lossless_settings
 from services.topology.transactions import TransactionSet
 
 __all__ = [
     "Clients",
     "after_master_poll",
+    "after_promotion",
     "after_replica_poll",
     "clients_of",
     "includes",
@@ -75,12 +76,19 @@ def still_connected(master: Instance, replicas: Sequence[Instance]) -> list[Inst
     return [one for one in replicas if one.key in overdue & clients.connected and clients.may_include(one)]
 
 
-def includes(held: TransactionSet, position: Position, master: Instance) -> bool:
-    """Whether ``held`` has all that the master itself wrote up to ``position``."""
-    if not position.is_known:
-        return False
-    then = Instance(key=master.key, executed_gtid_set=position.gtids, self_coordinates=position.coordinates)
-    return not _written_by(master, executed_by(then, like=held) - held)
+def includes(held: TransactionSet, position: Position) -> bool:
+    return position.is_known and held >= _transactions(position, like=held)
+
+
+def after_promotion(as_replica: Instance, failed: Instance) -> Instance:
+    """Until its replicas have caught up, a new master may have the only copy of its predecessor's commits."""
+    master, none = as_promoted(as_replica, failed), none_of(failed, [as_replica])
+    if isinstance(none, LogPrefix) or not has_lossless_settings(failed) or not acknowledges(as_replica):
+        return master
+    bound = Position(_written_by(failed, holdings_of(failed, as_replica, none).all))
+    own = Departure(key=master.key, cause=DepartureCause.PROMOTED, since=master.seen_at, bound=bound)
+    others = (one for one in master.departures if one.key != master.key)
+    return with_fields(master, {"departures": (*others, own)})
 
 
 def after_replica_poll(master: Instance, before: Instance, after: Instance, now: float) -> Instance:
@@ -125,7 +133,9 @@ def _reconfigured(new: Departure, master: Instance, before: Instance, after: Ins
     if isinstance(none, LogPrefix):
         bound = Position(coordinates=(after if after.master_key == master.key else before).read_coordinates)
     else:
-        bound = Position(str(holdings_of(master, before, none).all | holdings_of(master, after, none).all))
+        bound = Position(
+            _written_by(master, holdings_of(master, before, none).all | holdings_of(master, after, none).all)
+        )
     return replace(new, cause=DepartureCause.RECONFIGURED, bound=bound)
 
 
@@ -147,21 +157,25 @@ def after_master_poll(master: Instance, replicas: Sequence[Instance], absent_sec
     """``master`` with the departures and the lapse that remain, given what the replicas have by now."""
     clients, keys = clients_of(master, replicas), {one.key for one in replicas}
     listed = {one.server_id for one in master.registered_replicas}
-    end = Position(master.executed, master.self_coordinates)
+    executed = executed_by(master, like=none_of(master, ()))
+    end = Position(_written_by(master, executed), master.self_coordinates)
     present = [one for one in replicas if _is_up(one) and acknowledges(one)]
     none = none_of(master, present)
     held = [holdings_of(master, one, none).all for one in present]
 
     def is_passed(position: Position) -> bool:
         needed = max(1, master.semi_sync_master_wait_count)
-        return sum(includes(one, position, master) for one in held) >= needed
+        return sum(includes(one, position) for one in held) >= needed
 
     departures = []
     for one in master.departures:
         bound = end if not one.bound.is_known and master.seen_at > one.since else one.bound
+        if one.cause is DepartureCause.PROMOTED and master.seen_at > one.since:
+            bound = Position(str(_transactions(bound, like=executed) & executed))  # less, if it was forced
         if one.cause is not DepartureCause.UNREACHABLE:
             explains_client = one.key not in keys and one.server_id in listed
-            if explains_client or not is_passed(bound):
+            is_count_stale = master.seen_at <= one.since
+            if explains_client or is_count_stale or not is_passed(bound):
                 departures.append(replace(one, bound=bound))
         elif one.key in keys:
             if one.key in clients.connected or clients.unknown:
@@ -189,13 +203,17 @@ def after_master_poll(master: Instance, replicas: Sequence[Instance], absent_sec
 def _any_has(master: Instance, replicas: Sequence[Instance], position: Position) -> bool:
     """It need not acknowledge: a failover checks the position again, on the replica that it promotes."""
     none = none_of(master, replicas)
-    return any(
-        includes(holdings_of(master, one, none).all, position, master) for one in replicas if _is_up(one)
-    )
+    return any(includes(holdings_of(master, one, none).all, position) for one in replicas if _is_up(one))
 
 
-def _written_by(master: Instance, transactions: TransactionSet) -> TransactionSet:
-    return transactions - numbered_by_others(transactions, master, ())
+def _written_by(master: Instance, transactions: TransactionSet) -> str:
+    """Only these are certain to reach its replicas: others may be errant, or purged long ago."""
+    return str(transactions - numbered_by_others(transactions, master, ()))
+
+
+def _transactions(position: Position, *, like: TransactionSet) -> TransactionSet:
+    then = Instance(key=NO_KEY, executed_gtid_set=position.gtids, self_coordinates=position.coordinates)
+    return executed_by(then, like=like)
 
 
 def _is_up(instance: Instance) -> bool:

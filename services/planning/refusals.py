@@ -86,7 +86,7 @@ def may_still_acknowledge(frozen: Frozen, candidates: Sequence[Candidate], optio
         return ""
     failed = _with_latest_departures(frozen)
     clients = clients_of(failed, (*frozen.reachable, *frozen.unreachable))
-    uncovered = [one for one in failed.departures if not includes(option.has, one.bound, failed)]
+    uncovered = [one for one in failed.departures if not includes(option.has, one.bound)]
     released = {one.key for one in failed.departures if one.is_released and one not in uncovered}
     unstopped = [
         one.key for one in frozen.unreachable if clients.may_include(one) and one.key not in released
@@ -113,6 +113,7 @@ def may_still_acknowledge(frozen: Frozen, candidates: Sequence[Candidate], optio
 
 
 _DEPARTED = {
+    DepartureCause.PROMOTED: "failed before any replica had fetched the last commits of the previous master",
     DepartureCause.RELAY_LOG_LOST: "discarded its relay log in a restart, possibly with the only copy of "
     "acknowledged transactions",
     DepartureCause.RECONFIGURED: "was just moved or reconfigured, and may have acknowledged transactions "

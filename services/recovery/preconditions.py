@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.config import Settings, cluster_matches, hold_down_milliseconds, settings_for
 from services.planning.ahead_replicas import seen_ahead
+from services.planning.co_master import for_co_master
 from services.planning.plan import Refusal
 from services.planning.rehearsal import rehearse
 from services.policies.recovery import promotion_policy
@@ -200,6 +201,9 @@ class Preconditions:
         if master is None:
             return ""
         policy = promotion_policy(self._of(view.cluster))
+        if master.is_co_master:
+            must = self._of(view.cluster).CoMasterRecoveryMustPromoteOtherCoMaster
+            policy = for_co_master(master, view.replicas_of(master.key), policy, must=must)
         planned = rehearse(view.cluster.id, master, view.replicas_of(master.key), policy)
         return str(planned.decided) if isinstance(planned.decided, Refusal) else ""
 

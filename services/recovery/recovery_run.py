@@ -445,7 +445,8 @@ class RecoveryRunner:
             with contextlib.suppress(StoreError):  # it is over, and right: this is only for people
                 await register_downtimes(
                     self._store.registrations,
-                    [key, *result.lost],
+                    # If the successor died too, downtimes on its replicas would block the next failover.
+                    [key, *(result.lost if result.verified else ())],
                     result.successor,
                     owner=self._hostname,
                     minutes=settings.MasterFailoverLostInstancesDowntimeMinutes,

@@ -27,6 +27,7 @@ class DepartureCause(str, Enum):
     UNREACHABLE = "unreachable"
     RELAY_LOG_LOST = "relay-log-lost"
     RECONFIGURED = "reconfigured"  # moved to another source, or semi-sync disabled
+    PROMOTED = "promoted"  # the master itself, for what it acknowledged to its predecessor
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -21,6 +21,7 @@ from services.inventory.known_instances import KnownInstances
 from services.inventory.poll_changes import Changes
 from services.inventory.semi_sync_tracker import SemiSyncTracker
 from services.mysql.connection import Login
+from services.planning.acknowledgers import after_promotion
 from services.planning.candidates import PromotionPolicy
 from services.planning.co_master import for_co_master
 from services.planning.frozen import indirect_replicas
@@ -35,7 +36,7 @@ from services.recovery.repair_kinds import replaces_master
 from services.topology.instance import CheckOutcome, Instance, Observation
 from services.topology.instance_fields import with_fields
 from services.topology.keys import InstanceKey
-from services.topology.merging import as_promoted, merge
+from services.topology.merging import merge
 from services.topology.records import JournalEntry
 from services.topology.tree import ClusterIdentity, TreePolicy, derive
 from tests.simulation.recoveries import polls
@@ -207,7 +208,7 @@ class Node:
     def promoted(self, old: InstanceKey, new: InstanceKey, *, deposes: bool = True) -> None:
         deposed = (self._identity.deposed | ({old} if deposes else set())) - {new}
         self._identity = replace(self._identity, master_key=new, deposed=deposed)
-        self._known.put(as_promoted(self._known.all[new], self._known.all[old]))
+        self._known.put(after_promotion(self._known.all[new], self._known.all[old]))
 
     def recover(self, key: InstanceKey, designated: InstanceKey, *, forced: bool) -> None:
         """On an operator's request."""

@@ -52,3 +52,15 @@ def test_a_seed_replays(run: Callable[[int], World]) -> None:
     one, again = ([run(seed).told for seed in range(10)] for _ in range(2))
     assert one == again
     assert max(map(len, one)) > 5
+
+
+@pytest.mark.parametrize(
+    ("seed", "outcome"),
+    [
+        pytest.param(4798, "needed a command to commit", id="the successor dies with the only copy"),
+        pytest.param(4512, "rightly refused", id="a co-master becomes eligible"),
+        pytest.param(5693, "required a failover", id="semi-sync is disabled just before"),
+    ],
+)
+def test_rare_sequences(seed: int, outcome: str) -> None:
+    assert trial(seed).outcome == outcome

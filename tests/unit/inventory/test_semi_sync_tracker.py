@@ -193,3 +193,12 @@ def test_a_lost_relay_log_is_remembered_through_a_later_outage(polls):
     polls.down("b")
     polls.replica("b", **RESTARTED | {"uptime_seconds": 60})
     assert not polls.fails_over()
+
+
+def test_a_second_failover_needs_what_only_the_first_successor_had_acknowledged(polls):
+    polls.replica("a", "m:1-5", retrieved="m:6")
+    polls.down("m")
+    polls.inventory.promoted(key("a"), key("m"))
+    behind, current = (acknowledging("b", executed, master_key=key("a")) for executed in ("m:1-5", "m:1-6"))
+    assert "the previous master" in decide(polls.known("a"), behind).reason
+    assert isinstance(decide(polls.known("a"), current), Plan)
