@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from services.execution import dead_master
+from services.execution import interrupted_promotion
 from services.execution.errors import RecoveryInterruptedError
 from services.mysql.connection import Login, Row
 from services.mysql.errors import LostError, StatementError
@@ -408,7 +408,7 @@ async def test_every_changing_statement_says_which_term_and_step_it_belongs_to(
 async def test_a_candidate_that_hangs_at_its_opening_and_wakes_gets_no_rival_and_is_none(
     make_topology: MakeTopology, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(dead_master, "_RESUME_PATIENCE_SECONDS", 0.3)
+    monkeypatch.setattr(interrupted_promotion, "_RESUME_PATIENCE_SECONDS", 0.3)
     world = World(make_topology(replicas=2))
     world.create_table()
     world.write(1)
@@ -439,7 +439,7 @@ async def test_a_candidate_that_hangs_at_its_opening_and_wakes_gets_no_rival_and
 async def test_a_candidate_that_dies_at_its_opening_counts_as_gone(
     make_topology: MakeTopology, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(dead_master, "_RESUME_PATIENCE_SECONDS", 0.3)
+    monkeypatch.setattr(interrupted_promotion, "_RESUME_PATIENCE_SECONDS", 0.3)
     world = World(make_topology(replicas=2))
     await world.look()
     chosen = world.replicas[0]
