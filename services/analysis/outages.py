@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from services.analysis.facts import Facts
-from services.topology.instance import Instance
+from services.topology.instance import Instance, ThreadState
 from services.topology.tree import LOST_IN_RECOVERY
 
 __all__ = ["left_behind", "way_out"]
@@ -20,11 +20,12 @@ def way_out(facts: Facts) -> str:
         )
     if facts.is_valid or master.last_check_outcome.is_answer or master.maintenance or not facts.count_valid:
         return ""
-    command = f"orchestray -c force-master-failover -i {master.key}"
-    return (
-        f"if {master.key} is really down, fail over with `{command}`; if that is refused, "
-        f"`{command} --accept-loss` fails over even if transactions are lost"
+    is_connected = any(
+        one.is_last_check_valid and one.receiver_state is ThreadState.RUNNING for one in facts.replicas
     )
+    if is_connected and not master.last_check_outcome.is_unanswered:
+        return ""  # the first milliseconds of every crash
+    return f"if it is really down, run `orchestray -c force-master-failover -i {master.key}`"
 
 
 def left_behind(replica: Instance) -> str:

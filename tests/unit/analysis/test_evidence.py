@@ -111,7 +111,7 @@ def test_a_receiver_that_receives_means_alive_though_its_applier_is_stopped() ->
     entry = finding("m", *servers)
     assert entry.analysis.value == "DeadMaster"
     assert not entry.actionable
-    assert entry.reasons[-2] == "not acted upon: b:3306 still receives"
+    assert entry.reasons[-1] == "not acted upon: b:3306 still receives"
 
 
 def test_a_failed_witness_stands_for_receivers_that_still_believe() -> None:

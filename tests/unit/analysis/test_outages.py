@@ -46,8 +46,10 @@ def test_a_dead_master_is_actionable_whatever_its_replicas_are_like(source: str,
 
 @pytest.mark.parametrize("replica", [{}, RECEIVER_STOPPED, APPLIER_STOPPED])
 def test_a_dead_master_without_evidence_names_the_forced_failover(replica: dict[str, Any]) -> None:
-    entry = finding("m", server("m", "", LOST), server("a", "m", replica))
-    assert "`orchestray -c force-master-failover -i m:3306 --accept-loss`" in entry.reasons[-1]
+    entry = finding(
+        "m", server("m", "", LOST, last_check_outcome=CheckOutcome.SILENT), server("a", "m", replica)
+    )
+    assert "`orchestray -c force-master-failover -i m:3306`" in entry.reasons[-1]
 
 
 @pytest.mark.parametrize("source", ["", "z"], ids=["master", "co-master"])

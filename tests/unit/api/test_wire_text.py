@@ -19,6 +19,7 @@ from api.wire.json_writer import JsonWriter
 from services.topology.channel import Channel, ChannelTls
 from services.topology.commit_wait import CommitWait, WaitCause
 from services.topology.coordinates import BinlogCoordinates
+from services.topology.departure import Departure, Position
 from services.topology.instance import CheckOutcome, Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.reported_replica import ReportedReplica
@@ -47,6 +48,8 @@ _BY_TYPE: dict[object, st.SearchStrategy[object]] = {
     tuple[ReportedReplica, ...]: st.lists(
         st.builds(ReportedReplica, hostname=_TEXTS, server_uuid=_TEXTS), max_size=2
     ).map(tuple),
+    Position: st.builds(Position, _TEXTS),
+    tuple[Departure, ...]: st.lists(st.builds(Departure, key=_KEYS), max_size=2).map(tuple),
     ThreadState: st.sampled_from(ThreadState),
     CheckOutcome: st.sampled_from(CheckOutcome),
     CommitWait | None: st.none() | st.builds(CommitWait, st.sampled_from(WaitCause), _WHOLE, _WHOLE),
