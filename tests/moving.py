@@ -33,7 +33,7 @@ from services.topology.merging import merge
 from services.topology.replication_checks import ReplicationPolicy
 from services.topology.tree import TreePolicy, derive
 from tests.recovery_world import TIMING, FakeMandate, World, side_by_side
-from tests.servers import short_directory, wait_until
+from tests.servers import server_directory, wait_until
 
 __all__ = ["NAMES", "Moves", "ready_servers", "without_gtid"]
 
@@ -60,7 +60,7 @@ def without_gtid(program: Mysqld) -> Mysqld:
 @contextmanager
 def ready_servers(mysqld: Mysqld, spec: TopologySpec) -> Iterator[MySQLTopology]:
     """One topology for the tests of a module; see ``Moves.fresh``."""
-    topology = MySQLTopology(mysqld, short_directory(), spec, die_with_parent=True)
+    topology = MySQLTopology(mysqld, server_directory(), spec, die_with_parent=True)
     try:
         yield topology.start()
     finally:

@@ -30,7 +30,7 @@ from services.topology.instance import CheckOutcome, Instance, Observation
 from services.topology.keys import InstanceKey
 from services.topology.merging import merge
 from services.topology.records import JournalEntry, JournalPhase
-from tests.servers import short_directory, wait_until
+from tests.servers import server_directory, wait_until
 
 __all__ = ["FakeMandate", "MemoryJournal", "Shared", "World", "login_of", "side_by_side"]
 
@@ -126,7 +126,7 @@ class Shared:
                 print(f"the topology could not be put back, making a new one: {error!r}")
                 self.stop()
         if self._topology is None:
-            made = MySQLTopology(self._mysqld, short_directory(), self._spec, die_with_parent=True)
+            made = MySQLTopology(self._mysqld, server_directory(), self._spec, die_with_parent=True)
             self._topology = made.start()
         return self._topology
 

@@ -33,6 +33,7 @@ __all__ = [
     "connect",
     "general_log",
     "remove_folders_of_killed_runs",
+    "server_directory",
     "short_directory",
     "start_general_log",
     "wait_until",
@@ -41,6 +42,8 @@ __all__ = [
 
 T = TypeVar("T")
 _PAUSE_SECONDS = 0.02
+_MEMORY = Path("/dev/shm")
+_MEMORY_NEEDED = 6 * 2**30
 _FOLDER_PREFIX = "orc-"
 
 
@@ -92,9 +95,17 @@ def short_directory() -> Path:
     return new_folder(f"{_FOLDER_PREFIX}{os.getpid()}-")
 
 
+def server_directory() -> Path:
+    """As ``short_directory``, but in memory if there is room: servers start and commit much faster there."""
+    if not os.access(_MEMORY, os.W_OK) or shutil.disk_usage(_MEMORY).free < _MEMORY_NEEDED:
+        return short_directory()
+    return Path(tempfile.mkdtemp(prefix=f"{_FOLDER_PREFIX}{os.getpid()}-", dir=_MEMORY))
+
+
 def remove_folders_of_killed_runs() -> None:
     """Their servers died with them."""
-    for folder in Path(tempfile.gettempdir()).glob(f"{_FOLDER_PREFIX}*-*"):
+    pattern = f"{_FOLDER_PREFIX}*-*"
+    for folder in (*Path(tempfile.gettempdir()).glob(pattern), *_MEMORY.glob(pattern)):
         pid = folder.name.removeprefix(_FOLDER_PREFIX).partition("-")[0]
         if pid.isdigit() and not Path(f"/proc/{pid}").exists():
             shutil.rmtree(folder, ignore_errors=True)
@@ -109,13 +120,13 @@ class Stage:
         self._endings = ExitStack()
 
     def topology(self, spec: TopologySpec) -> MySQLTopology:
-        topology = MySQLTopology(self._mysqld, short_directory(), spec, die_with_parent=True)
+        topology = MySQLTopology(self._mysqld, server_directory(), spec, die_with_parent=True)
         self._logs.append(topology.error_logs)
         self._endings.callback(topology.stop)
         return topology.start()
 
     def server(self, options: Options | None = None) -> StandaloneServer:
-        folder = short_directory()
+        folder = server_directory()
         self._endings.callback(shutil.rmtree, folder, ignore_errors=True)
         server = StandaloneServer(self._mysqld, folder / "server", options)
         self._logs.append(lambda: f"--- {server.key}\n{server.log_tail()}")

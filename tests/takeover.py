@@ -35,7 +35,7 @@ from tests.documented_haproxy import HAProxy
 from tests.node import START_SECONDS, Node
 from tests.pairs import Pair
 from tests.seats import Seats
-from tests.servers import Stage, short_directory, wait_until
+from tests.servers import Stage, server_directory, wait_until
 from tests.synchronous import SETUPS, Setup, opened_setup, why_none
 
 __all__ = ["acting", "nodes_on", "take_over"]
@@ -60,7 +60,7 @@ class Shared:
 @contextmanager
 def opened_shared(name: str) -> Iterator[Shared]:
     """It runs within the block. ``name`` is one of SHARED."""
-    folder = short_directory()
+    folder = server_directory()
     with ExitStack() as endings:
         endings.callback(shutil.rmtree, folder, ignore_errors=True)
         if name == "sqlite":
@@ -116,7 +116,7 @@ def nodes_on(
     with ExitStack() as endings:
         nodes = []
         for number in range(SIZE):
-            folder = short_directory()
+            folder = server_directory()
             endings.callback(shutil.rmtree, folder, ignore_errors=True)
             node = Node(folder, {**settings_of(setup, number), **settings[number]})
             node.configure(NodeDirectory=str(folder / "node"))
@@ -198,7 +198,7 @@ def rounds_of_nodes(setup: Setup | Shared) -> Iterator[Round]:
 def rounds_alone(victim: str) -> Iterator[Round]:
     """Each kills the Leader of the only node, or the node itself. ``victim`` is one of ALONE."""
     with opened_shared("sqlite") as shared, ExitStack() as endings:
-        folder = short_directory()
+        folder = server_directory()
         endings.callback(shutil.rmtree, folder, ignore_errors=True)
         node = Node(folder, shared.settings)
         endings.callback(node.destroy)
@@ -224,7 +224,7 @@ def rounds_alone(victim: str) -> Iterator[Round]:
 
 @contextmanager
 def rounds_of_seats(setup: Setup) -> Iterator[Round]:
-    folder = short_directory()
+    folder = server_directory()
     seats = Seats(setup.backend(0), folder, length=LENGTH, renew=RENEW)
     with ExitStack() as endings:
         endings.callback(shutil.rmtree, folder, ignore_errors=True)
