@@ -9,6 +9,7 @@ when one of those ends, it ends too.
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import json
 import os
@@ -61,8 +62,16 @@ def _main(options: Options) -> None:
             serve(listener, os.getppid())
             return
     processes = _start_ray(options)
-    os.closerange(3, os.sysconf("SC_OPEN_MAX"))
+    _close_on_exec()
     os.execv(sys.executable, [sys.executable, "-I", "-S", wait.__file__, *map(str, processes)])
+
+
+def _close_on_exec() -> None:
+    """Not before: gRPC's threads still run, and abort the process if their descriptors are closed."""
+    for descriptor in map(int, os.listdir("/proc/self/fd")):
+        if descriptor > 2:
+            with contextlib.suppress(OSError):
+                os.set_inheritable(descriptor, False)
 
 
 def _start_ray(options: Options) -> list[int]:
