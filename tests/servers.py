@@ -96,7 +96,7 @@ def short_directory() -> Path:
 
 
 def server_directory() -> Path:
-    """As ``short_directory``, but in memory if there is room: servers start and commit much faster there."""
+    """As ``short_directory``, but in memory if there is room: servers start and commit faster there."""
     if not os.access(_MEMORY, os.W_OK) or shutil.disk_usage(_MEMORY).free < _MEMORY_NEEDED:
         return short_directory()
     return Path(tempfile.mkdtemp(prefix=f"{_FOLDER_PREFIX}{os.getpid()}-", dir=_MEMORY))

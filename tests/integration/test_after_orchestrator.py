@@ -70,6 +70,7 @@ def test_it_watches_what_orchestrator_watched(backend: str, stage: Stage, make_n
     node.wait_instances(topology.servers)
 
 
+@pytest.mark.long
 def test_import_into_a_node_that_has_looked_on(mariadb_stage: Stage, make_node: MakeNode) -> None:
     """With raft, so that it all goes through the log."""
     topology = mariadb_stage.topology(TopologySpec(replicas=1))

@@ -13,6 +13,7 @@ from tests.servers import Stage, wait_until
 pytestmark = pytest.mark.timeout(240)
 
 
+@pytest.mark.long
 def test_it_is_reported_once_and_by_its_key(stage: Stage, make_node: MakeNode) -> None:
     topology = stage.topology(TopologySpec(replicas=1))
     query = "SELECT alias FROM no_such_database.clusters"

@@ -157,6 +157,7 @@ def _is_survived(scene: Scene, ends_at: str, when: str, *, restarts: bool = Fals
     scene.assert_rejoined(report)
 
 
+@pytest.mark.long
 def test_where_it_changes_the_old_master(scene: Scene) -> None:
     for when in ("before", "after"):
         _is_survived(scene, "statement:CHANGE ", when)

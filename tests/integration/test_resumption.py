@@ -242,6 +242,7 @@ def test_what_was_lost_is_still_said_to_be_lost(scene: Scene) -> None:
     assert any(f"{gone.key} is lost" in line for line in said)
 
 
+@pytest.mark.long
 def test_a_leader_that_was_stopped_finds_another_at_work_and_does_nothing(scene: Scene) -> None:
     """SIGSTOP between the last check and the opening; the lease runs out, another node completes, SIGCONT."""
     with scene.start(

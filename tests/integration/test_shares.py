@@ -93,6 +93,7 @@ def polls(server: MySQLServer) -> int:
     return int(server.status("Com_select"))
 
 
+@pytest.mark.long
 def test_a_probe_that_missed_its_share_has_it_within_three_intervals(
     mariadbd: Mysqld, make_node: MakeNode
 ) -> None:
