@@ -31,6 +31,7 @@ from services.execution.relay_logs import (
     retrieved_by,
     start_would_discard,
 )
+from services.execution.retrieved import why_not_retrieved_again
 from services.execution.source_names import source_of
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError
@@ -130,7 +131,9 @@ async def _go_back(step: Step, env: Environment, before: _Before, error: Excepti
             await session.act(stop, change, step=number, timeout=timeout)
         if before.receives and before.applies:
             await session.act(dialect.start_replica, step=number, timeout=timeout)
-        elif before.receives and not await start_would_discard(session):
+        elif before.receives and not (
+            await start_would_discard(session) and await why_not_retrieved_again(env, session)
+        ):
             await session.act(dialect.start_receiver, step=number, timeout=timeout)
     except MySQLError as second:
         there = f"{before.host}:{before.port}"

@@ -11,10 +11,11 @@ import pymysql
 import pytest
 
 from services.execution.dead_master import DeadMasterRecovery
+from services.execution.executor import Executor
 from services.mysql.dialect import dialect_for, modern_columns
 from services.mysql.poll import PolledServer
 from services.planning.candidates import PromotionPolicy
-from services.planning.plan import StepKind
+from services.planning.plan import Step, StepKind
 from services.planning.rehearsal import rehearse
 from services.topology.records import JournalPhase
 from tests.recovery_world import World, follows, login_of
@@ -195,6 +196,15 @@ async def test_a_relay_log_that_the_new_master_has_purged_is_kept(world, is_seen
         return len(fresh.query("SHOW BINARY LOGS")) == 1
 
     wait_until(purge)
+    env, move = (
+        world.environment(),
+        Step(number=1, stage=1, kind=StepKind.MOVE, instance=slow.key, source=fresh.key, required=False),
+    )
+    assert "has purged" in (await Executor(env).run([move]))[slow.key]
+    await env.sessions.close()
+    wait_until(lambda: channel(slow)["Replica_IO_Running"] == "Yes", describe="a refused move is undone")
+    world.write(3)
+    await_received(world, slow, fresh)
     if is_seen:
         await world.look()
         assert "error 1236" in rehearsal(world).decided.lost[slow.key]
@@ -203,7 +213,7 @@ async def test_a_relay_log_that_the_new_master_has_purged_is_kept(world, is_seen
     assert "has purged" in outcome.lost[slow.key]
     assert "will hang" in outcome.warning
     slow.execute("START REPLICA SQL_THREAD")
-    wait_until(lambda: world.rows(slow) == {1, 2})
+    wait_until(lambda: world.rows(slow) == {1, 2, 3})
 
 
 async def test_a_replica_under_a_backup_lock_follows_and_acknowledges(world):
