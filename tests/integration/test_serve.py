@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from services.host.ports import free_port
+from services.host.ports import free_port, is_free
 from services.sandbox.binaries import Mysqld
 from tests.integration.conftest import MakeNode
 from tests.node import Node
@@ -26,8 +26,8 @@ RAY_DEATH_SECONDS = 5
 
 def assert_nothing_left(node: Node, seconds: float = GONE_SECONDS) -> None:
     wait_until(lambda: not node.marked.processes(), seconds, node.marked.processes)
-    with socket.create_server(("127.0.0.1", node.port)):
-        pass  # the port is free again
+    # A dying process loses its environment before its last thread has closed the sockets.
+    wait_until(lambda: is_free(node.port), 2, "the port is free again")
 
 
 def lease_of(node: Node) -> tuple[str, int]:
