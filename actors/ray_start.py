@@ -58,9 +58,8 @@ def _prevent_outside_contact(parameters: Any) -> None:
     start = services.start_ray_process
 
     def start_wrapped(words: list[str], process_type: str, *arguments: Any, **named: Any) -> Any:
-        if (
-            process_type == ray_constants.PROCESS_TYPE_DASHBOARD
-        ):  # started even with --include-dashboard=false
+        # Ray starts this process even with --include-dashboard=false.
+        if process_type == ray_constants.PROCESS_TYPE_DASHBOARD:
             script = [Path(word).name for word in words].index("dashboard.py")
             words = [*words[:script], dashboard.__file__, *words[script:]]
         words = [word.replace(_AGENT_OPTION, local_agent) for word in words]

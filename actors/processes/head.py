@@ -67,7 +67,7 @@ def _main(options: Options) -> None:
 
 
 def _close_on_exec() -> None:
-    """Not before: gRPC's threads still run, and abort the process if their descriptors are closed."""
+    """Closing the descriptors now would make gRPC's threads, which still run, abort the process."""
     for descriptor in map(int, os.listdir("/proc/self/fd")):
         if descriptor > 2:
             with contextlib.suppress(OSError):

@@ -64,16 +64,16 @@ async def _unanswered(
     counts as one more dead server. One that hangs may wake up open: nothing is done before it answers.
     """
     if error.outcome is CheckOutcome.REFUSED:
-        await env.journal.note(f"{key} was about to be opened and refuses connections now: {error}")
+        await env.journal.note(f"{key} was about to be made writable and refuses connections now: {error}")
         return
-    text = f"{key} was about to be opened, and whether it is open is unknown: {error}"
+    text = f"{key} became unreachable during its promotion, and may already be writable: {error}"
     if env.forced() is not None:
         await env.journal.note(
             f"{text}; the failover is forced: set it read-only before clients can reach it"
         )
         return
     text += (
-        "; no server is promoted before it answers or is stopped; if its host is down, run "
+        "; no server is promoted until it is reachable or stopped; if its host is down, run "
         f"`orchestray -c force-master-failover -i {failed} --accept-loss`"
     )
     await env.journal.note(text)

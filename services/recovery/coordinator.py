@@ -474,13 +474,16 @@ class Coordinator:
             hold = self._states.enter(cluster_id, State.RESUMING)
             task = asyncio.ensure_future(self._resume(found.recovery.uid))
             self._running[cluster_id] = _Running(task, None)
-            task.add_done_callback(partial(self._resumed, hold))
+            task.add_done_callback(partial(self._resumed, found, hold))
 
-    def _resumed(self, hold: Hold, task: asyncio.Task[InstanceKey]) -> None:
+    def _resumed(self, found: OpenRecovery, hold: Hold, task: asyncio.Task[InstanceKey]) -> None:
         self._ended(hold)
         if not task.cancelled() and task.exception() is not None:
             self._preconditions.failed(hold.cluster, str(task.exception()))
             _log.warning("recovery not resumed", cluster=hold.cluster, reason=str(task.exception()))
+            entry = found.recovery.analysis_entry
+            text = f"the recovery of {entry.analyzed_instance_key} cannot continue yet: {task.exception()}"
+            self._observer.event("blocked", text, entry.analyzed_instance_key, entry.cluster_name)
 
     async def _resume(self, uid: str) -> InstanceKey:
         # Read again, now that nothing else can begin in this cluster: the recovery may have been completed

@@ -69,7 +69,7 @@ class StaleDumpThreads:
             outcome = (
                 "killed its dump thread"
                 if threads
-                else "its dump thread cannot be identified, so KILL it by hand"
+                else f"find its Binlog Dump thread in SHOW PROCESSLIST on {master}, and KILL it"
             )
         message = (
             f"{names} is unreachable but still connected to {master}, which blocks a failover: {outcome}"

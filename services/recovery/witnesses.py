@@ -124,9 +124,8 @@ class Witnesses:
     async def _recorded(self, cluster_id: str, session: ActingSession) -> AsyncIterator[int]:
         """Yields the replica's own timeout. If the body fails, the record stays for `restore`."""
         key = session.key
-        name = (
-            f"{cluster_id}/{zlib.crc32(str(key).encode()):08x}"  # a host name may be too long for the store
-        )
+        # A host name may be too long for the store.
+        name = f"{cluster_id}/{zlib.crc32(str(key).encode()):08x}"
         (row,) = await session.read(f"SELECT @@global.{session.dialect.net_timeout} AS seconds")
         net_timeout = self._net_timeouts.get(key, int(row["seconds"]))
         await self._store.witnesses.begin(name, key, net_timeout, term=self._current_mandate().term)

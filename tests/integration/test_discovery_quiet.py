@@ -80,7 +80,6 @@ def test_healthy_servers_are_discovered_without_a_finding(
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("time_over", range(10))
-@pytest.mark.long
 def test_healthy_servers_are_discovered_without_a_finding_each_time(
     make_node: MakeNode, topologies: list[MySQLTopology], tmp_path: Path, time_over: int
 ) -> None:

@@ -424,7 +424,7 @@ async def test_a_candidate_that_hangs_at_its_opening_and_wakes_gets_no_rival_and
     world.journal.at(StepKind.OPEN, JournalPhase.INTENT, hang)
     with pytest.raises(RecoveryInterruptedError, match=r"whether .* is open is unknown"):
         await world.recover()
-    with pytest.raises(RecoveryInterruptedError, match="whether it is open is unknown"):
+    with pytest.raises(RecoveryInterruptedError, match="may already be writable"):
         await world.resume(FakeMandate(term=8))
     assert world.replicas[1].variable("read_only") == "1", "it may wake up open: there is no second one"
     chosen.resume()

@@ -1,7 +1,7 @@
 """Stores and raft logs written by released versions open whole, and give the API replies of then.
 
-``tests/data/released/COMMIT`` holds what that commit wrote: the store of a node with replies of its API, and
-the log of a raft member after every kind of change, with its snapshot and the agreed state as JSON.
+``tests/data/released/COMMIT`` holds what that commit wrote: the store of a node with replies of its API.
+291b2ca also has the log of a raft member after every kind of change, its snapshot and the state as JSON.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from services.inventory.inventory import Inventory
 from services.inventory.policy import InventoryPolicy
 from services.inventory.store_sync import StoreSync
 from services.raft.storage import Storage
+from services.recovery.explanation import record_from, replay
 from services.replicated_store.snapshot import dump
 from services.replicated_store.state_machine import StoreMachine
 from services.store.recoveries import RecoveryFilter
@@ -29,6 +30,7 @@ from services.store.store import Store
 
 RELEASED = Path(__file__).parents[2] / "data" / "released" / "291b2ca"
 THEN = "2026-12-17T19:52:45Z"
+WRITTEN_AT = {"291b2ca": THEN, "77a7177": "2026-12-25T06:17:23Z"}
 OF_THE_LAST_POLL = {
     *("Uptime", "LastSeenTimestamp", "IsLastCheckValid", "IsUpToDate", "IsRecentlyChecked"),
     *("SecondsSinceLastSeen", "ElapsedDowntime", "Problems", "LastDiscoveryLatency", "LastIOError"),
@@ -38,8 +40,8 @@ OF_THE_LAST_POLL = {
 """Fields that the store does not keep, or that changed between the reply and the last write."""
 
 
-def reply(name: str) -> Any:
-    return json.loads((RELEASED / f"{name}.json").read_text())
+def reply(name: str, release: str = RELEASED.name) -> Any:
+    return json.loads((RELEASED.with_name(release) / f"{name}.json").read_text())
 
 
 def common(then: Any, now: Any) -> Any:
@@ -50,21 +52,22 @@ def common(then: Any, now: Any) -> Any:
 
 
 @pytest.fixture
-async def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Store]:
-    monkeypatch.setattr(store_sync, "utc_now", lambda: THEN)  # what was registered has expired since
+async def store(release: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Store]:
+    monkeypatch.setattr(store_sync, "utc_now", lambda: WRITTEN_AT[release])  # registrations expire
     file = tmp_path / "orchestray.db"
-    file.write_bytes(gzip.decompress((RELEASED / "orchestray.db.gz").read_bytes()))
+    file.write_bytes(gzip.decompress((RELEASED.with_name(release) / "orchestray.db.gz").read_bytes()))
     opened = await Store.open(file)
     yield opened
     await opened.close()
 
 
-async def test_the_topology_of_a_released_store_is_the_same(store: Store) -> None:
+@pytest.mark.parametrize("release", WRITTEN_AT)
+async def test_the_topology_of_a_released_store_is_the_same(store: Store, release: str) -> None:
     inventory = Inventory(InventoryPolicy())
     await StoreSync(store, inventory, lambda *_: None).load()
     instances = inventory.topology(time.monotonic()).instances.values()
     now = {str(one.key): json.loads(json.dumps(instance_to_wire(one))) for one in instances}
-    then = reply("all-instances")
+    then = reply("all-instances", release)
     assert len(now) == len(then) == 4
     for before in then:
         after = now[f"{before['Key']['Hostname']}:{before['Key']['Port']}"]
@@ -72,6 +75,7 @@ async def test_the_topology_of_a_released_store_is_the_same(store: Store) -> Non
         assert common(kept, after) == kept
 
 
+@pytest.mark.parametrize("release", ["291b2ca"])
 async def test_its_recoveries_registrations_and_audit_are_the_same(store: Store) -> None:
     found = await store.recoveries.page(RecoveryFilter(), now=THEN)
     (then,), (one,) = reply("audit-recovery"), found
@@ -86,6 +90,18 @@ async def test_its_recoveries_registrations_and_audit_are_the_same(store: Store)
     assert [one.alias for one in await store.clusters.load()] == ["compat-alias", "", ""]
     assert len(await store.clusters.deposed_masters()) == 1
     assert len(await store.detections.page(now=THEN)) == 1
+
+
+@pytest.mark.parametrize("release", ["77a7177"])
+async def test_a_released_recovery_record_is_read_and_replayed(store: Store, release: str) -> None:
+    (then,) = reply("audit-recovery", release)
+    (recovery,) = await store.recoveries.page(RecoveryFilter(), now=WRITTEN_AT[release])
+    assert common(then, json.loads(json.dumps(recovery_to_wire(recovery)))) == then
+    (decision,) = record_from(await store.journal.entries(recovery.uid)).decisions
+    assert decision.candidate == recovery.successor_key
+    # That release promoted a downtimed replica, which is passed over here.
+    assert [one.key for one in decision.frozen.reachable if one.is_downtimed] == [decision.candidate]
+    assert replay(decision)[1] == "then: 127.0.0.1:16836 is promoted; now: 127.0.0.1:28865 is promoted"
 
 
 def as_of_then(dumped: dict[str, Any]) -> dict[str, Any]:

@@ -1,0 +1,92 @@
+"""When a whole node does not recover by itself, the command that it names ends the outage."""
+
+from __future__ import annotations
+
+import os
+import re
+
+import pytest
+
+from tests.node import orchestray, settings_of
+from tests.servers import wait_until
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+
+
+@pytest.fixture
+def topology(make_each_topology):
+    return make_each_topology(replicas=2, semi_sync=None)
+
+
+@pytest.fixture
+def start_node(make_node, topology):
+    def start(**settings):
+        node = make_node(settings_of(topology.accounts.orchestray, topology.master, **settings)).start()
+        node.wait_settled(topology.master, topology.replicas, 90)
+        return node
+
+    return start
+
+
+def advice(node, after):
+    return node.wait_said(rf"{re.escape(after)}[^`\n]*`orchestray ([^`]+)`", 40)[1].split()
+
+
+def run(node, words):
+    done = orchestray(*words, environment={**os.environ, "ORCHESTRATOR_API": f"{node.url}/api"})
+    assert done.returncode == 0, done.stderr + node.said
+
+
+def assert_one_commits(servers):
+    (writable,) = (one for one in servers if one.variable("read_only") == "0")
+    writable.execute("CREATE DATABASE committed")
+
+
+def test_all_io_threads_were_stopped(topology, start_node):
+    node = start_node()
+    for replica in topology.replicas:
+        replica.execute("STOP REPLICA IO_THREAD")
+    topology.master.kill()
+    run(node, advice(node, "if it is really down"))
+    assert_one_commits(topology.replicas)
+
+
+def test_the_replica_of_an_intermediate_master_is_downtimed(topology, start_node):
+    node = start_node(RecoverIntermediateMasterClusterFilters=["*"])
+    middle, leaf = topology.replicas
+    node.api(f"relocate/{leaf.host}/{leaf.port}/{middle.host}/{middle.port}")
+    node.api(f"begin-downtime/{leaf.host}/{leaf.port}/dba/upgrade/1h")
+    middle.kill()
+    run(node, advice(node, "end one of the downtimes"))
+    assert_one_commits([topology.master, leaf])
+    wait_until(lambda: leaf.query("SHOW DATABASES LIKE 'committed'"))
+
+
+def test_the_candidate_hangs_as_it_is_made_writable(topology, start_node):
+    hung, other = topology.replicas
+    node = start_node(FenceProcesses=[f"kill -STOP {hung.pid}"])
+    node.api(f"register-candidate/{hung.host}/{hung.port}/prefer")
+    topology.master.kill()
+    run(node, advice(node, "if its host is down"))
+    assert_one_commits([other])
+
+
+def test_the_master_is_back_with_purged_transactions(topology, start_node, tmp_path):
+    master, waiting = topology.master, tmp_path / "waiting"
+    node = start_node(FenceProcesses=[f"touch {waiting}; while [ -e {waiting} ]; do sleep 0.1; done"])
+    master.kill()
+    wait_until(waiting.exists, 30, lambda: node.said)
+    master.start()
+    master.execute(
+        "SET GLOBAL read_only = 0", "CREATE DATABASE purged", "FLUSH BINARY LOGS", "SET GLOBAL read_only = 1"
+    )
+
+    def purge():
+        master.execute(f"PURGE BINARY LOGS TO '{master.query('SHOW BINARY LOGS')[-1]['Log_name']}'")
+        return len(master.query("SHOW BINARY LOGS")) == 1
+
+    wait_until(purge)
+    waiting.unlink()
+    run(node, advice(node, "could not be fetched"))
+    assert master.variable("read_only") == "0"
+    assert_one_commits(topology.servers)
