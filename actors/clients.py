@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from actors.leader.actor import LeaderActor
     from actors.probe import Probe
     from actors.topology.actor import TopologyActor
-    from services.recovery.cluster_view import ClusterView
+    from services.lifecycle.cluster_view import ClusterView
 
 __all__ = ["GatewayClient", "LeaderClient", "ProbeClient", "TopologyClient"]
 

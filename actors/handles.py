@@ -1,8 +1,8 @@
 """Finding, starting, calling and ending actors. The calls themselves, with their time-outs: `actors.clients`.
 
 Every call has a bound, and its error says what the failure means. `UnavailableError`: nothing was done.
-`OutcomeUnknownError`: it may have been done, so only what may be repeated is called again. An exception that
-the called method raises is raised here too.
+`RequestUnconfirmedError`: it may have been done, so only what may be repeated is called again. An exception
+that the called method raises is raised here too.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from ray.exceptions import (
 )
 
 from actors.actor_names import NAMESPACE
-from services.requests.errors import NodeError, OutcomeUnknownError, UnavailableError
+from services.requests.errors import NodeError, RequestUnconfirmedError, UnavailableError
 
 __all__ = [
     "ActorClient",
@@ -46,7 +46,7 @@ _THREADS = ThreadPoolExecutor(max_workers=8, thread_name_prefix="ask-ray")
 """Only for calls to Ray: if its head hangs, they block, and nothing else needs them."""
 
 
-class NoAnswerError(OutcomeUnknownError):
+class NoAnswerError(RequestUnconfirmedError):
     """The actor is there and did not answer in time: it hangs, or is busy for too long."""
 
 
@@ -90,12 +90,12 @@ class ActorClient(Generic[Actor]):
             self._handle = None
             raise UnavailableError(f"{self.name} is not running") from None
         except (ActorUnavailableError, RayActorError):
-            raise OutcomeUnknownError(f"{self.name} is being restarted") from None
+            raise RequestUnconfirmedError(f"{self.name} is being restarted") from None
         except RayTaskError as error:
             cause = error.cause
             raise (cause if isinstance(cause, Exception) else RuntimeError(str(error))) from None
         except RayError as error:
-            raise OutcomeUnknownError(f"{self.name} cannot be called: {error}") from None
+            raise RequestUnconfirmedError(f"{self.name} cannot be called: {error}") from None
 
     async def ping(self, seconds: float) -> str:
         """The liveness call: "" if the actor works, else why it does not."""

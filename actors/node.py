@@ -28,7 +28,7 @@ from actors.handles import ActorClient, best_effort, create, end, names_in_use
 from actors.predecessor import await_predecessor
 from actors.spec import Configuration, NodeSpec
 from services.config import Settings, load
-from services.host.processor_time import Patience
+from services.host.processor_time import LoadAwareDeadline
 from services.node.startup_checks import refuse_unsupported
 from services.requests.errors import NodeError, UnavailableError
 
@@ -78,7 +78,7 @@ async def up(
     settings = load(files, strict=strict).settings
     refuse_unsupported(settings)
     imported: tuple[str, ...] = ()
-    patience = Patience(ready_seconds)
+    patience = LoadAwareDeadline(ready_seconds)
     missing = set(_SINGLETONS) - set(await _retried(names_in_use, patience))
     if missing:
         spec = NodeSpec.make(settings.node_directory(), strict)
@@ -89,7 +89,7 @@ async def up(
     return imported
 
 
-async def _retried(call: Callable[[], Awaitable[T]], patience: Patience) -> T:
+async def _retried(call: Callable[[], Awaitable[T]], patience: LoadAwareDeadline) -> T:
     """Repeat a call to Ray until it succeeds: a head that has just been started may not answer at once."""
     while True:
         try:
@@ -143,14 +143,14 @@ async def _prepare(spec: NodeSpec, files: tuple[Path, ...], settings: Settings) 
         raise NodeNotReadyError(str(error)) from None
 
 
-async def _await_ready(patience: Patience) -> None:
-    unable: dict[str, Patience] = {}
+async def _await_ready(patience: LoadAwareDeadline) -> None:
+    unable: dict[str, LoadAwareDeadline] = {}
     while True:
         troubled = [actor for actor in await _states(_SINGLETONS) if actor.state]
         if not troubled:
             return
         unable = {
-            actor.name: unable.get(actor.name) or Patience(_UNABLE_SECONDS)
+            actor.name: unable.get(actor.name) or LoadAwareDeadline(_UNABLE_SECONDS)
             for actor in troubled
             if actor.state.startswith("cannot ")
         }

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from actors.actor_names import LOCKS
 from services.host.process_lock import holder_of
-from services.host.processor_time import Patience
+from services.host.processor_time import LoadAwareDeadline
 
 __all__ = ["await_predecessor"]
 
@@ -23,7 +23,7 @@ def await_predecessor(
 
     Returns the ids of the processes that still hold one.
     """
-    patience = Patience(_END_SECONDS)
+    patience = LoadAwareDeadline(_END_SECONDS)
     locks = [node_directory / name for name in LOCKS]
     while holders := tuple(holder[0] for lock in locks if (holder := holder_of(lock))):
         if patience.is_over or is_cancelled():

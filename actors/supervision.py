@@ -20,7 +20,7 @@ from actors.handles import ActorClient, NoAnswerError
 from services.config import Settings
 from services.host.process_lock import end_holder, holder_of
 from services.host.processor_time import hangs
-from services.requests.errors import OutcomeUnknownError, UnavailableError
+from services.requests.errors import RequestUnconfirmedError, UnavailableError
 from services.topology.keys import NO_KEY
 from services.topology.records import ReportEvent
 
@@ -80,7 +80,7 @@ async def watch_over(
             actor.silent_since = 0.0
             await replace()
         return False
-    except OutcomeUnknownError:  # Ray is restarting it
+    except RequestUnconfirmedError:  # Ray is restarting it
         pass
     else:
         actor.silent_since = 0.0

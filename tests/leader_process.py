@@ -31,15 +31,15 @@ from services.config import Settings, settings_for_demo
 from services.election.lease_election import LeaseElection
 from services.execution.fencing import is_fenced
 from services.host.clock import boottime
+from services.lifecycle.cluster_view import ClusterView
 from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
 from services.mysql.poll import PolledServer
 from services.mysql.session import ActingSession, Mandate
 from services.operations.deposed_masters import DeposedMasters
-from services.operations.operator import OperationRefusedError, Operator
+from services.operations.service import OperationRefusedError, OperationService
 from services.planning.rejoin import REJOIN
 from services.planning.request import OperationRequest
-from services.recovery.cluster_view import ClusterView
 from services.recovery.coordinator import Coordinator, RecoveryRefusedError
 from services.store.store import Store
 from services.store.times import utc_now
@@ -250,7 +250,7 @@ async def lead(order: Order) -> Report:
 
     coordinator = Coordinator(store, lambda: settings, mandate, events, ("host", order.node_id))
     coordinator.elected()
-    operator = Operator(store, lambda: settings, events, ("host", order.node_id), coordinator)
+    operator = OperationService(store, lambda: settings, events, ("host", order.node_id), coordinator)
     end_at(order, store)
     error = ""
     try:

@@ -17,11 +17,11 @@ from pathlib import Path
 from services.config import Settings, settings_for_demo
 from services.inventory.inventory import Inventory
 from services.inventory.store_sync import StoreSync
+from services.lifecycle.cluster_view import ClusterView
 from services.mysql.watcher import Watcher, WatchPolicy
 from services.operations.deposed_masters import DeposedMasters
-from services.operations.operator import Operator
+from services.operations.service import OperationService
 from services.policies.polling import inventory_policy, login, watch_policy
-from services.recovery.cluster_view import ClusterView
 from services.recovery.coordinator import Coordinator
 from services.sandbox.topology import MySQLTopology
 from services.store.clusters import ClusterRecord
@@ -70,7 +70,7 @@ class LiveNode:
             store,
             lambda: self.settings,
             self,
-            Operator(store, lambda: self.settings, self, ("host", "token"), self.coordinator),
+            OperationService(store, lambda: self.settings, self, ("host", "token"), self.coordinator),
             self._spawn,
         )
         self._watchers: dict[InstanceKey, Watcher] = {}

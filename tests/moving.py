@@ -20,6 +20,7 @@ from services.execution.environment import Environment
 from services.execution.operation_run import OperationOutcome, OperationRun
 from services.execution.replication_account import read_account
 from services.mysql.dialect import modern_columns
+from services.planning.compatibility import ReplicationPolicy
 from services.planning.moves import MoveRequest, plan_move
 from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.plan import StepKind
@@ -30,7 +31,6 @@ from services.sandbox.topology import MySQLTopology, TopologySpec
 from services.topology.instance import CheckOutcome, Instance, Observation
 from services.topology.keys import NO_KEY
 from services.topology.merging import merge
-from services.topology.replication_checks import ReplicationPolicy
 from services.topology.tree import TreePolicy, derive
 from tests.recovery_world import TIMING, FakeMandate, World, side_by_side
 from tests.servers import server_directory, wait_until

@@ -8,10 +8,10 @@ from functools import partial
 
 from services.execution.operation_run import OperationOutcome, OperationRun
 from services.execution.replication_account import read_account
-from services.operations.operator import Operator
+from services.lifecycle.cluster_view import ClusterView
+from services.operations.service import OperationService
 from services.planning.operation import OperationPlan, OperationResult
 from services.planning.request import OperationPolicy, OperationRequest, plan_operation
-from services.recovery.cluster_view import ClusterView
 from services.sandbox.server import MySQLServer
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.tree import TreePolicy, derive
@@ -44,7 +44,7 @@ class Operated:
         self.servers = node.topology.servers
         self.polls = 0
         """How often an operation has waited until all servers were polled."""
-        self._operator = Operator(
+        self._operations = OperationService(
             node.store, lambda: node.settings, node, ("host", "token"), node.coordinator
         )
 
@@ -62,7 +62,7 @@ class Operated:
             name=name, key=server.key, other=other, argument=argument, force=force, by="somebody"
         )
         view_of = partial(self._view, server.key)
-        return await self._operator.run(request, self.node.mandate, view_of, dry_run=dry_run)
+        return await self._operations.run(request, self.node.mandate, view_of, dry_run=dry_run)
 
     async def _view(self, key: InstanceKey, _others: tuple[InstanceKey, ...]) -> ClusterView:
         self.polls += 1

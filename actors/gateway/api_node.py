@@ -32,7 +32,7 @@ from services.planning.operation import OperationResult
 from services.planning.request import OperationRequest
 from services.publish.masters import masters_of
 from services.registrations import Request
-from services.requests.errors import NodeError, NotLeaderError, OutcomeUnknownError, UnavailableError
+from services.requests.errors import NodeError, NotLeaderError, RequestUnconfirmedError, UnavailableError
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
@@ -262,7 +262,7 @@ class ApiNode:
         try:
             result = await self._leader.operate(request, dry_run)
         except NoAnswerError:
-            raise OutcomeUnknownError(f"{request} takes long and goes on: see /api/operations") from None
+            raise RequestUnconfirmedError(f"{request} takes long and goes on: see /api/operations") from None
         if not dry_run:
             await self._catch_up()
         return result

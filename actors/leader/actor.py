@@ -25,7 +25,8 @@ from actors.supervision import ORPHAN_SECONDS
 from actors.tasks import Periodic, until_started
 from services.election.raft_election import RaftElection
 from services.host.process_lock import ProcessLock
-from services.operations.operator import OperationRefusedError
+from services.lifecycle.cluster_view import ClusterView
+from services.operations.service import OperationRefusedError
 from services.planning.operation import OperationResult
 from services.planning.request import OperationRequest
 from services.publish.key_values import KeyValueError
@@ -33,11 +34,10 @@ from services.publish.masters import PublishedMaster
 from services.raft.errors import RaftError
 from services.raft.from_settings import keep_changed_members, member_id
 from services.raft.member_changes import change_members
-from services.recovery.cluster_view import ClusterView
 from services.recovery.coordinator import RecoveryRefusedError, TryAgainError
 from services.recovery.reason_events import NotRecovered
 from services.registrations import Request, RequestContext
-from services.requests.errors import NotLeaderError, OutcomeUnknownError, RefusedError, UnavailableError
+from services.requests.errors import NotLeaderError, RefusedError, RequestUnconfirmedError, UnavailableError
 from services.store.errors import StoreError, StoreTimeoutError
 from services.store.recoveries import RecoveryFilter
 from services.store.times import utc_now
@@ -175,7 +175,7 @@ class LeaderActor:
         work = asyncio.ensure_future(
             running.deposed.rejoin(request, mandate, dry_run=dry_run)
             if is_about_deposed
-            else running.operator.run(request, mandate, view_of, dry_run=dry_run)
+            else running.operations.run(request, mandate, view_of, dry_run=dry_run)
         )
         self._operations.add(work)
         work.add_done_callback(self._operations.discard)
@@ -190,12 +190,12 @@ class LeaderActor:
         return replace(result, instances=tuple(one for one in view.instances if one.key in shown))
 
     async def cancel_operation(self, uid: str, by: str) -> None:
-        """As ``Operator.cancel``, or ``Coordinator.cancel`` for a recovery. Raises RefusedError."""
+        """As ``OperationService.cancel``, or ``Coordinator.cancel`` for a recovery. Raises RefusedError."""
         running = self._acting()
         if await stored(running.coordinator.cancel(uid, by)):
             return
         try:
-            running.operator.cancel(uid, by)
+            running.operations.cancel(uid, by)
         except OperationRefusedError as error:
             raise RefusedError(str(error)) from None
 
@@ -305,10 +305,10 @@ class LeaderActor:
 
 
 async def stored(work: Awaitable[T]) -> T:
-    """What a change of the store returns. Raises UnavailableError (not made) or OutcomeUnknownError."""
+    """What a change of the store returns. Raises UnavailableError (not made) or RequestUnconfirmedError."""
     try:
         return await work
     except StoreTimeoutError as error:
-        raise OutcomeUnknownError(f"{error}: it may have been done, or not") from None
+        raise RequestUnconfirmedError(f"{error}: it may have been done, or not") from None
     except StoreError as error:
         raise UnavailableError(str(error)) from None

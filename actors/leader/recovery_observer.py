@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from actors.leader.links import LeaderLinks
 from services.config import Settings
-from services.recovery.cluster_view import ClusterView
+from services.lifecycle.cluster_view import ClusterView
 from services.topology.keys import InstanceKey
 
 __all__ = ["RecoveryObserver"]

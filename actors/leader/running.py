@@ -19,13 +19,13 @@ from services.config import Settings
 from services.election.election import Election, Leadership
 from services.election.raft_election import RaftElection
 from services.host.clock import boottime
+from services.lifecycle.cluster_view import ClusterView
 from services.node.incidents import IncidentReporter
 from services.node.publishing import Publishing
 from services.operations.deposed_masters import DeposedMasters
-from services.operations.operator import Operator
+from services.operations.service import OperationService
 from services.policies.key_values import publishes_masters
 from services.policies.webhooks import webhook_policy
-from services.recovery.cluster_view import ClusterView
 from services.recovery.coordinator import Coordinator
 from services.store.backend import backend_of
 from services.store.errors import StoreError
@@ -88,7 +88,7 @@ class RunningLeader:
             member_views=self._member_views,
             clients=self.publishing.proxysql,
         )
-        self.operator = Operator(
+        self.operations = OperationService(
             store, settings, self.observer, (spec.hostname, spec.token), self.coordinator
         )
         lock = spec.folder / TOPOLOGY_LOCK
@@ -100,7 +100,7 @@ class RunningLeader:
             acts=lambda: self._acts,
             node=spec.hostname,
         )
-        self.deposed = DeposedMasters(store, settings, self.observer, self.operator, periodic.spawn)
+        self.deposed = DeposedMasters(store, settings, self.observer, self.operations, periodic.spawn)
 
     @classmethod
     async def open(

@@ -24,7 +24,7 @@ from actors.tasks import Periodic, until_started
 from actors.topology.findings import view_of
 from actors.topology.running import RunningTopology
 from services.host.process_lock import ProcessLock
-from services.recovery.cluster_view import ClusterView
+from services.lifecycle.cluster_view import ClusterView
 from services.requests.errors import UnavailableError, UnknownInstanceError
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey

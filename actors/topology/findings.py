@@ -12,8 +12,8 @@ from actors.packed import packed
 from services.analysis import AnalysisCode, AnalysisPolicy, ReplicationAnalysis
 from services.analysis.excluded_clusters import uncovered
 from services.inventory.inventory import Inventory
+from services.lifecycle.cluster_view import ClusterView
 from services.planning.acknowledgers import still_connected
-from services.recovery.cluster_view import ClusterView
 from services.requests.errors import NodeError
 from services.topology.earlier_failover import possible_successors
 from services.topology.instance import Instance

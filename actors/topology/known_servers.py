@@ -26,8 +26,8 @@ from services.policies.polling import login
 from services.registrations import RegularSnapshots, SnapshotCluster
 from services.requests.errors import (
     NodeError,
-    OutcomeUnknownError,
     RefusedError,
+    RequestUnconfirmedError,
     UnknownClusterError,
     UnknownInstanceError,
 )
@@ -281,7 +281,7 @@ class KnownServers:
         try:
             await self.store_sync.forget(keys)
         except StoreError as error:
-            raise OutcomeUnknownError(f"forgotten here, and not in the store: {error}") from None
+            raise RequestUnconfirmedError(f"forgotten here, and not in the store: {error}") from None
         for key in keys:
             self._event("forgotten", f"forgot {key}", key, "")
         await self.polling.arrange()

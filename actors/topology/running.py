@@ -26,7 +26,7 @@ from services.node.recovery_totals import RecoveryTotals
 from services.policies.polling import inventory_policy
 from services.registrations import RegularSnapshots
 from services.replicated_store.store import Propose, agreed_store
-from services.requests.errors import NodeError, OutcomeUnknownError, RefusedError, UnavailableError
+from services.requests.errors import NodeError, RefusedError, RequestUnconfirmedError, UnavailableError
 from services.store.backend import backend_of
 from services.store.errors import StoreTimeoutError, StoreUnavailableError
 from services.store.store import Store
@@ -191,7 +191,7 @@ def _agreeing_through(leader: LeaderClient) -> Propose:
     async def propose(command: bytes) -> Any:
         try:
             return await leader.agree(command)
-        except OutcomeUnknownError as error:
+        except RequestUnconfirmedError as error:
             raise StoreTimeoutError(f"whether it was agreed on is not known: {error}") from None
         except NodeError as error:
             raise StoreUnavailableError(f"not agreed on, nothing was done: {error}") from None

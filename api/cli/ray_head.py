@@ -23,7 +23,7 @@ from actors.processes import head
 from api.cli.node_command import Command, ForkedCommand, OwnCommand
 from services.host.dying_child import dying_with_us
 from services.host.ports import free_port
-from services.host.processor_time import Patience
+from services.host.processor_time import LoadAwareDeadline
 
 __all__ = ["HeadFailedError", "RayHead"]
 
@@ -117,7 +117,7 @@ class RayHead:
                 cwd=_PACKAGES,  # its workers import from there, not from the folder of the caller
                 start_new_session=True,
             )
-        patience = Patience(_START_SECONDS)
+        patience = LoadAwareDeadline(_START_SECONDS)
         while not _listens(_NODE_ADDRESS, self._port) and not stop.is_set():
             if self._child.poll() is not None or patience.is_over:
                 tail = "\n".join(log.read_text(errors="replace").splitlines()[-_LOG_LINES:])
@@ -140,7 +140,7 @@ class RayHead:
         )
 
     def orchestray(
-        self, command: str, *words: str, given_up: Callable[[], bool], patience: Patience
+        self, command: str, *words: str, given_up: Callable[[], bool], patience: LoadAwareDeadline
     ) -> tuple[int, str]:
         """Run ``orchestray up|down|reload`` against this head; returns its exit status and its output.
 

@@ -29,7 +29,7 @@ from api.cli.sandbox_options import add_sandbox_options, given_options, sandbox_
 from api.cli.work_directory import work_directory
 from services.config import ConfigurationError, LoadedConfiguration, load, settings_for_demo
 from services.host.ports import NoFreePortError
-from services.host.processor_time import Patience
+from services.host.processor_time import LoadAwareDeadline
 from services.sandbox.errors import SandboxError
 from services.sandbox.kinds import DEFAULT_KIND, KINDS, program_for
 
@@ -157,7 +157,7 @@ class _Service:
         strict = ["--strict-config"] if self._arguments.strict_config else []
         files = [word for source in loaded.sources for word in ("--config", str(source))]
         code, output = head.orchestray(
-            "up", *files, *strict, given_up=self._stop.is_set, patience=Patience(_UP_SECONDS)
+            "up", *files, *strict, given_up=self._stop.is_set, patience=LoadAwareDeadline(_UP_SECONDS)
         )
         self._is_up = True  # if it failed, some actors may run nevertheless
         if code != 0 and not self._stop.is_set():
@@ -210,7 +210,7 @@ class _Service:
 
     def _reload(self, head: RayHead) -> None:
         """Through Ray, because the API may require a login."""
-        patience = Patience(_RELOAD_SECONDS)
+        patience = LoadAwareDeadline(_RELOAD_SECONDS)
         code, output = head.orchestray("reload", given_up=self._stop.is_set, patience=patience)
         self._output.say(
             output if code == 0 else f"configuration not reloaded, nothing has changed: {output}"
@@ -218,7 +218,9 @@ class _Service:
 
     def _clear_away(self) -> None:
         if self._head is not None and self._is_up and self._head.exit_code() is None:
-            patience = Patience(_DOWN_SECONDS, factor_max=1)  # systemd does not wait longer on a busy host
+            patience = LoadAwareDeadline(
+                _DOWN_SECONDS, factor_max=1
+            )  # systemd does not wait longer on a busy host
             self._head.orchestray("down", given_up=lambda: False, patience=patience)
         try:
             if self._sandbox is not None:

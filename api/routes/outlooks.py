@@ -20,7 +20,7 @@ from api.wire.rehearsals import (
     cluster_outlook_to_wire,
     rehearsal_to_wire,
 )
-from services.recovery.explanation import record_from
+from services.lifecycle.explanation import record_from
 from services.recovery.outlook import hindrances, suppose_death
 from services.recovery.outlooks import MANY_SERVERS
 from services.store.recoveries import RecoveryFilter

@@ -13,9 +13,9 @@ from api.wire.page.named import named
 from api.wire.page.timelines import RecoveryTimeline
 from api.wire.rehearsals import CandidateRank, LostReplica, lost_to_wire, ranking_to_wire
 from services.execution.recovery_record import StepRun
+from services.lifecycle.explanation import Explained, RecordedDecision, replay
 from services.planning.frozen import Frozen
 from services.planning.loss import loss_of
-from services.recovery.explanation import Explained, RecordedDecision, replay
 from services.topology.instance import Instance
 from services.topology.records import Recovery, RecoveryStep
 from services.views.timeline import Timeline

@@ -19,7 +19,7 @@ from services.consensus.state import Role
 from services.election.election import Holder, Leadership
 from services.host import round_trips
 from services.raft.config import RaftConfig
-from services.raft.errors import OutcomeUnknownError, RaftError
+from services.raft.errors import CommitUnconfirmedError, RaftError
 from services.raft.member_queries import QueryHandler, refuse_queries
 from services.raft.node import RaftNode, RaftState
 from services.raft.status import CANDIDATE, FOLLOWER, LEADER, SHUTDOWN, MemberStatus
@@ -178,7 +178,7 @@ class RaftElection:
         assert isinstance(outcome, CommandResult)
         try:
             return outcome.result()
-        except OutcomeUnknownError as error:
+        except CommitUnconfirmedError as error:
             raise as_store_error(error) from error
 
     # status

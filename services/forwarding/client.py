@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from services.config import Secret
 from services.forwarding.signing import HEADER, Claims, digest_of, name_digest, sign
-from services.requests.errors import OutcomeUnknownError, UnavailableError
+from services.requests.errors import RequestUnconfirmedError, UnavailableError
 
 if TYPE_CHECKING:
     import aiohttp
@@ -85,7 +85,7 @@ async def forward(
 ) -> Reply:
     """Have the target carry out a change. ``still_acts``: whether this node knows it as the acting node.
 
-    Raises UnavailableError (nothing was done) or OutcomeUnknownError.
+    Raises UnavailableError (nothing was done) or RequestUnconfirmedError.
     """
     async with _session(target) as session:
         challenge = await _request_challenge(session, target, CHALLENGE_SECONDS)
@@ -217,8 +217,8 @@ def _unreachable(target: Target, error: BaseException) -> UnavailableError:
     )
 
 
-def _unknown(target: Target, why: str) -> OutcomeUnknownError:
-    return OutcomeUnknownError(
+def _unknown(target: Target, why: str) -> RequestUnconfirmedError:
+    return RequestUnconfirmedError(
         f"no answer from {target.node} ({target.uri}), to which the change was forwarded ({why}): it may "
         "have been done. Check before you repeat it"
     )

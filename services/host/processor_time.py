@@ -13,7 +13,7 @@ import os
 import time
 from pathlib import Path
 
-__all__ = ["Patience", "hangs"]
+__all__ = ["LoadAwareDeadline", "hangs"]
 
 _OBSERVED_SECONDS = 0.5
 _CHECKS = 5
@@ -83,7 +83,7 @@ def _threads(pid: int) -> dict[str, tuple[int, int]]:
     return found
 
 
-class Patience:
+class LoadAwareDeadline:
     """A time limit that is extended while there are more runnable threads than processors.
 
     It lasts ``seconds`` on an idle host, and up to ``factor_max`` times as long on a busy one. ``is_over``

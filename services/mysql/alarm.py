@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-__all__ = ["Alarm", "Patience"]
+__all__ = ["Alarm", "ReplyTimeout"]
 
 _OWN_DELAY = 0.25
 """If this process is late by this part of the time, the answer may have come long ago."""
@@ -40,7 +40,7 @@ class Alarm:
             self._waiter = None
 
 
-class Patience:
+class ReplyTimeout:
     """Calls ``act`` once unless it is cancelled within so many seconds.
 
     A process that is late itself waits again, up to three times: an answer that it has not read yet is no

@@ -20,7 +20,7 @@ from dataclasses import replace
 import structlog
 
 from services.host import round_trips
-from services.mysql.alarm import Alarm, Patience
+from services.mysql.alarm import Alarm, ReplyTimeout
 from services.mysql.classification import Classifier
 from services.mysql.commit_look import CommitLook, takes_writes
 from services.mysql.connection import Connection, Login
@@ -214,7 +214,7 @@ class Watcher:
             nonlocal connecting
             connecting = asyncio.ensure_future(Connection.open(self.key, self._login, timeout=heartbeat))
 
-        late = Patience(heartbeat * _LATE + round_trips.allowance(1, self.key.hostname), connect)
+        late = ReplyTimeout(heartbeat * _LATE + round_trips.allowance(1, self.key.hostname), connect)
         try:
             if await server.heartbeat(timeout=heartbeat):
                 self.check_now()
@@ -344,7 +344,7 @@ class Watcher:
             nonlocal meanwhile
             meanwhile = asyncio.ensure_future(self._connect_meanwhile())
 
-        late = Patience(policy.heartbeat + round_trips.allowance(2, self.key.hostname), watch_meanwhile)
+        late = ReplyTimeout(policy.heartbeat + round_trips.allowance(2, self.key.hostname), watch_meanwhile)
         try:
             if light and self._read is not None:
                 # Another connection may have reported since: an older uptime would look like a restart.

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from services.execution.recovery_record import StepRun
+from services.lifecycle.explanation import record_from
 from services.measuring.totals import FAILED, SUCCEEDED, Totals
-from services.recovery.explanation import record_from
 from services.store.ended_recoveries import EndedRecovery, ended_recoveries
 from services.store.errors import StoreError
 from services.store.store import Store

@@ -10,14 +10,14 @@ from typing import Any, Protocol
 from services.config import Settings, settings_for
 from services.execution.deposed import fence_deposed
 from services.execution.fencing import is_fenced
+from services.lifecycle.cluster_view import ClusterView, FreshViews
 from services.mysql.session import Mandate
-from services.operations.operator import Operator
+from services.operations.service import OperationService
 from services.operations.work import OperationRefusedError
 from services.planning.operation import OperationResult
 from services.planning.rejoin import REJOIN
 from services.planning.request import OperationRequest
 from services.policies.polling import login
-from services.recovery.cluster_view import ClusterView, FreshViews
 from services.store.errors import StoreError
 from services.store.store import Store
 from services.store.times import utc_now
@@ -57,13 +57,13 @@ class DeposedMasters:
         store: Store,
         settings: Callable[[], Settings],
         observer: _Observer,
-        operator: Operator,
+        operator: OperationService,
         spawn: Callable[[Coroutine[Any, Any, None]], None],
     ) -> None:
         self._store = store
         self._settings = settings
         self._observer = observer
-        self._operator = operator
+        self._operations = operator
         self._spawn = spawn
         self._fencing: set[InstanceKey] = set()
         self._returns: dict[InstanceKey, _Return] = {}
@@ -161,7 +161,7 @@ class DeposedMasters:
         async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
             return await self._observer.fresh_view_of(named.other, (named.key, *others))
 
-        return await self._operator.run(named, mandate, view_of, dry_run=dry_run)
+        return await self._operations.run(named, mandate, view_of, dry_run=dry_run)
 
     async def _to_its_master(self, request: OperationRequest) -> OperationRequest:
         try:

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from services.execution.dead_master import RecoveryResult
 from services.execution.operation_run import OperationOutcome
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.hooks import TAKE_MASTER
 from services.planning.operation import OperationPlan
 from services.publish.hook_context import HookContext
-from services.recovery.cluster_view import ClusterView
-from services.recovery.hooks import TAKE_MASTER
 from services.topology.keys import NO_KEY, InstanceKey
 
 __all__ = ["context_of", "result_of"]

@@ -14,14 +14,14 @@ from services.execution.environment import Environment, Sessions
 from services.execution.operation_run import OperationOutcome
 from services.execution.replication_account import read_account
 from services.execution.store_journal import StoreJournal
+from services.lifecycle.cluster_states import name_of
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.hooks import HooksOfRecovery
 from services.mysql.session import Mandate
 from services.planning.operation import OperationPlan
 from services.planning.request import TAKEOVERS, OperationRequest
 from services.policies.polling import login
 from services.policies.recovery import timing
-from services.recovery.cluster_states import name_of
-from services.recovery.cluster_view import ClusterView
-from services.recovery.hooks import HooksOfRecovery
 from services.store.store import Store
 from services.store.times import utc_now
 from services.topology.keys import NO_KEY, InstanceKey

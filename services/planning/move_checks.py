@@ -10,16 +10,16 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
+from services.planning.compatibility import (
+    ReplicationPolicy,
+    why_not_replicate,
+    why_not_replicate_by_gtid,
+)
 from services.planning.plan import StepKind
 from services.topology.gtid import GtidSet, GtidSyntaxError
 from services.topology.gtid_text import parse_gtids
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
-from services.topology.replication_checks import (
-    ReplicationPolicy,
-    why_not_replicate,
-    why_not_replicate_by_gtid,
-)
 from services.topology.transactions import TransactionSet
 
 __all__ = ["RefusedError", "Servers", "check_co_master", "nobody", "uses_gtid"]

@@ -7,13 +7,13 @@ from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
 
+from services.planning.compatibility import ReplicationPolicy
 from services.planning.move_checks import RefusedError, Servers, check_co_master, nobody, uses_gtid
 from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.plan import Step, StepKind
 from services.planning.regrouping import fullest
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.replication_checks import ReplicationPolicy
 
 __all__ = ["MOVES", "MOVING", "MoveRequest", "moved_back", "plan_move", "single_move"]
 

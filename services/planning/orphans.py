@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from services.planning.compatibility import ReplicationPolicy, why_not_replicate
 from services.planning.move_checks import RefusedError, Servers, uses_gtid
 from services.planning.moves import single_move
 from services.planning.operation import OperationPlan
@@ -25,7 +26,6 @@ from services.planning.plan import Step, StepKind
 from services.planning.regrouping import fullest
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.replication_checks import ReplicationPolicy, why_not_replicate
 
 __all__ = ["NO_ROUNDS", "Rounds", "plan_for_co_master", "plan_for_group_member", "plan_for_intermediate"]
 

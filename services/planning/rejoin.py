@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from services.planning.compatibility import why_not_replicate
 from services.planning.control_subject import step
 from services.planning.move_checks import RefusedError, Servers, uses_gtid
 from services.planning.operation import OperationPlan, OperationRefusal
@@ -16,7 +17,6 @@ from services.topology.gtid_text import parse_gtids
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.rejoining import forgotten, own_transactions, way_back, why_not_comparable
-from services.topology.replication_checks import why_not_replicate
 
 __all__ = ["REJOIN", "plan_rejoin"]
 

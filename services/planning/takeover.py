@@ -13,15 +13,15 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import count
 
-from services.planning.operation import OperationPlan, OperationRefusal
-from services.planning.plan import SemiSync, Step, StepKind
-from services.topology.instance import Instance, ThreadState
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.replication_checks import (
+from services.planning.compatibility import (
     ReplicationPolicy,
     why_not_replicate,
     why_not_replicate_by_gtid,
 )
+from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.plan import SemiSync, Step, StepKind
+from services.topology.instance import Instance, ThreadState
+from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.semi_sync_names import NEW_NAMES
 from services.topology.versions import Version
 

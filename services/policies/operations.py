@@ -5,11 +5,11 @@ from __future__ import annotations
 from functools import partial
 
 from services.config import Settings, endpoint_matches
+from services.planning.compatibility import ReplicationPolicy
 from services.planning.control_subject import ControlPolicy
 from services.planning.request import FORCED_TAKEOVERS, OperationPolicy
 from services.planning.takeover import TakeoverPolicy
 from services.topology.keys import InstanceKey
-from services.topology.replication_checks import ReplicationPolicy
 
 __all__ = ["operation_policy", "replication_policy"]
 

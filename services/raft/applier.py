@@ -21,8 +21,8 @@ from services.consensus.messages import Entry, Snapshot
 from services.consensus.voters import split_snapshot_data, voters_of
 from services.raft.errors import (
     CommandFailedError,
+    CommitUnconfirmedError,
     MachineUnavailableError,
-    OutcomeUnknownError,
     ProposalLostError,
 )
 from services.raft.wire import SNAPSHOT_BYTES_MAX
@@ -123,7 +123,8 @@ class Applier:
         waiting, self._waiting = self._waiting, {}
         for _, future in waiting.values():
             _fail(
-                future, OutcomeUnknownError("this member's raft stopped: the command may still be committed")
+                future,
+                CommitUnconfirmedError("this member's raft stopped: the command may still be committed"),
             )
 
     def put(self, *due: Entry | Snapshot | _Begin) -> None:
@@ -139,7 +140,7 @@ class Applier:
         future: asyncio.Future[object] = asyncio.get_running_loop().create_future()
         _, before = self._waiting.pop(entry.index, (0, None))
         if before is not None:
-            _fail(before, OutcomeUnknownError("another term began: the command may still be committed"))
+            _fail(before, CommitUnconfirmedError("another term began: the command may still be committed"))
         self._waiting[entry.index] = (entry.term, future)
         return future
 
@@ -271,7 +272,9 @@ class Applier:
     def _restored(self, index: int) -> None:
         for known in [known for known in self._waiting if known <= index]:
             _, future = self._waiting.pop(known)
-            _fail(future, OutcomeUnknownError("a snapshot has replaced its entry: the command may be in it"))
+            _fail(
+                future, CommitUnconfirmedError("a snapshot has replaced its entry: the command may be in it")
+            )
 
     def request_snapshot(self) -> None:
         """Take a snapshot as soon as the queue is empty."""

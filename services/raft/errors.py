@@ -9,7 +9,7 @@ RaftError
 |-- BusyError                too many commands are waiting: nothing was done
 |-- ProposalLostError        another leader's entry has replaced this one: it was not done, and never will
   be
-|-- OutcomeUnknownError      the command may or may not be committed
+|-- CommitUnconfirmedError   the command may or may not be committed
 `-- CommandFailedError       the command was committed, but could not be applied; it is not retried
 """
 
@@ -18,9 +18,9 @@ from __future__ import annotations
 __all__ = [
     "BusyError",
     "CommandFailedError",
+    "CommitUnconfirmedError",
     "MachineUnavailableError",
     "NotLeadingError",
-    "OutcomeUnknownError",
     "PeerError",
     "ProposalLostError",
     "RaftConfigurationError",
@@ -72,7 +72,7 @@ class ProposalLostError(RaftError):
     """Propose the command again, if it is still wanted."""
 
 
-class OutcomeUnknownError(RaftError):
+class CommitUnconfirmedError(RaftError):
     """Check the state before proposing the command again."""
 
 

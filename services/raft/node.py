@@ -5,7 +5,7 @@ demands.
 
 * If ``propose`` returns, the command is committed, on the disks of a majority, and applied here. An error
   says whether it was done: not (`NotLeadingError`, `BusyError`, `ProposalLostError`), unknown
-  (`OutcomeUnknownError`), or committed without effect (`CommandFailedError`).
+  (`CommitUnconfirmedError`), or committed without effect (`CommandFailedError`).
 * ``leadership()`` is computed from the clock at each call, and never overlaps with another member's.
 * If the state machine cannot work now, this member applies nothing and does not lead, but still votes and
   keeps the log. It hands the leadership over and starts no election.
@@ -33,7 +33,7 @@ from services.raft.applier import Applier, StateMachine
 from services.raft.cancellation import cancel_and_wait
 from services.raft.config import RaftConfig
 from services.raft.configuration_check import answering_configuration_query, have_same_members
-from services.raft.errors import BusyError, NotLeadingError, OutcomeUnknownError, RaftError, StorageError
+from services.raft.errors import BusyError, CommitUnconfirmedError, NotLeadingError, RaftError, StorageError
 from services.raft.member_queries import QueryHandler, refuse_queries
 from services.raft.peers import Peers
 from services.raft.storage import Storage
@@ -216,7 +216,7 @@ class RaftNode:
         try:
             return await asyncio.wait_for(result, timeout_seconds)
         except asyncio.TimeoutError:
-            raise OutcomeUnknownError(
+            raise CommitUnconfirmedError(
                 f"not committed within {timeout_seconds:g} s: it may still be, as entry {entry.index}"
             ) from None
         finally:

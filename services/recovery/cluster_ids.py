@@ -15,9 +15,9 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from services.config import Settings
-from services.recovery.cluster_states import ClusterStates, State, name_of
-from services.recovery.cluster_view import ClusterView
-from services.recovery.reasons import WhyNot
+from services.lifecycle.cluster_states import ClusterStates, State, name_of
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.reasons import WhyNot
 from services.store.clusters import ClusterRecord
 from services.store.errors import StoreError
 from services.store.store import Store

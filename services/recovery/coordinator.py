@@ -21,22 +21,22 @@ from services.config import Settings, settings_for
 from services.execution.clients import WITHOUT_PROXY, Clients
 from services.execution.errors import ExecutionError
 from services.execution.store_journal import note_after_the_end
+from services.lifecycle.cluster_locks import ClusterLock, ClusterLocks
+from services.lifecycle.cluster_states import ClusterStates, Hold, State, name_of
+from services.lifecycle.cluster_view import ClusterView, FreshViews
+from services.lifecycle.hook_stops import Cancellations
+from services.lifecycle.hooks import RecoveryHooks
+from services.lifecycle.reasons import WhyNot
 from services.mysql.session import Mandate, MandateOverError
 from services.policies.recovery import hook_policy
 from services.publish.hooks import HookRunner
-from services.recovery.cluster_holds import Operation, Operations
 from services.recovery.cluster_ids import ClusterIds, NoClusterIdError
-from services.recovery.cluster_states import ClusterStates, Hold, State, name_of
-from services.recovery.cluster_view import ClusterView, FreshViews
 from services.recovery.detections import Detections
-from services.recovery.hook_stops import Cancellations
-from services.recovery.hooks import RecoveryHooks
 from services.recovery.member_views import MemberViews
 from services.recovery.pre_failover import PreFailover
 from services.recovery.preconditions import AWAITS_POLL, RECOVERED_CODES, Preconditions
 from services.recovery.ready_sessions import ReadySessions
 from services.recovery.reason_events import NotRecovered, ReasonEvents
-from services.recovery.reasons import WhyNot
 from services.recovery.recovery_run import (
     Attempt,
     RecoveryObserver,
@@ -50,7 +50,7 @@ from services.recovery.repairs import Repairs
 from services.recovery.silence import SilenceContext, SilenceObserver
 from services.recovery.silent_masters import SilentMasters
 from services.recovery.stale_dump_threads import StaleDumpThreads
-from services.recovery.turns import Turns, urgency_of
+from services.recovery.start_queue import StartQueue, urgency_of
 from services.recovery.witnesses import Witnesses
 from services.store.errors import StoreError
 from services.store.journal import OpenRecovery
@@ -123,7 +123,7 @@ class Coordinator:
         self._mandate = mandate
         self._observer = observer
         self._states = ClusterStates()
-        self._turns = Turns()
+        self._turns = StartQueue()
         self._running: dict[str, _Running] = {}
         self.resume_operation: ResumeOperation = _cannot_resume
         """Completes or puts back an operation that was interrupted."""
@@ -131,7 +131,7 @@ class Coordinator:
         self._preconditions = Preconditions(settings)
         self._reason_events = ReasonEvents(observer.event)
         self._cluster_ids = ClusterIds(store, settings, observer.identified, self._states)
-        self._operations = Operations(self._states, observer.poll_again)
+        self._operations = ClusterLocks(self._states, observer.poll_again)
         self._dump_threads = StaleDumpThreads(settings, self._operations, observer.event)
         self._ready = ReadySessions(settings)
         self._witnesses = Witnesses(store, settings, mandate, observer.event, self._states)
@@ -199,8 +199,8 @@ class Coordinator:
         self._preconditions.clear()
         self._repairs.reset()
 
-    def hold(self, cluster_id: str, what: str) -> AbstractContextManager[Operation]:
-        """For an operation on the topology: as ``Operations.hold``."""
+    def hold(self, cluster_id: str, what: str) -> AbstractContextManager[ClusterLock]:
+        """For an operation on the topology: as ``ClusterLocks.hold``."""
         return self._operations.hold(cluster_id, what)
 
     def consider(self, view: ClusterView) -> NotRecovered:

@@ -14,10 +14,10 @@ from collections.abc import Callable
 
 from services.analysis import ReplicationAnalysis
 from services.config import Settings, settings_for
-from services.recovery.cluster_view import ClusterView
-from services.recovery.hooks import RecoveryHooks, facts_of
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.hooks import RecoveryHooks, facts_of
+from services.lifecycle.reasons import downtimed
 from services.recovery.preconditions import RECOVERED_CODES
-from services.recovery.reasons import downtimed
 from services.store.errors import StoreError
 from services.store.store import Store
 from services.store.times import utc_now

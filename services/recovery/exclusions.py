@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.config import Settings, cluster_matches
-from services.recovery.reasons import DISABLED, WhyNot, downtimed, switched_off, unmatched
+from services.lifecycle.reasons import DISABLED, WhyNot, downtimed, switched_off, unmatched
 from services.topology.instance import Instance
 from services.topology.registration_records import RecoveriesOff
 from services.topology.tree import Cluster

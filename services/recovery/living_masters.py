@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.config import Settings
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.reasons import WhyNot
 from services.planning.loss import loss_of
-from services.recovery.cluster_view import ClusterView
-from services.recovery.reasons import WhyNot
 
 __all__ = ["why_not_replace"]
 

@@ -19,10 +19,10 @@ import structlog
 from services.analysis import Agreement, AnalysisCode, MemberView, RecoveryKind, ReplicationAnalysis, judge
 from services.config import Settings
 from services.host import round_trips
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.reasons import WhyNot
 from services.policies.polling import login
-from services.recovery.cluster_view import ClusterView
 from services.recovery.own_view import REPLICAS_MAX, question_about, view_from, view_of
-from services.recovery.reasons import WhyNot
 from services.topology.keys import InstanceKey
 
 __all__ = ["AskMembers", "Disputed", "MemberViews"]

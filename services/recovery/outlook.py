@@ -12,6 +12,7 @@ from enum import Enum
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.analysis.supposed_death import finding_if_dead
 from services.config import Settings, hold_down_milliseconds, settings_for
+from services.lifecycle.reasons import WhyNot, blocked_by, switched_off
 from services.planning.ahead_replicas import seen_ahead
 from services.planning.co_master import for_co_master
 from services.planning.plan import Plan
@@ -20,7 +21,6 @@ from services.policies.analysis import analysis_policy
 from services.policies.recovery import promotion_policy
 from services.recovery.exclusions import exclusions
 from services.recovery.preconditions import RECOVERED_CODES
-from services.recovery.reasons import WhyNot, blocked_by, switched_off
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import NOT_MASTER_RECOVERY, OPERATION, Recovery

@@ -14,9 +14,9 @@ from itertools import cycle
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.execution.environment import Environment
-from services.recovery.cluster_view import ClusterView, FreshViews
-from services.recovery.hook_stops import Cancellations
-from services.recovery.hooks import HooksOfRecovery
+from services.lifecycle.cluster_view import ClusterView, FreshViews
+from services.lifecycle.hook_stops import Cancellations
+from services.lifecycle.hooks import HooksOfRecovery
 from services.recovery.preconditions import Preconditions
 from services.requests.errors import NodeError
 from services.topology.instance import Instance, ThreadState

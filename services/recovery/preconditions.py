@@ -14,15 +14,15 @@ from dataclasses import dataclass, replace
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.config import Settings, cluster_matches, hold_down_milliseconds, settings_for
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.reasons import NOT_READ, WhyNot
 from services.planning.ahead_replicas import seen_ahead
 from services.planning.co_master import for_co_master
 from services.planning.plan import Refusal
 from services.planning.rehearsal import rehearse
 from services.policies.recovery import promotion_policy
-from services.recovery.cluster_view import ClusterView
 from services.recovery.exclusions import exclusions
 from services.recovery.living_masters import why_not_replace
-from services.recovery.reasons import NOT_READ, WhyNot
 from services.store.registrations import RegistrationStore
 from services.store.times import utc_now
 from services.topology.instance import CheckOutcome

@@ -16,10 +16,10 @@ from dataclasses import dataclass
 from services.config import Settings
 from services.execution.environment import Sessions
 from services.host import round_trips
+from services.lifecycle.cluster_view import ClusterView
 from services.mysql.session import Mandate
 from services.policies.polling import login
 from services.policies.recovery import timing
-from services.recovery.cluster_view import ClusterView
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 

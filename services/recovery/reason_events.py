@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from services.analysis import ReplicationAnalysis
-from services.recovery.cluster_view import ClusterView
-from services.recovery.reasons import WhyNot
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.reasons import WhyNot
 from services.topology.keys import InstanceKey
 from services.topology.records import ReportEvent
 

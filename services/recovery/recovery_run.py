@@ -24,21 +24,21 @@ from services.execution.errors import ExecutionError
 from services.execution.journalled_plan import hook_facts, last_seen
 from services.execution.store_journal import StoreJournal
 from services.execution.wait_reports import Waits
+from services.lifecycle.cluster_states import Hold, State
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.explanation import RECORD_KIND, record_to_json
+from services.lifecycle.hooks import HooksOfRecovery, RecoveryHooks, facts_of
+from services.lifecycle.reasons import WhyNot, blocked_by
 from services.mysql.session import Mandate, MandateOverError
 from services.planning.candidates import PromotionPolicy
 from services.planning.co_master import for_co_master
 from services.planning.frozen import indirect_replicas
 from services.policies.polling import login
 from services.policies.recovery import promotion_policy, timing
-from services.recovery.cluster_states import Hold, State
-from services.recovery.cluster_view import ClusterView
 from services.recovery.detections import entry_of
 from services.recovery.downtimes import register_downtimes
-from services.recovery.explanation import RECORD_KIND, record_to_json
-from services.recovery.hooks import HooksOfRecovery, RecoveryHooks, facts_of
 from services.recovery.pre_failover import PreFailover, VetoedError
 from services.recovery.preconditions import Preconditions
-from services.recovery.reasons import WhyNot, blocked_by
 from services.store.errors import (
     ClusterBlockedError,
     ClusterBusyError,

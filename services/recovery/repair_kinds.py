@@ -8,13 +8,13 @@ from functools import partial
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.config import Settings
+from services.lifecycle.cluster_view import ClusterView
 from services.planning.control_subject import ControlPolicy
 from services.planning.move_checks import Servers
 from services.planning.operation import OperationPlan
 from services.planning.orphans import Rounds, plan_for_co_master, plan_for_group_member, plan_for_intermediate
 from services.planning.read_only_master import plan_opening
 from services.planning.semi_sync_repair import plan_semi_sync
-from services.recovery.cluster_view import ClusterView
 from services.topology.keys import InstanceKey
 
 __all__ = ["REPAIRS", "REPAIR_TYPES", "Repair", "replaces_master"]

@@ -14,18 +14,18 @@ from services.execution.environment import Environment
 from services.execution.operation_run import OperationRun, hook_facts_of
 from services.execution.source_names import names_of
 from services.execution.store_journal import StoreJournal
+from services.lifecycle.cluster_locks import ClusterLock
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.hook_stops import Cancellations
+from services.lifecycle.hooks import HooksOfRecovery, RecoveryHooks, facts_of
+from services.lifecycle.reasons import WhyNot, blocked_by
 from services.mysql.session import Mandate
 from services.planning.move_checks import Servers
 from services.planning.operation import OperationPlan
 from services.planning.orphans import Rounds
 from services.policies.operations import operation_policy
-from services.recovery.cluster_holds import Operation
-from services.recovery.cluster_view import ClusterView
 from services.recovery.detections import entry_of
-from services.recovery.hook_stops import Cancellations
-from services.recovery.hooks import HooksOfRecovery, RecoveryHooks, facts_of
 from services.recovery.preconditions import Preconditions, repair_name
-from services.recovery.reasons import WhyNot, blocked_by
 from services.recovery.recovery_run import RecoveryObserver, RecoveryRefusedError, RecoveryRunner
 from services.recovery.repair_kinds import REPAIR_TYPES, REPAIRS, Repair
 from services.store.errors import ClusterBlockedError, ClusterBusyError, StoreError
@@ -49,7 +49,7 @@ class RepairRequest:
     """As of a moment ago."""
     finding: ReplicationAnalysis
     mandate: Mandate
-    operation: Operation
+    operation: ClusterLock
     """Holds the cluster."""
     view_again: Callable[[], Awaitable[ClusterView]]
     automatic: bool

@@ -16,20 +16,20 @@ import structlog
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.config import Settings, settings_for
 from services.execution.errors import ExecutionError
+from services.lifecycle.cluster_locks import ClusterHeldError, ClusterLocks
+from services.lifecycle.cluster_view import ClusterView, FreshViews
+from services.lifecycle.reasons import WhyNot
 from services.mysql.session import Mandate, MandateOverError
 from services.planning.move_checks import Servers
 from services.planning.operation import OperationPlan
 from services.planning.orphans import NO_ROUNDS
 from services.policies.operations import operation_policy
-from services.recovery.cluster_holds import ClusterHeldError, Operations
-from services.recovery.cluster_view import ClusterView, FreshViews
 from services.recovery.detections import Detections
 from services.recovery.preconditions import Preconditions
-from services.recovery.reasons import WhyNot
 from services.recovery.recovery_run import RecoveryRefusedError
 from services.recovery.repair_kinds import REPAIRS, Repair, replaces_master
 from services.recovery.repair_run import RepairRequest, RepairRunner, left_behind
-from services.recovery.turns import Turns, Urgency
+from services.recovery.start_queue import StartQueue, Urgency
 from services.store.errors import StoreError
 from services.topology.keys import NO_KEY, InstanceKey
 
@@ -54,10 +54,10 @@ class Repairs:
         views: FreshViews,
         runner: RepairRunner,
         *,
-        operations: Operations,
+        operations: ClusterLocks,
         preconditions: Preconditions,
         detections: Detections,
-        turns: Turns,
+        turns: StartQueue,
     ) -> None:
         self._turns = turns
         self._settings = settings

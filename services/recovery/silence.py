@@ -21,10 +21,10 @@ from typing import Any, Protocol
 from services.config import Settings, settings_for
 from services.execution.witness_receiver import Found, Report, stop_seconds
 from services.host import round_trips
+from services.lifecycle.cluster_states import ClusterStates, State
+from services.lifecycle.cluster_view import ClusterView
 from services.planning.witness import Witness, choose_witnesses
 from services.policies.polling import login
-from services.recovery.cluster_states import ClusterStates, State
-from services.recovery.cluster_view import ClusterView
 from services.recovery.signs_of_life import Traffic, replies
 from services.recovery.witnesses import Witnesses
 from services.store.errors import StoreError

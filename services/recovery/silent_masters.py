@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from services.config import settings_for
-from services.recovery.cluster_states import State
-from services.recovery.cluster_view import ClusterView
-from services.recovery.reasons import WhyNot
+from services.lifecycle.cluster_states import State
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.reasons import WhyNot
 from services.recovery.silence import Silence, SilenceContext
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey

@@ -10,14 +10,14 @@ import asyncio
 from collections.abc import Callable, Collection, Sequence
 
 from services.config import Settings
+from services.lifecycle.cluster_locks import ClusterHeldError, ClusterLocks
+from services.lifecycle.cluster_view import ClusterView
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError
 from services.mysql.server_identity import resolved_name
 from services.mysql.session import ActingSession, Mandate, MandateOverError
 from services.planning.acknowledgers import still_connected
 from services.policies.polling import login
-from services.recovery.cluster_holds import ClusterHeldError, Operations
-from services.recovery.cluster_view import ClusterView
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.records import ReportEvent
@@ -30,7 +30,9 @@ _LOOKUP_SECONDS = 1.0
 class StaleDumpThreads:
     """Belongs to the leader's event loop."""
 
-    def __init__(self, settings: Callable[[], Settings], operations: Operations, event: ReportEvent) -> None:
+    def __init__(
+        self, settings: Callable[[], Settings], operations: ClusterLocks, event: ReportEvent
+    ) -> None:
         self._settings = settings
         self._operations = operations
         self._event = event

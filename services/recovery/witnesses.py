@@ -25,12 +25,12 @@ from services.execution.witness_receiver import (
     set_net_timeout,
     watch,
 )
+from services.lifecycle.cluster_states import ClusterStates, State
 from services.mysql.errors import MySQLError
 from services.mysql.session import ActingSession, Mandate, MandateOverError
 from services.planning.witness import Witness
 from services.policies.polling import login
 from services.policies.recovery import timing
-from services.recovery.cluster_states import ClusterStates, State
 from services.store.errors import StoreError
 from services.store.store import Store
 from services.topology.instance import Instance, ThreadState

@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 import structlog
 from sqlalchemy import Connection, update
 
-from services.raft.errors import MachineUnavailableError, OutcomeUnknownError
+from services.raft.errors import CommitUnconfirmedError, MachineUnavailableError
 from services.replicated_store.agreed_changes import OPERATIONS, PARTS
 from services.replicated_store.applied_index import AlreadyAppliedError, ApplyingDatabase, log_position
 from services.replicated_store.commands import UnknownCommandError, decode, encode
@@ -117,7 +117,7 @@ class StoreMachine:
             return CommandResult(await method(*arguments, **named))
         except AlreadyAppliedError:
             self._applying.is_written = True
-            return CommandResult(error=OutcomeUnknownError("it was applied; its result was lost"))
+            return CommandResult(error=CommitUnconfirmedError("it was applied; its result was lost"))
         except StoreRefusedError as error:
             return CommandResult(error=error)
         except StoreError as error:

@@ -12,8 +12,8 @@ from typing import Any
 
 from services.raft.errors import (
     BusyError,
+    CommitUnconfirmedError,
     NotLeadingError,
-    OutcomeUnknownError,
     ProposalLostError,
     RaftError,
 )
@@ -53,7 +53,7 @@ class _Part:
 
 def as_store_error(error: RaftError) -> StoreError:
     """Keeps the difference that matters to callers: nothing was done, or that is not known."""
-    if isinstance(error, OutcomeUnknownError):
+    if isinstance(error, CommitUnconfirmedError):
         return StoreTimeoutError(f"whether it was agreed on is not known: {error}")
     if isinstance(error, (NotLeadingError, BusyError, ProposalLostError)):
         return StoreUnavailableError(f"not agreed on, nothing was done: {error}")

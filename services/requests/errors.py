@@ -7,7 +7,7 @@ Each error has the text that the caller is shown::
     |-- UnknownInstanceError    no such instance is known
     |-- UnknownClusterError     no such cluster is known
     |-- RefusedError            a rule forbids it, or it was tried and failed; `details` for the reply
-    |-- OutcomeUnknownError     no answer in time: it may or may not have been done
+    |-- RequestUnconfirmedError no answer in time: it may or may not have been done
     `-- UnavailableError        the actor or backend for it does not answer now: nothing was done
 """
 
@@ -18,8 +18,8 @@ from services.topology.keys import InstanceKey
 __all__ = [
     "NodeError",
     "NotLeaderError",
-    "OutcomeUnknownError",
     "RefusedError",
+    "RequestUnconfirmedError",
     "UnavailableError",
     "UnknownClusterError",
     "UnknownInstanceError",
@@ -61,7 +61,7 @@ class RefusedError(NodeError):
     """A rule forbids it, or it was tried and failed; the text says which."""
 
 
-class OutcomeUnknownError(NodeError):
+class RequestUnconfirmedError(NodeError):
     """There was no answer in time. It may have been done: check before repeating the request."""
 
 

@@ -14,7 +14,7 @@ from services.topology.keys import InstanceKey
 from services.topology.records import NOT_MASTER_RECOVERY, OPERATION, Recovery
 from services.topology.tree import Cluster
 from services.views.refusals import refusal_in_words
-from services.views.servers import Context, Judged, lag_of
+from services.views.servers import Context, ServerStatus, lag_of
 from services.views.succession import Succession
 from services.views.words import Names, clock, many
 
@@ -54,7 +54,7 @@ class ClusterFacts:
     servers: Sequence[Instance]
     """With old masters that were left behind."""
     master: Instance | None
-    judged: Mapping[InstanceKey, Judged]
+    statuses: Mapping[InstanceKey, ServerStatus]
     succession: Succession
     recoveries: Sequence[Recovery] = ()
     """Of this cluster: that run, or are not acknowledged; the newest first."""
@@ -88,14 +88,14 @@ def _states(facts: ClusterFacts) -> Iterator[State]:
         yield State("Lagging" if is_late else "Degraded", "warn", 5 if is_late else 3, _with_rest(wrong))
 
 
-def _worst_first(facts: ClusterFacts) -> list[Judged]:
+def _worst_first(facts: ClusterFacts) -> list[ServerStatus]:
     """The server that stopped replicating before the one that lags."""
     return sorted(
-        facts.judged.values(), key=lambda one: (not one.stops, one.is_consequence, one.tone != "down")
+        facts.statuses.values(), key=lambda one: (not one.stops, one.is_consequence, one.tone != "down")
     )
 
 
-def _with_rest(wrong: Sequence[Judged]) -> str:
+def _with_rest(wrong: Sequence[ServerStatus]) -> str:
     rest = f" {many(len(wrong) - 1, 'more finding')}." if len(wrong) > 1 else ""
     return wrong[0].sentence + rest
 
@@ -127,7 +127,7 @@ def _without_master(facts: ClusterFacts) -> Iterator[State]:
         )
         yield State("No master", "down", 0, why, tried.uid)
         return
-    dead = facts.judged.get(finding.analyzed_instance_key)
+    dead = facts.statuses.get(finding.analyzed_instance_key)
     if _is_about_to_begin(facts, finding):
         text = dead.sentence if dead is not None else ""
         yield State("Recovering", "run", 1, f"{text} Its recovery begins.".strip())
@@ -153,8 +153,8 @@ def _in_downtime(facts: ClusterFacts) -> Iterator[State]:
     master = facts.master
     if master is None or not (master.is_downtimed or master.maintenance):
         return
-    judged = facts.judged.get(master.key)
-    yield State("Downtime", "pause", 6, judged.sentence if judged is not None else "")
+    status = facts.statuses.get(master.key)
+    yield State("Downtime", "pause", 6, status.sentence if status is not None else "")
 
 
 def _recovered(facts: ClusterFacts) -> Iterator[State]:

@@ -23,7 +23,7 @@ from services.topology.records import NOT_MASTER_RECOVERY, OPERATION, Recovery
 from services.topology.registration_records import RecoveriesOff
 from services.topology.tree import Cluster, Topology
 from services.views.clusters import ClusterFacts, State, state_of, worst_lag
-from services.views.servers import Context, Judged, judge
+from services.views.servers import Context, ServerStatus, status_of
 from services.views.succession import Protection, Succession, protection_of, succession_of
 from services.views.words import Names
 
@@ -47,7 +47,7 @@ class ClusterLine:
     """With those that were left behind with an old master."""
     old_masters: frozenset[InstanceKey]
     master: Instance | None
-    judged: Mapping[InstanceKey, Judged]
+    statuses: Mapping[InstanceKey, ServerStatus]
     state: State
     succession: Succession
     protection: Protection
@@ -249,13 +249,13 @@ def _line(
         *(one for each in fragments for one in topology.instances_of(each)),
     )
     servers = tuple(sorted(members, key=lambda one: one.key)) if fragments else members
-    judged = {one.key: judge(one, about, is_old_master=one.key in old_masters) for one in servers}
+    statuses = {one.key: status_of(one, about, is_old_master=one.key in old_masters) for one in servers}
     succession = succession_of(outlook, topology, names, about.now)
     facts = ClusterFacts(
         cluster=cluster,
         servers=servers,
         master=master,
-        judged=judged,
+        statuses=statuses,
         succession=succession,
         recoveries=recoveries,
         about=about,
@@ -271,7 +271,7 @@ def _line(
         servers=servers,
         old_masters=old_masters,
         master=master,
-        judged=judged,
+        statuses=statuses,
         state=state,
         succession=succession,
         protection=protection_of(master, topology.replicas_of(cluster.master_key)),

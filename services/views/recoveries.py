@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from services.lifecycle.explanation import Explained, record_from
 from services.node.store_reads import StoreReads
-from services.recovery.explanation import Explained, record_from
 from services.topology.records import Recovery
 from services.views.outcomes import (
     Acknowledgement,

@@ -13,11 +13,11 @@ from services.topology.keys import NO_KEY, InstanceKey
 from services.views.replication_errors import applier_error, receiver_error
 from services.views.words import capital, clock, many, span
 
-__all__ = ["Context", "Judged", "judge", "lag_of", "link_of", "queued_transactions"]
+__all__ = ["Context", "ServerStatus", "lag_of", "link_of", "queued_transactions", "status_of"]
 
 
 @dataclass(frozen=True, slots=True)
-class Judged:
+class ServerStatus:
     tone: str
     brief: str = ""
     sentence: str = ""
@@ -41,7 +41,7 @@ class Context:
     """The failed master of a recovery that runs: its replicas wait for the new one."""
 
 
-_FINE = Judged("ok")
+_FINE = ServerStatus("ok")
 _PASSING = frozenset({AnalysisCode.NO_PROBLEM, AnalysisCode.LOCKED_SEMI_SYNC_MASTER_HYPOTHESIS})
 """The second is being watched: it passes in a moment, or becomes a problem of another name."""
 _SERIOUS = tuple(
@@ -54,7 +54,7 @@ _SERIOUS = tuple(
 """Structure findings that are worth a line of their own."""
 
 
-def judge(server: Instance, about: Context, *, is_old_master: bool = False) -> Judged:
+def status_of(server: Instance, about: Context, *, is_old_master: bool = False) -> ServerStatus:
     """The worst that is known of it. In a downtime it is still said, in the colour of a downtime."""
     found = _old_master(server, about) if is_old_master else next(_problems(server, about), _FINE)
     if found.tone == "left" or not (server.is_downtimed or server.maintenance):
@@ -62,7 +62,7 @@ def judge(server: Instance, about: Context, *, is_old_master: bool = False) -> J
     return _left_alone(server, found, about)
 
 
-def _left_alone(server: Instance, found: Judged, about: Context) -> Judged:
+def _left_alone(server: Instance, found: ServerStatus, about: Context) -> ServerStatus:
     if server.is_downtimed:
         until = clock(server.downtime_end_timestamp, about.now) if server.downtime_end_timestamp else ""
         why = f": {server.downtime_reason}" if server.downtime_reason else ""
@@ -72,44 +72,44 @@ def _left_alone(server: Instance, found: Judged, about: Context) -> Judged:
         brief, state = f"Maintenance: {server.maintenance}", f"is in maintenance: {server.maintenance}."
     if found.brief:
         return replace(found, tone="pause", sentence=f"{found.sentence} It {state}", stops=False)
-    return Judged("pause", brief, f"{about.name(server.key)} {state}")
+    return ServerStatus("pause", brief, f"{about.name(server.key)} {state}")
 
 
-def _old_master(server: Instance, about: Context) -> Judged:
+def _old_master(server: Instance, about: Context) -> ServerStatus:
     name = about.name(server.key)
     if not server.last_check_outcome.is_answer:
         text = f"{name} is the old master. It is made read-only as soon as it answers."
-        return Judged("left", "Left behind, read-only at first contact", text)
+        return ServerStatus("left", "Left behind, read-only at first contact", text)
     finding = about.findings.get(server.key)
     way_back = f" {capital(finding.description)}." if finding is not None and finding.description else ""
     state = "read-only" if server.read_only else "still writable"
-    return Judged("left", f"Old master, {state}", f"{name} is an old master, {state}.{way_back}")
+    return ServerStatus("left", f"Old master, {state}", f"{name} is an old master, {state}.{way_back}")
 
 
-def _problems(server: Instance, about: Context) -> Iterator[Judged]:
+def _problems(server: Instance, about: Context) -> Iterator[ServerStatus]:
     """The worst first."""
     name = about.name(server.key)
     if server.last_check_outcome is CheckOutcome.UNKNOWN:
-        yield Judged("pause", "Not read yet", f"{name} has not been read yet.")
+        yield ServerStatus("pause", "Not read yet", f"{name} has not been read yet.")
         return
     if server.last_check_outcome is not CheckOutcome.OK:
         yield _unread(server, name, about)
         return
     if about.held_by != NO_KEY and server.master_key == about.held_by:
-        yield Judged("pause", "Held until there is a master", f"{name} waits for the new master.")
+        yield ServerStatus("pause", "Held until there is a master", f"{name} waits for the new master.")
     if server.is_replica or server.source_channels:
         yield from _replication(server, name, about)
     if server.replication_group_name and server.replication_group_member_state != "ONLINE":
         state = server.replication_group_member_state.lower() or "not online"
-        yield Judged("warn", f"Group member, {state}", f"{name} is {state} in its group.", stops=True)
+        yield ServerStatus("warn", f"Group member, {state}", f"{name} is {state} in its group.", stops=True)
     yield from _findings(server, name, about)
     if server.gtid_errant:
         count = _count(server.gtid_errant)
         errant = many(count, "errant transaction") if count else "errant transactions"
-        yield Judged("warn", errant, f"{name} has {errant}.")
+        yield ServerStatus("warn", errant, f"{name} has {errant}.")
 
 
-def _unread(server: Instance, name: str, about: Context) -> Judged:
+def _unread(server: Instance, name: str, about: Context) -> ServerStatus:
     outcome, seen = server.last_check_outcome, server.last_seen_timestamp
     if outcome.is_answer or outcome in (CheckOutcome.NOT_MYSQL, CheckOutcome.UNRESOLVED):
         whats = {
@@ -118,12 +118,12 @@ def _unread(server: Instance, name: str, about: Context) -> Judged:
             CheckOutcome.UNRESOLVED: "has a name that does not resolve",
         }
         what = whats.get(outcome, "answers, and cannot be read")
-        return Judged("warn", capital(what), f"{name} {what}.", stops=True)
+        return ServerStatus("warn", capital(what), f"{name} {what}.", stops=True)
     since = f" since {clock(seen, about.now, seconds=True)}" if seen else ""
-    return Judged("down", f"No answer{since}", f"{name} does not answer{since}.", stops=True)
+    return ServerStatus("down", f"No answer{since}", f"{name} does not answer{since}.", stops=True)
 
 
-def _replication(server: Instance, name: str, about: Context) -> Iterator[Judged]:
+def _replication(server: Instance, name: str, about: Context) -> Iterator[ServerStatus]:
     at = about.stopped_at(server.key)
     since = f" at {clock(at, about.now)}" if at else ""
     verb = "stopped replicating" if since else "does not replicate"
@@ -131,33 +131,33 @@ def _replication(server: Instance, name: str, about: Context) -> Iterator[Judged
         source = about.name(channel.master_key)
         of = f" from {source}" if server.has_several_sources else ""
         if why := applier_error(channel):
-            yield Judged("warn", f"Stopped: {why}", f"{name} {verb}{of}{since}: {why}.", stops=True)
+            yield ServerStatus("warn", f"Stopped: {why}", f"{name} {verb}{of}{since}: {why}.", stops=True)
         elif (why := receiver_error(channel)) and channel.receiver_state is not ThreadState.RUNNING:
             text = f"{name} cannot receive from {source}: {why}."
-            yield Judged("warn", f"Cannot receive: {why}", text, stops=True)
+            yield ServerStatus("warn", f"Cannot receive: {why}", text, stops=True)
         elif channel.receiver_state is ThreadState.OTHER:
-            yield Judged(
+            yield ServerStatus(
                 "warn", f"Cannot connect to {source}", f"{name} cannot connect to {source}.", stops=True
             )
         elif ThreadState.STOPPED in (channel.receiver_state, channel.applier_state):
-            yield Judged("warn", "Stopped", f"{name} {verb}{of}{since}: it was stopped.", stops=True)
+            yield ServerStatus("warn", "Stopped", f"{name} {verb}{of}{since}: it was stopped.", stops=True)
     lag = lag_of(server)
     if lag is not None and lag > about.reasonable_lag_seconds:
         queued = queued_transactions(server)
         brief = f"{many(queued, 'transaction')} to execute" if queued else f"{span(lag)} behind"
-        yield Judged("warn", brief, f"{name} is {span(lag)} behind.")
+        yield ServerStatus("warn", brief, f"{name} is {span(lag)} behind.")
 
 
-def _findings(server: Instance, name: str, about: Context) -> Iterator[Judged]:
+def _findings(server: Instance, name: str, about: Context) -> Iterator[ServerStatus]:
     finding = about.findings.get(server.key)
     if finding is None:
         return
     if finding.analysis not in _PASSING:
         text = f"{name}: {finding.description[:1].lower()}{finding.description[1:]}."
-        yield Judged("warn", finding.description, text, stops=True, is_consequence=True)
+        yield ServerStatus("warn", finding.description, text, stops=True, is_consequence=True)
     for code, brief in _SERIOUS:
         if code in finding.structure_analysis:
-            yield Judged("warn", brief, f"{name} {brief[:1].lower()}{brief[1:]}.", stops=False)
+            yield ServerStatus("warn", brief, f"{name} {brief[:1].lower()}{brief[1:]}.", stops=False)
 
 
 def lag_of(server: Instance) -> int | None:

@@ -10,11 +10,11 @@ from dataclasses import dataclass, replace
 from services.execution.executor import steps_from_json
 from services.execution.journalled_plan import PLAN_KIND
 from services.execution.operation_run import OPERATION_KIND
+from services.lifecycle.explanation import Explained, RecordedDecision
 from services.operations.progress import REQUEST_KIND
 from services.planning.loss import loss_of
 from services.planning.plan import Step, StepKind
 from services.planning.request import TAKEOVERS
-from services.recovery.explanation import Explained, RecordedDecision
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import (
     NOT_MASTER_RECOVERY,

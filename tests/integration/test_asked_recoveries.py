@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from services.operations.dead_master import is_failover, replace_dead_master
+from services.lifecycle.cluster_view import ClusterView
+from services.operations.forced_failover import is_failover, replace_dead_master
 from services.planning.plan import StepKind
 from services.planning.request import OperationRequest
-from services.recovery.cluster_view import ClusterView
 from services.recovery.coordinator import RecoveryRefusedError, TryAgainError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec

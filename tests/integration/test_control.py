@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from services.operations.operator import OperationRefusedError
+from services.operations.service import OperationRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec

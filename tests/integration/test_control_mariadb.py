@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from services.mysql.dialect import modern_columns
-from services.operations.operator import OperationRefusedError
+from services.operations.service import OperationRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec

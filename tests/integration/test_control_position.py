@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from services.operations.operator import OperationRefusedError
+from services.operations.service import OperationRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.integration.test_control import channel, conflict, rows, write

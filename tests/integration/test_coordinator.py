@@ -16,9 +16,9 @@ import pytest
 from services.analysis import AnalysisCode
 from services.election.lease_election import LeaseElection
 from services.execution.deposed import fence_deposed
+from services.lifecycle.cluster_view import ClusterView
 from services.mysql.connection import Connection
 from services.planning.plan import StepKind
-from services.recovery.cluster_view import ClusterView
 from services.recovery.coordinator import Coordinator, RecoveryRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec

@@ -13,8 +13,8 @@ import pytest
 from services.analysis import AnalysisPolicy, Opinion, ReplicationAnalysis, analyze
 from services.config import Settings, settings_for_demo
 from services.host.ports import free_port
+from services.lifecycle.cluster_view import ClusterView
 from services.mysql.connection import Login
-from services.recovery.cluster_view import ClusterView
 from services.recovery.member_views import MemberViews
 from services.recovery.own_view import answer_with, view_of
 from services.sandbox.binaries import Mysqld

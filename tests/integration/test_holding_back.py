@@ -13,8 +13,8 @@ import pytest
 
 from services.analysis import AnalysisPolicy, analyze
 from services.config import settings_for_demo
+from services.lifecycle.cluster_view import ClusterView
 from services.planning.plan import StepKind
-from services.recovery.cluster_view import ClusterView
 from services.recovery.coordinator import Coordinator, RecoveryRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec

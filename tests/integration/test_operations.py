@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from services.operations.operator import OperationRefusedError
+from services.operations.service import OperationRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from services.store.times import utc_now

@@ -274,7 +274,7 @@ async def test_a_full_disk_stops_the_member_and_freeing_space_mends_it(setup: Se
     leader = await setup.leader()
     await leader.ask("propose", "before")
     await leader.ask("file_limit", _size_of_journal(leader.file))
-    with pytest.raises(RuntimeError, match="OutcomeUnknownError"):
+    with pytest.raises(RuntimeError, match="CommitUnconfirmedError"):
         await leader.ask("propose", "x" * 100_000)
     state = await leader.ask("state")
     assert str(leader.file) in state["error"]

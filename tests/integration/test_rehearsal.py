@@ -12,8 +12,8 @@ import pytest
 
 from services.execution.executor import steps_from_json
 from services.execution.journalled_plan import PLAN_KIND
+from services.lifecycle.explanation import record_from, replay
 from services.planning.plan import Step
-from services.recovery.explanation import record_from, replay
 from services.recovery.outlook import Holding, Outlook, hindrances, suppose_death
 from services.store.times import utc_now
 from services.topology.registration_records import RecoveriesOff

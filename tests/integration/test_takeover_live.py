@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from services.operations.operator import OperationRefusedError
+from services.operations.service import OperationRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.live_node import live_node

@@ -15,8 +15,8 @@ import pymysql
 import pytest
 from pymysql.cursors import DictCursor
 
+from services.lifecycle.cluster_states import ClusterStates
 from services.planning.witness import choose_witnesses
-from services.recovery.cluster_states import ClusterStates
 from services.recovery.witnesses import Witnesses
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer

@@ -4,7 +4,7 @@ import { now, parse } from '../words.js';
 import { withParameter } from './reading.js';
 
 const LOOK_MS = 400;
-/** A reply that does not end it: see `OutcomeUnknownError` of the node. */
+/** A reply that does not end it: see `RequestUnconfirmedError` of the node. */
 const GOES_ON = 'takes long and goes on';
 
 /** What failed, with what is known about it. */

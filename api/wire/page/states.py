@@ -102,7 +102,7 @@ def cluster_state_to_wire(line: ClusterLine) -> ClusterState:
         "MasterName": line.about.name(cluster.master_key),
         "IsMasterReachable": master is not None and master.last_check_outcome.is_answer,
         "CountInstances": len(line.servers),
-        "CountFindings": sum(one.tone in ("warn", "down") for one in line.judged.values()),
+        "CountFindings": sum(one.tone in ("warn", "down") for one in line.statuses.values()),
         "LagSeconds": line.lag_seconds,
         "LagTrend": line.lag_trend,
         "Protection": {
@@ -169,7 +169,7 @@ def _places(line: ClusterLine) -> dict[InstanceKey, str]:
 def _server(
     one: Instance, line: ClusterLine, node: Node, registered: Registered, more: tuple[int, str]
 ) -> ServerState:
-    judged, about = line.judged[one.key], line.about
+    status, about = line.statuses[one.key], line.about
     count_replicas, place = more
     is_known = one.last_check_outcome is CheckOutcome.OK
     errors = (one.last_sql_error, one.last_io_error, "" if is_known else one.last_check_error)
@@ -181,9 +181,9 @@ def _server(
         "SourceKey": key_to_wire(one.master_key if one.master_key.names_a_server else NO_KEY),
         "Depth": one.replication_depth,
         "CountReplicas": count_replicas,
-        "Tone": judged.tone,
-        "Brief": judged.brief,
-        "Sentence": judged.sentence,
+        "Tone": status.tone,
+        "Brief": status.brief,
+        "Sentence": status.sentence,
         "IsReachable": one.last_check_outcome.is_answer,
         "Link": link_of(one, one, about),
         "Receiver": _THREADS[one.receiver_state] if is_known else "unknown",

@@ -11,9 +11,10 @@ from unittest.mock import patch
 
 from services.analysis import evidence, report
 from services.execution import dead_master
+from services.lifecycle import cluster_states
 from services.planning import acknowledgers, candidates, master_recovery
 from services.planning.plan import Plan, StepKind
-from services.recovery import cluster_states, preconditions
+from services.recovery import preconditions
 from tests.simulation.checker import BrokenPromiseError
 
 __all__ = ["MUTANTS", "first_to_catch", "mutant"]

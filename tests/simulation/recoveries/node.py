@@ -20,6 +20,9 @@ from services.execution.operation_run import OperationRun
 from services.inventory.known_instances import KnownInstances
 from services.inventory.poll_changes import Changes
 from services.inventory.semi_sync_tracker import SemiSyncTracker
+from services.lifecycle.cluster_locks import ClusterLocks
+from services.lifecycle.cluster_states import ClusterStates, Hold, State
+from services.lifecycle.cluster_view import ClusterView
 from services.mysql.connection import Login
 from services.planning.acknowledgers import after_promotion
 from services.planning.candidates import PromotionPolicy
@@ -28,9 +31,6 @@ from services.planning.frozen import indirect_replicas
 from services.planning.operation import OperationPlan
 from services.planning.orphans import Rounds
 from services.policies.recovery import promotion_policy
-from services.recovery.cluster_holds import Operations
-from services.recovery.cluster_states import ClusterStates, Hold, State
-from services.recovery.cluster_view import ClusterView
 from services.recovery.preconditions import Preconditions, repair_name
 from services.recovery.repair_kinds import replaces_master
 from services.topology.instance import CheckOutcome, Instance, Observation
@@ -137,7 +137,7 @@ class Node:
     def _begin_term(self) -> None:
         self._leads = True
         self._states = ClusterStates()
-        self._operations = Operations(self._states, lambda _key: None)
+        self._operations = ClusterLocks(self._states, lambda _key: None)
         self._preconditions = Preconditions(lambda: self._settings)
         self._preconditions.recoveries_enabled = True
         self._tasks: list[asyncio.Task[None]] = []

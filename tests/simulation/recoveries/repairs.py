@@ -9,12 +9,12 @@ from services.analysis import ReplicationAnalysis
 from services.config import Settings
 from services.execution.dead_master import RecoveryResult
 from services.execution.environment import Environment
+from services.lifecycle.cluster_locks import ClusterLock
+from services.lifecycle.cluster_view import ClusterView
 from services.planning.move_checks import Servers
 from services.planning.operation import OperationPlan
 from services.planning.orphans import NO_ROUNDS, Rounds
 from services.policies.operations import operation_policy
-from services.recovery.cluster_holds import Operation
-from services.recovery.cluster_view import ClusterView
 from services.recovery.repair_kinds import REPAIRS
 from services.recovery.repair_run import RepairRequest, RepairRunner, _Progress
 from services.topology.keys import InstanceKey
@@ -40,7 +40,7 @@ async def repair(
     finding: ReplicationAnalysis,
     plan: Callable[[ClusterView, Rounds], OperationPlan],
     env: Environment,
-    operation: Operation,
+    operation: ClusterLock,
     view_again: Callable[[], Awaitable[ClusterView]],
 ) -> RecoveryResult:
     """As ``RepairRunner.run``, which adds the store and the hooks."""

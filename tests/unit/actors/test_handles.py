@@ -11,7 +11,7 @@ from ray.exceptions import ActorDiedError, ActorUnavailableError, RayTaskError
 
 from actors.clients import LeaderClient
 from actors.handles import NoAnswerError
-from services.requests.errors import NodeError, OutcomeUnknownError, RefusedError, UnavailableError
+from services.requests.errors import NodeError, RefusedError, RequestUnconfirmedError, UnavailableError
 
 
 class Leader:
@@ -64,7 +64,7 @@ async def test_an_actor_that_does_not_exist(monkeypatch: pytest.MonkeyPatch) -> 
 @pytest.mark.parametrize(
     ("answer", "raised"),
     [
-        (ActorUnavailableError("its node is not reached", None), OutcomeUnknownError),
+        (ActorUnavailableError("its node is not reached", None), RequestUnconfirmedError),
         (RayTaskError("stand", "its traceback", RefusedError("by a rule")), RefusedError),
         (None, NoAnswerError),
     ],

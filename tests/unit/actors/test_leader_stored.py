@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from actors.leader.actor import stored
-from services.requests.errors import OutcomeUnknownError, UnavailableError
+from services.requests.errors import RequestUnconfirmedError, UnavailableError
 from services.store.errors import StoreError, StoreFullError, StoreTimeoutError
 
 
 @pytest.mark.parametrize(
     ("error", "expected"),
     [
-        (StoreTimeoutError("no answer within 3 s"), OutcomeUnknownError),
+        (StoreTimeoutError("no answer within 3 s"), RequestUnconfirmedError),
         (StoreFullError("no room"), UnavailableError),
     ],
 )

@@ -14,7 +14,7 @@ from api.app import create_app
 from api.wire.instances import instance_to_wire
 from api.wire.json_writer import JsonWriter
 from services.config import ConfigurationError
-from services.requests.errors import NotLeaderError, OutcomeUnknownError
+from services.requests.errors import NotLeaderError, RequestUnconfirmedError
 from services.store.errors import StoreBusyError
 from services.topology.instance import Instance
 from tests.unit.api.app_client import client_of, memory_node
@@ -134,7 +134,7 @@ async def test_a_crash_is_reported_in_one_line(
     "error",
     [
         NotLeaderError("node-2 leads, not this node"),
-        OutcomeUnknownError("no answer within 5 s"),
+        RequestUnconfirmedError("no answer within 5 s"),
         StoreBusyError("the store x is held by another process"),
     ],
 )

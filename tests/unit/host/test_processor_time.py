@@ -13,7 +13,7 @@ from contextlib import contextmanager
 import pytest
 
 from services.host import processor_time
-from services.host.processor_time import Patience, hangs
+from services.host.processor_time import LoadAwareDeadline, hangs
 from tests.servers import wait_until, wait_until_async
 
 
@@ -72,7 +72,7 @@ def test_patience_lasts_longer_where_processors_are_scarce(
     now = 0.0
     monkeypatch.setattr(processor_time.time, "monotonic", lambda: now)
     monkeypatch.setattr(processor_time, "_contention", lambda: max(1.0, wanted))
-    patience = Patience(0.2)
+    patience = LoadAwareDeadline(0.2)
     while not patience.is_over:
         now += 0.01
     assert now == pytest.approx(seconds, abs=0.02)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 
-from services.mysql.alarm import Alarm, Patience
+from services.mysql.alarm import Alarm, ReplyTimeout
 
 
 async def test_an_alarm_ends_the_wait_and_rings_until_it_is_reset() -> None:
@@ -22,15 +22,15 @@ async def test_an_alarm_ends_the_wait_and_rings_until_it_is_reset() -> None:
 
 async def test_patience_ends_once_unless_it_is_cancelled() -> None:
     calls: list[str] = []
-    Patience(0.02, lambda: calls.append("late"))
-    Patience(0.02, lambda: calls.append("cancelled")).cancel()
+    ReplyTimeout(0.02, lambda: calls.append("late"))
+    ReplyTimeout(0.02, lambda: calls.append("cancelled")).cancel()
     await asyncio.sleep(0.2)
     assert calls == ["late"]
 
 
 async def test_a_process_that_is_late_itself_waits_again_but_not_for_ever() -> None:
     acted = asyncio.Event()
-    Patience(0.05, acted.set)
+    ReplyTimeout(0.05, acted.set)
     for _ in range(2):
         time.sleep(0.1)  # noqa: ASYNC251 - holds up the loop
         await asyncio.sleep(0)

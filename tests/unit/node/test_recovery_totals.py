@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from services.execution.recovery_record import RecoveryRecord, StepRun
+from services.lifecycle.explanation import RECORD_KIND, record_to_json
 from services.measuring.totals import Totals
 from services.node.recovery_totals import RecoveryTotals, stages_of
 from services.planning.plan import Step, StepKind
-from services.recovery.explanation import RECORD_KIND, record_to_json
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.store import Store
 from services.store.times import shifted, utc_now

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
+from services.planning.compatibility import ReplicationPolicy
 from services.planning.moves import MoveRequest, moved_back, plan_move
 from services.planning.operation import OperationPlan, OperationRefusal
 from services.topology.coordinates import BinlogCoordinates
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import NO_KEY
-from services.topology.replication_checks import ReplicationPolicy
 from tests.unit.planning.stories import key, master, replica, transactions
 
 POSITION: dict[str, Any] = {

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from services.planning.compatibility import ReplicationPolicy
 from services.planning.move_checks import Servers, nobody
 from services.planning.operation import OperationPlan
 from services.planning.orphans import (
@@ -17,7 +18,6 @@ from services.planning.orphans import (
 )
 from services.topology.coordinates import BinlogCoordinates
 from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.replication_checks import ReplicationPolicy
 from tests.unit.planning.stories import key, master, replica
 
 RUNNING: dict[str, Any] = {"receiver_state": ThreadState.RUNNING}

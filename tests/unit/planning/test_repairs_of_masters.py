@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from services.planning.co_master import for_co_master
+from services.planning.compatibility import ReplicationPolicy
 from services.planning.control import plan_control
 from services.planning.control_subject import ControlPolicy, Subject
 from services.planning.move_checks import Servers
@@ -14,7 +15,6 @@ from services.planning.read_only_master import plan_opening
 from services.planning.semi_sync_repair import plan_semi_sync
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
-from services.topology.replication_checks import ReplicationPolicy
 from tests.unit.planning.stories import LOSSLESS, NEVER_POLICY, key, master, plan_of, refusal_of, replica
 
 

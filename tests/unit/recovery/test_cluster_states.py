@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from services.recovery.cluster_states import TRANSITIONS, ClusterStates, Hold, State, name_of
+from services.lifecycle.cluster_states import TRANSITIONS, ClusterStates, Hold, State, name_of
 from services.topology.keys import InstanceKey
 from services.topology.tree import Cluster
 

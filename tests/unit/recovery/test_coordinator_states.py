@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from services.config import settings_for_demo
+from services.lifecycle.cluster_states import ClusterStates, Hold, State
 from services.mysql.connection import Connection
 from services.mysql.errors import ConnectError
-from services.recovery.cluster_states import ClusterStates, Hold, State
 from services.recovery.coordinator import Coordinator, RecoveryRefusedError
 from services.store.errors import StoreFullError
 from services.store.recoveries import RecoveryFilter

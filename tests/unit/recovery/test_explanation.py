@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from services.execution.recovery_record import Decision, RecoveryRecord, remark
+from services.lifecycle.explanation import RECORD_KIND, Explained, record_from, record_to_json, replay
 from services.planning.candidates import PromotionPolicy
 from services.planning.frozen import Frozen
 from services.planning.master_recovery import plan_promotion
 from services.planning.plan import StepKind
-from services.recovery.explanation import RECORD_KIND, Explained, record_from, record_to_json, replay
 from services.topology.channel import Channel
 from services.topology.coordinates import BinlogCoordinates
 from services.topology.instance import CheckOutcome, Instance

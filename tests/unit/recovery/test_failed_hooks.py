@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from services.lifecycle.hooks import RecoveryHooks
 from services.publish.hooks import HookKind, HookPolicy, HookRunner
-from services.recovery.hooks import RecoveryHooks
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from services.store.times import utc_now

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from services.execution.store_journal import note_after_the_end
+from services.lifecycle.hooks import RecoveryHooks
 from services.publish.hooks import HookKind, HookPolicy, HookRunner
-from services.recovery.hooks import RecoveryHooks
 from services.store.recoveries import RecoveryOutcome
 from services.store.store import Store
 from services.store.times import shifted, utc_now

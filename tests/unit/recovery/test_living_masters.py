@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 
 from services.analysis import AnalysisPolicy, analyze
+from services.lifecycle.cluster_view import ClusterView
 from services.planning.living_master import closed_first
 from services.planning.master_recovery import plan_freeze
 from services.planning.plan import StepKind
 from services.recovery import preconditions as module
-from services.recovery.cluster_view import ClusterView
 from services.recovery.preconditions import Preconditions
 from services.topology.instance import Instance, ThreadState
 from services.topology.tree import ClusterIdentity, TreePolicy, derive

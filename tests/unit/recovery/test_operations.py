@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from services.config import settings_for_demo
+from services.lifecycle.cluster_locks import ClusterHeldError
+from services.lifecycle.cluster_states import ClusterStates, State
+from services.lifecycle.cluster_view import ClusterView
 from services.mysql.connection import Connection
-from services.recovery.cluster_holds import ClusterHeldError
-from services.recovery.cluster_states import ClusterStates, State
-from services.recovery.cluster_view import ClusterView
 from services.recovery.coordinator import Coordinator, RecoveryRefusedError
 from services.recovery.witnesses import Witnesses
 from services.store.store import Store

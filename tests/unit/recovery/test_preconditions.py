@@ -8,10 +8,10 @@ import pytest
 
 from services.analysis import AnalysisCode, AnalysisPolicy, analyze
 from services.config import from_mapping
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.reasons import downtimed
 from services.recovery import preconditions as module
-from services.recovery.cluster_view import ClusterView
 from services.recovery.preconditions import Preconditions
-from services.recovery.reasons import downtimed
 from services.topology.coordinates import BinlogCoordinates
 from services.topology.instance import CheckOutcome, Instance, ThreadState
 from services.topology.keys import InstanceKey

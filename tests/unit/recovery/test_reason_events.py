@@ -6,8 +6,8 @@ import asyncio
 from dataclasses import replace
 
 from services.execution.wait_reports import Waits
+from services.lifecycle.reasons import WhyNot, blocked_by, downtimed
 from services.recovery.reason_events import ReasonEvents
-from services.recovery.reasons import WhyNot, blocked_by, downtimed
 from services.topology.keys import InstanceKey
 from services.topology.records import AnalysisEntry, Recovery
 from tests.servers import wait_until_async

@@ -11,7 +11,7 @@ import pytest
 
 from services.analysis import AnalysisCode, AnalysisPolicy, RecoveryKind, analyze
 from services.config import settings_for_demo
-from services.recovery.cluster_view import ClusterView
+from services.lifecycle.cluster_view import ClusterView
 from services.recovery.coordinator import Coordinator, RecoveryRefusedError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store

@@ -21,8 +21,8 @@ from services.inventory import store_sync
 from services.inventory.inventory import Inventory
 from services.inventory.policy import InventoryPolicy
 from services.inventory.store_sync import StoreSync
+from services.lifecycle.explanation import record_from, replay
 from services.raft.storage import Storage
-from services.recovery.explanation import record_from, replay
 from services.replicated_store.snapshot import dump
 from services.replicated_store.state_machine import StoreMachine
 from services.store.recoveries import RecoveryFilter

@@ -193,4 +193,7 @@ async def test_an_old_master_that_was_left_behind_is_shown_with_its_cluster(node
     node.topology = derive(servers, [identity], TreePolicy(), NOW)
     (line,) = (await Overviews(Outlooks()).of(node)).lines
     assert (line.state.word, [one.key for one in line.servers]) == ("Healthy", [M, R1, R2])
-    assert (line.judged[M].tone, line.judged[M].brief) == ("left", "Left behind, read-only at first contact")
+    assert (line.statuses[M].tone, line.statuses[M].brief) == (
+        "left",
+        "Left behind, read-only at first contact",
+    )

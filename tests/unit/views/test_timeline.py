@@ -7,11 +7,11 @@ from dataclasses import replace
 from services.execution.executor import steps_to_json
 from services.execution.journalled_plan import PLAN_KIND
 from services.execution.recovery_record import Decision, StepRun
+from services.lifecycle.explanation import Explained, RecordedDecision
 from services.planning.candidates import PromotionPolicy
 from services.planning.frozen import Frozen
 from services.planning.master_recovery import plan_freeze, plan_promotion
 from services.planning.plan import Plan, StepKind
-from services.recovery.explanation import Explained, RecordedDecision
 from services.topology.keys import NO_KEY
 from services.topology.records import AnalysisEntry, JournalEntry, JournalPhase, Recovery, RecoveryStep
 from services.views.timeline import timeline_of

@@ -18,8 +18,12 @@ from services.config import Settings
 from services.execution.errors import ExecutionError
 from services.execution.operation_run import OperationOutcome, OperationRun, hook_facts_of
 from services.execution.source_names import names_of
+from services.lifecycle.cluster_locks import ClusterHeldError, ClusterLock
+from services.lifecycle.cluster_states import name_of
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.hooks import TAKE_MASTER, HooksOfRecovery
 from services.mysql.session import Mandate, MandateOverError
-from services.operations.dead_master import is_failover, rehearsed, replace_dead_master
+from services.operations.forced_failover import is_failover, rehearsed, replace_dead_master
 from services.operations.progress import request_entry
 from services.operations.takeover_hooks import context_of, result_of
 from services.operations.work import OperationRefusedError, Work, failure_text, registration, summary_of
@@ -27,11 +31,7 @@ from services.planning.operation import PLAN_CHANGED, OperationPlan, OperationRe
 from services.planning.request import TAKEOVERS, OperationRequest, plan_operation
 from services.policies.operations import operation_policy
 from services.policies.recovery import promotion_policy
-from services.recovery.cluster_holds import ClusterHeldError, Operation
-from services.recovery.cluster_states import name_of
-from services.recovery.cluster_view import ClusterView
 from services.recovery.coordinator import Coordinator
-from services.recovery.hooks import TAKE_MASTER, HooksOfRecovery
 from services.store.errors import StoreError
 from services.store.journal import OpenRecovery
 from services.store.recoveries import RecoveryOutcome
@@ -40,7 +40,7 @@ from services.store.times import utc_now
 from services.topology.keys import InstanceKey
 from services.topology.records import AuditEntry, Recovery
 
-__all__ = ["OperationRefusedError", "Operator"]
+__all__ = ["OperationRefusedError", "OperationService"]
 
 _WAIT_SECONDS = 5.0
 """So long an operation waits for its turn before it is refused."""
@@ -61,7 +61,7 @@ class Observer(Protocol):
     def changed(self, keys: tuple[InstanceKey, ...]) -> None: ...
 
 
-class Operator:
+class OperationService:
     """Belongs to the leader's event loop. ``node`` is host and token of this one."""
 
     def __init__(
@@ -77,7 +77,7 @@ class Operator:
         self._observer = observer
         self._hostname, self._token = node
         self._coordinator = coordinator
-        self._running: dict[str, Operation] = {}
+        self._running: dict[str, ClusterLock] = {}
         """By uid."""
         coordinator.resume_operation = self.resume
 
@@ -134,7 +134,7 @@ class Operator:
         view: ClusterView,
         work: Work,
         *,
-        operation: Operation,
+        operation: ClusterLock,
         view_of: ViewOf,
     ) -> OperationResult:
         if request.name not in (*TAKEOVERS, TAKE_MASTER):
@@ -162,7 +162,7 @@ class Operator:
         plan: OperationPlan,
         hooks: HooksOfRecovery,
         view_of: ViewOf,
-        operation: Operation,
+        operation: ClusterLock,
     ) -> tuple[ClusterView, OperationPlan]:
         """Run those before a takeover, which may refuse it; the plan for the cluster as it is then."""
         refused = await hooks.before_takeover(plan.successor, lambda: operation.stop_reason)
@@ -172,7 +172,7 @@ class Operator:
         return await self._planned(request, view, plan.servers, view_of)
 
     @asynccontextmanager
-    async def _holding(self, view: ClusterView, request: OperationRequest) -> AsyncIterator[Operation]:
+    async def _holding(self, view: ClusterView, request: OperationRequest) -> AsyncIterator[ClusterLock]:
         """The cluster, and that of the other server if it is in another one."""
         deadline, name = time.monotonic() + _WAIT_SECONDS, name_of(view.cluster)
         other = view.instance(request.other)
@@ -229,7 +229,7 @@ class Operator:
         plan: OperationPlan,
         view: ClusterView,
         work: Work,
-        operation: Operation,
+        operation: ClusterLock,
         after_hooks: Callable[[], Awaitable[tuple[ClusterView, OperationPlan]]] | None = None,
     ) -> OperationResult:
         """``after_hooks`` runs those before a takeover, and gives the plan for the cluster as it is then."""

@@ -22,12 +22,12 @@ from dataclasses import replace
 from services.analysis import ReplicationAnalysis
 from services.execution.dead_master import RecoveryResult
 from services.execution.environment import Environment
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.hook_stops import while_leading
 from services.mysql.errors import ConnectError, MySQLError
 from services.publish.hook_context import HookContext
 from services.publish.hooks import HookKind, HookRunner, Report
 from services.publish.processes import StopReason, never
-from services.recovery.cluster_view import ClusterView
-from services.recovery.hook_stops import while_leading
 from services.store.errors import StoreError
 from services.store.journal import OpenRecovery
 from services.store.store import Store

@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 from services.analysis import AnalysisCode, ReplicationAnalysis
+from services.lifecycle.cluster_view import ClusterView
 from services.operations.work import OperationRefusedError
 from services.planning.candidates import PromotionPolicy
 from services.planning.operation import OperationPlan, OperationResult
 from services.planning.plan import Refusal
 from services.planning.rehearsal import rehearse
 from services.planning.request import FORCED_TAKEOVERS, OperationRequest
-from services.recovery.cluster_view import ClusterView
 from services.recovery.coordinator import Coordinator, RecoveryRefusedError, TryAgainError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store

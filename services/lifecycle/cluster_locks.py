@@ -1,4 +1,4 @@
-"""Operations on a topology, such as a planned takeover: each holds its cluster while it runs."""
+"""ClusterLocks on a topology, such as a planned takeover: each holds its cluster while it runs."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from services.recovery.cluster_states import ClusterStates, State
-from services.recovery.reasons import WhyNot
+from services.lifecycle.cluster_states import ClusterStates, State
+from services.lifecycle.reasons import WhyNot
 from services.store.times import utc_now
 from services.topology.keys import NO_KEY, InstanceKey
 
-__all__ = ["ClusterHeldError", "Operation", "Operations"]
+__all__ = ["ClusterHeldError", "ClusterLock", "ClusterLocks"]
 
 
 class ClusterHeldError(Exception):
@@ -20,7 +20,7 @@ class ClusterHeldError(Exception):
 
 
 @dataclass(slots=True, eq=False)
-class Operation:
+class ClusterLock:
     """``what`` names it for operators."""
 
     what: str
@@ -41,16 +41,16 @@ class Operation:
         return f"held by {self.what} since {self.since}"
 
 
-class Operations:
+class ClusterLocks:
     """Belongs to the leader's event loop."""
 
     def __init__(self, states: ClusterStates, poll_again: Callable[[InstanceKey], None]) -> None:
         self._states = states
         self._poll_again = poll_again
-        self._running: dict[str, Operation] = {}
+        self._running: dict[str, ClusterLock] = {}
 
     @contextmanager
-    def hold(self, cluster_id: str, what: str) -> Iterator[Operation]:
+    def hold(self, cluster_id: str, what: str) -> Iterator[ClusterLock]:
         """While the body runs, no recovery, witness or other operation touches the cluster.
 
         A recovery that became due meanwhile is considered at the end. Raises ClusterHeldError.
@@ -59,7 +59,7 @@ class Operations:
         if not self._states.may_enter(cluster_id, State.OPERATING):
             raise ClusterHeldError(self._holder_of(cluster_id))
         hold = self._states.enter(cluster_id, State.OPERATING)
-        operation = self._running[cluster_id] = Operation(what, utc_now())
+        operation = self._running[cluster_id] = ClusterLock(what, utc_now())
         try:
             yield operation
         finally:
@@ -78,7 +78,7 @@ class Operations:
     def may_hold(self, cluster_id: str) -> bool:
         return self._states.may_enter(cluster_id, State.OPERATING)
 
-    def on(self, cluster_id: str) -> Operation | None:
+    def on(self, cluster_id: str) -> ClusterLock | None:
         return self._running.get(cluster_id)
 
     def delay(self, cluster_id: str, failed: InstanceKey) -> WhyNot | None:

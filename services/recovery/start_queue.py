@@ -17,12 +17,12 @@ from itertools import count
 
 from services.analysis import ReplicationAnalysis
 from services.config import Settings, settings_for
+from services.lifecycle.cluster_view import ClusterView
 from services.planning.plan import Plan
 from services.planning.rehearsal import rehearse
 from services.policies.recovery import promotion_policy
-from services.recovery.cluster_view import ClusterView
 
-__all__ = ["Turns", "Urgency", "urgency_of"]
+__all__ = ["StartQueue", "Urgency", "urgency_of"]
 
 _AT_ONCE = 6
 _TURN_SECONDS = 0.25
@@ -56,7 +56,7 @@ class _Waiting:
     begins: asyncio.Future[None] = field(compare=False)
 
 
-class Turns:
+class StartQueue:
     """Belongs to one event loop."""
 
     def __init__(self, at_once: int = _AT_ONCE, turn_seconds: float = _TURN_SECONDS) -> None:

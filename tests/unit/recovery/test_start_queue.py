@@ -8,13 +8,13 @@ import time
 
 import pytest
 
-from services.recovery.turns import Turns, Urgency
+from services.recovery.start_queue import StartQueue, Urgency
 
 
 class Work:
     """Recoveries that run until they are told to end."""
 
-    def __init__(self, turns: Turns) -> None:
+    def __init__(self, turns: StartQueue) -> None:
         self.turns = turns
         self.began: list[str] = []
         self.ends: dict[str, asyncio.Event] = {}
@@ -42,7 +42,7 @@ class Work:
 
 @pytest.fixture
 def work() -> Work:
-    return Work(Turns(at_once=2, turn_seconds=60.0))
+    return Work(StartQueue(at_once=2, turn_seconds=60.0))
 
 
 async def test_the_most_urgent_goes_first_and_then_the_one_that_failed_first(work: Work) -> None:
@@ -59,7 +59,7 @@ async def test_the_most_urgent_goes_first_and_then_the_one_that_failed_first(wor
 
 
 async def test_one_that_hangs_holds_up_the_others_for_a_moment_only() -> None:
-    work = Work(Turns(at_once=2, turn_seconds=0.05))
+    work = Work(StartQueue(at_once=2, turn_seconds=0.05))
     began = time.monotonic()
     for number in range(8):
         work.start(str(number), Urgency.SAFE_SUCCESSOR)
