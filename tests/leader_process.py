@@ -32,15 +32,16 @@ from services.election.lease_election import LeaseElection
 from services.execution.fencing import is_fenced
 from services.host.clock import boottime
 from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.errors import ChangeRefusedError
 from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
 from services.mysql.poll import PolledServer
 from services.mysql.session import ActingSession, Mandate
 from services.operations.deposed_masters import DeposedMasters
-from services.operations.service import OperationRefusedError, OperationService
+from services.operations.service import OperationService
 from services.planning.rejoin import REJOIN
 from services.planning.request import OperationRequest
-from services.recovery.coordinator import Coordinator, RecoveryRefusedError
+from services.recovery.coordinator import Coordinator
 from services.store.store import Store
 from services.store.times import utc_now
 from services.topology.instance import CheckOutcome, Instance, Observation
@@ -250,7 +251,7 @@ async def lead(order: Order) -> Report:
 
     coordinator = Coordinator(store, lambda: settings, mandate, events, ("host", order.node_id))
     coordinator.elected()
-    operator = OperationService(store, lambda: settings, events, ("host", order.node_id), coordinator)
+    operator = OperationService(coordinator)
     end_at(order, store)
     error = ""
     try:
@@ -264,11 +265,11 @@ async def lead(order: Order) -> Report:
             view = await actionable_view(order)
             finding = next(one for one in view.findings if one.analyzed_instance_key == order.failed)
             await coordinator.recover_now(view, finding)
-    except (RecoveryRefusedError, OperationRefusedError, TimeoutError) as failure:
+    except (ChangeRefusedError, TimeoutError) as failure:
         error = str(failure)
     if order.lives_until is not None:
         await wait_until_async(order.lives_until.exists, 20, f"{order.lives_until} is there")
-        await wait_until_async(lambda: not coordinator._hooks._running, 20, "the hooks have ended")
+        await wait_until_async(lambda: not coordinator.runner.hooks._running, 20, "the hooks have ended")
     report = Report(
         term=held.term,
         master=str(await _master(store)),

@@ -54,14 +54,16 @@ class LiveNode:
         master: InstanceKey,
     ) -> None:
         self.store = store
+        self.settings = settings
         self.topology = topology
         self.master = master
         self.mandate = FakeMandate(term=1, seconds=1000.0)
         self.said: list[str] = []
         self.promoted_to: list[InstanceKey] = []
         self.inventory = Inventory(inventory_policy(settings))
-        self.coordinator = Coordinator(store, lambda: settings, lambda: self.mandate, self, ("host", "token"))
-        self.settings = settings
+        self.coordinator = Coordinator(
+            store, lambda: self.settings, lambda: self.mandate, self, ("host", "token")
+        )
         self._reaches = reaches
         self._store_sync = StoreSync(store, self.inventory, self.event)
         self._store_sync.acts = True
@@ -70,7 +72,7 @@ class LiveNode:
             store,
             lambda: self.settings,
             self,
-            OperationService(store, lambda: self.settings, self, ("host", "token"), self.coordinator),
+            OperationService(self.coordinator),
             self._spawn,
         )
         self._watchers: dict[InstanceKey, Watcher] = {}
@@ -145,6 +147,7 @@ class LiveNode:
                 cluster=cluster,
                 instances=topology.instances_of(cluster),
                 findings=tuple(one for one in findings if one.cluster_details.cluster_name == cluster.name),
+                side_replicas=topology.side_replicas_of(cluster.master_key),
                 unread=self.inventory.polls.awaiting_first(cluster, topology, now),
             )
             for cluster in topology.clusters

@@ -17,8 +17,9 @@ from string import ascii_lowercase
 import pymysql
 
 from services.execution.environment import Environment
-from services.execution.operation_run import OperationOutcome, OperationRun
+from services.execution.operation_run import OperationRun
 from services.execution.replication_account import read_account
+from services.execution.results import OperationOutcome
 from services.mysql.dialect import modern_columns
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.moves import MoveRequest, plan_move

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import time
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
 
-from services.execution.operation_run import OperationOutcome, OperationRun
+from services.execution.operation_run import OperationRun
 from services.execution.replication_account import read_account
+from services.execution.results import OperationOutcome
 from services.lifecycle.cluster_view import ClusterView
 from services.operations.service import OperationService
 from services.planning.operation import OperationPlan, OperationResult
@@ -15,10 +17,10 @@ from services.planning.request import OperationPolicy, OperationRequest, plan_op
 from services.sandbox.server import MySQLServer
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.tree import TreePolicy, derive
-from tests.live_node import LiveNode
+from tests.live_node import LiveNode, live_node
 from tests.recovery_world import World
 
-__all__ = ["Operated", "carry_out"]
+__all__ = ["Operated", "carry_out", "operating"]
 
 
 async def carry_out(world: World, name: str, server: MySQLServer, argument: str = "") -> OperationOutcome:
@@ -44,9 +46,7 @@ class Operated:
         self.servers = node.topology.servers
         self.polls = 0
         """How often an operation has waited until all servers were polled."""
-        self._operations = OperationService(
-            node.store, lambda: node.settings, node, ("host", "token"), node.coordinator
-        )
+        self._operations = OperationService(node.coordinator)
 
     async def __call__(
         self,
@@ -71,3 +71,11 @@ class Operated:
         await self.node.until(lambda: all(self.node.seen(key).checked_at >= began for key in self.node.keys))
         (view,) = (view for view in self.node.views() if view.instance(key) is not None)
         return view
+
+
+@asynccontextmanager
+async def operating(topology, folder, **settings):
+    """A node on these servers that knows their replication account."""
+    settings = {"ReplicationCredentialsQuery": topology.flavour.account_query, **settings}
+    async with live_node(topology, folder, **settings) as node:
+        yield Operated(node)

@@ -16,7 +16,7 @@ OURS = {
     "Instance": "LastCheckPartialSuccess:bool BinlogCoordinatesStaleSeconds:number LastCheckOutcome:str "
     "LastCheckError:str ReplicationChannels:[ReplicationChannel]",
     "HealthStatus": "Warnings:[str]",
-    "ReplicationAnalysis": "Reasons:[str]",
+    "ReplicationAnalysis": "Reasons:[str] Severity:str",
 }
 """Fields that orchestray adds at the end of an object."""
 

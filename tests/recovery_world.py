@@ -14,12 +14,13 @@ from typing import Any
 
 import pymysql
 
-from services.execution.dead_master import DeadMasterRecovery, RecoveryResult
+from services.execution.dead_master import DeadMasterRecovery
 from services.execution.environment import Environment, Sessions, Timing
+from services.execution.results import RecoveryResult
 from services.mysql.connection import Login
 from services.mysql.dialect import modern_columns
 from services.mysql.poll import PolledServer
-from services.planning.candidates import PromotionPolicy
+from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import indirect_replicas
 from services.planning.plan import StepKind
 from services.sandbox.binaries import Mysqld
@@ -283,6 +284,7 @@ class World:
             journal=self.journal,
             utc_now=lambda: "2026-11-23T08:00:00Z",
             depose=depose,
+            hand_over=depose,
             timing=self.timing,
             detach_lost=self.detach_lost,
         )

@@ -7,8 +7,9 @@ from dataclasses import replace
 from functools import partial
 
 from services.execution.environment import Environment
-from services.execution.operation_run import OperationOutcome, OperationRun
+from services.execution.operation_run import OperationRun
 from services.execution.replication_account import read_account
+from services.execution.results import OperationOutcome
 from services.planning.operation import OperationPlan
 from services.planning.takeover import TakeoverPolicy, plan_takeover
 from services.topology.instance import Instance

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from actors.events import EventRecord
 from services.analysis import ReplicationAnalysis
@@ -103,4 +103,4 @@ def _explained(
     """The findings with the Leader's reasons for not recovering from them."""
     for one in (one for found in findings for one in found):
         why = not_acted_upon.get(one.analyzed_instance_key) if one.actionable else None
-        yield one if why is None else replace(one, reasons=(*one.reasons, f"not acted upon: {why}"))
+        yield one if why is None else one.held_back_by(why)

@@ -26,7 +26,7 @@ from actors.tasks import Periodic, until_started
 from services.election.raft_election import RaftElection
 from services.host.process_lock import ProcessLock
 from services.lifecycle.cluster_view import ClusterView
-from services.operations.service import OperationRefusedError
+from services.lifecycle.errors import ChangeRefusedError, TryAgainError
 from services.planning.operation import OperationResult
 from services.planning.request import OperationRequest
 from services.publish.key_values import KeyValueError
@@ -34,7 +34,6 @@ from services.publish.masters import PublishedMaster
 from services.raft.errors import RaftError
 from services.raft.from_settings import keep_changed_members, member_id
 from services.raft.member_changes import change_members
-from services.recovery.coordinator import RecoveryRefusedError, TryAgainError
 from services.recovery.reason_events import NotRecovered
 from services.registrations import Request, RequestContext
 from services.requests.errors import NotLeaderError, RefusedError, RequestUnconfirmedError, UnavailableError
@@ -153,7 +152,7 @@ class LeaderActor:
                 return await running.coordinator.recover_now(
                     view, finding, candidate or NO_KEY, skip_hooks=skip_hooks
                 )
-            except RecoveryRefusedError as error:
+            except ChangeRefusedError as error:
                 refused = RefusedError(f"Recovery not attempted or not successful: {error}", key)
                 if not isinstance(error, TryAgainError):
                     break
@@ -181,7 +180,7 @@ class LeaderActor:
         work.add_done_callback(self._operations.discard)
         try:
             result = await asyncio.shield(work)
-        except OperationRefusedError as error:
+        except ChangeRefusedError as error:
             raise RefusedError(str(error)) from None
         if dry_run or result.instances:
             return result
@@ -190,14 +189,10 @@ class LeaderActor:
         return replace(result, instances=tuple(one for one in view.instances if one.key in shown))
 
     async def cancel_operation(self, uid: str, by: str) -> None:
-        """As ``OperationService.cancel``, or ``Coordinator.cancel`` for a recovery. Raises RefusedError."""
+        """As ``Coordinator.cancel``. Raises RefusedError."""
         running = self._acting()
-        if await stored(running.coordinator.cancel(uid, by)):
-            return
-        try:
-            running.operations.cancel(uid, by)
-        except OperationRefusedError as error:
-            raise RefusedError(str(error)) from None
+        if not await stored(running.coordinator.cancel(uid, by)):
+            raise RefusedError(f"no operation with the uid {uid} runs")
 
     async def acknowledge(self, which: RecoveryFilter, comment: str, owner: str) -> int:
         running = self._acting()

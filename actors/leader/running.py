@@ -32,6 +32,7 @@ from services.store.errors import StoreError
 from services.store.store import Store
 from services.store.times import utc_now
 from services.store.warm_up import warm_up
+from services.topology.audit_messages import TermBegun
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY
 from services.topology.records import AuditEntry
@@ -88,9 +89,7 @@ class RunningLeader:
             member_views=self._member_views,
             clients=self.publishing.proxysql,
         )
-        self.operations = OperationService(
-            store, settings, self.observer, (spec.hostname, spec.token), self.coordinator
-        )
+        self.operations = OperationService(self.coordinator)
         lock = spec.folder / TOPOLOGY_LOCK
         self._topology_process = LockHolder(TOPOLOGY, lock, settings, links.events.report)
         self._incidents = IncidentReporter(
@@ -165,7 +164,7 @@ class RunningLeader:
         name = self._spec.hostname
         if isinstance(self.election, RaftElection):
             name = self.election.status().advertise
-        message = f"{name} acts with term {term}"
+        message = TermBegun(name, term).encode()
         with contextlib.suppress(StoreError):
             await self.store.audit.add(AuditEntry(at=utc_now(), type="leader", message=message))
 

@@ -220,6 +220,7 @@ def _view(
     return ClusterView(
         cluster=cluster,
         instances=topology.instances_of(cluster),
+        side_replicas=topology.side_replicas_of(cluster.master_key),
         findings=findings,
         unread=inventory.polls.awaiting_first(cluster, topology, now) if findings else (),
         relatives=possible_successors(cluster, topology, inventory.transaction_origins(now))

@@ -20,13 +20,15 @@ from api.wire.json_types import InstanceCoordinates, Key, TopologyRecovery
 from api.wire.operations import Plan, plan_to_wire
 from api.wire.recoveries import recovery_to_wire
 from services.planning.control import CONTROLS
+from services.planning.moves import MOVES
 from services.planning.operation import OperationResult
+from services.planning.plan import MOVING
 from services.planning.request import FORCED_TAKEOVERS, TAKEOVERS, OperationRequest
 from services.planning.takeover import ACCEPT_LOSS, END_TRANSACTIONS
 from services.topology.coordinates import BinlogCoordinates
 from services.topology.equivalent_places import equivalent_places
 from services.topology.gtid import GtidSet
-from services.topology.keys import NO_KEY
+from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.tree import Cluster
 from services.views.overview import names_of
 from services.views.plans import in_words
@@ -41,7 +43,7 @@ _DRY_RUN = {
     "dry-run": Parameter("true: answer with the plan, and change nothing"),
     "plan": Parameter("Id of a plan: refuse if what would be done now is something else"),
 }
-_FORCE = {"force": Parameter("true: purge them also if a replica still needs them")}
+_FORCE = {"force": Parameter("true: even if a replica needs the purged logs, or a move blocks commits")}
 _PATTERN = {"pattern": Parameter("regular expression: only replicas whose host:port it matches")}
 
 _Reply = Callable[[Call, OperationRequest, OperationResult], Response]
@@ -79,7 +81,7 @@ def _instance(call: Call, request: OperationRequest, result: OperationResult) ->
 def _replicas(call: Call, request: OperationRequest, result: OperationResult) -> Response:
     """The replicas that were moved, as they are now. Some that failed are no error, as in orchestrator."""
     failed = dict(result.failures)
-    moved = {step.instance for step in result.plan.steps} - failed.keys()
+    moved = _moved(result) - failed.keys()
     if failed and not moved:
         return call.error(_failures(result))
     message = f"{request.name}: {len(moved)} replicas moved, {len(failed)} failed{_warning(result)}"
@@ -90,17 +92,21 @@ def _destination(call: Call, request: OperationRequest, result: OperationResult)
     """The server that the replicas are below now. One that failed is an error, as in orchestrator."""
     if result.failures:
         return call.error(_failures(result))
-    return call.ok(f"{request.name}: {len(result.plan.steps)} replicas moved", key_to_wire(request.other))
+    return call.ok(f"{request.name}: {len(_moved(result))} replicas moved", key_to_wire(request.other))
 
 
 def _successor(call: Call, request: OperationRequest, result: OperationResult) -> Response:
     """The replica that is the source of the others now."""
     plan, lost = result.plan, len(result.failures)
-    followers = len(plan.steps) + len(plan.left_out) - lost
+    followers = len(_moved(result)) + len(plan.left_out) - lost
     message = f"promoted replica: {plan.successor}, lost: {lost}, trivial: {followers}, pseudo-gtid: 0"
     if result.failures:
         message += f": {_failures(result)}"
     return call.ok(message, key_to_wire(plan.successor))
+
+
+def _moved(result: OperationResult) -> set[InstanceKey]:
+    return {step.instance for step in result.plan.steps if step.kind in MOVING}
 
 
 def _failures(result: OperationResult) -> str:
@@ -109,7 +115,8 @@ def _failures(result: OperationResult) -> str:
 
 def _warning(result: OperationResult) -> str:
     """For the end of a message: the client prints what follows ``warning:`` as an error."""
-    return f"; warning: {_failures(result)}" if result.failures else ""
+    text = "; ".join(filter(None, (_failures(result), result.plan.warning)))
+    return f"; warning: {text}" if text else ""
 
 
 def _seconds(call: Call, request: OperationRequest, result: OperationResult) -> Response:
@@ -131,7 +138,7 @@ _ARGUMENTS = ("seconds", "log_file", "process")
 
 
 def _serve(name: str, path: str, reply: _Reply, type_: Any, what: str, *, pattern: bool = False) -> None:
-    forcible = "log_file" in path
+    forcible = "log_file" in path or name in MOVES
 
     async def handler(call: ToCall) -> Response:
         key = call.key(call.param("host"), call.param("port"))

@@ -112,6 +112,7 @@ _FIELDS: tuple[Field | DerivedField | AgeField, ...] = (
     Field("IsReadOnly", FLAG, "is_read_only"),
     # orchestray's own: the facts that led to the analysis, and why no recovery follows
     Field("Reasons", TEXTS, "reasons"),
+    DerivedField("Severity", lambda a: a.severity.name.lower(), TEXT),
 )
 
 ANALYSIS_TYPE = TypedDict(  # type: ignore[misc]

@@ -9,6 +9,7 @@ from api.wire import json_types
 from api.wire.analyses import analysis_to_wire
 from api.wire.codecs import COMPUTED_TIME, key_to_wire
 from services.analysis import AnalysisCode, ClusterDetails, Emergency, RecoveryKind, ReplicationAnalysis
+from services.analysis.severity import Severity
 from services.topology.coordinates import NO_COORDINATES
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import (
@@ -115,7 +116,7 @@ def _entry_to_wire(entry: AnalysisEntry) -> json_types.Analysis:
         count_replicas=entry.count_replicas,
         replicas=tuple(sorted(entry.replicas)),
     )
-    return analysis_to_wire(kept) | {"Analysis": entry.analysis}
+    return analysis_to_wire(kept) | {"Analysis": entry.analysis, "Severity": ""}
 
 
 _BLANK = ReplicationAnalysis(
@@ -170,6 +171,8 @@ _BLANK = ReplicationAnalysis(
     is_read_only=False,
     actionable=False,
     reasons=(),
+    obstacles=(),
+    severity=Severity.INFO,
     emergency=Emergency.NONE,
     is_detected=False,
     recovery=RecoveryKind.NONE,

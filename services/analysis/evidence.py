@@ -23,7 +23,7 @@ from services.analysis.problems import Problem
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
 
-__all__ = ["Verdict", "weigh"]
+__all__ = ["Verdict", "as_reason", "weigh"]
 
 _NAMED_AT_MOST = 5
 
@@ -32,20 +32,28 @@ _NAMED_AT_MOST = 5
 class Verdict:
     actionable: bool
     reasons: tuple[str, ...]
+    obstacles: tuple[str, ...]
+
+
+def as_reason(obstacle: str) -> str:
+    """How an obstacle appears among the reasons of a finding."""
+    return f"not acted upon: {obstacle}"
 
 
 def weigh(problem: Problem, facts: Facts, failed_witness: bool, is_fragment: bool) -> Verdict:
-    """Whether ``problem`` may be acted upon. What is missing for that is among the reasons."""
-    missing = tuple(f"not acted upon: {reason}" for reason in _missing(problem, facts, failed_witness))
+    """Whether ``problem`` may be acted upon, and what is missing for that."""
+    missing = tuple(_missing(problem, facts, failed_witness))
     if is_fragment:
-        missing += ("not acted upon: this part of the cluster was left behind when another was promoted",)
+        missing += ("this part of the cluster was left behind when another was promoted",)
     if facts.instance.maintenance:
         what, key = facts.instance.maintenance, facts.instance.key
-        fix = f"end it with `orchestray -c end-maintenance -i {key}`"
-        missing += (f"not acted upon: it is under maintenance ({what}): {fix}",)
+        missing += (
+            f"it is under maintenance ({what}): end it with `orchestray -c end-maintenance -i {key}`",
+        )
     calls_for_recovery = problem.recovery is not RecoveryKind.NONE
-    reasons = (*_seen(facts, failed_witness), *(missing if calls_for_recovery else ()))
-    return Verdict(calls_for_recovery and not missing, reasons)
+    obstacles = missing if calls_for_recovery else problem.obstacles
+    reasons = (*_seen(facts, failed_witness), *map(as_reason, obstacles))
+    return Verdict(calls_for_recovery and not missing, reasons, obstacles)
 
 
 def _missing(problem: Problem, facts: Facts, failed_witness: bool) -> Iterator[str]:

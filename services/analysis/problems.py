@@ -35,6 +35,8 @@ class Problem:
     """Does not hold for a server that answers, even with an error."""
     is_skipped_with_replicas: bool = False
     """Not recovered automatically while all replicas are downtimed."""
+    obstacles: tuple[str, ...] = ()
+    """Why it has no recovery."""
     facts: tuple[str, ...] = ()
     """More reasons, for operators, than the facts of the server itself."""
 
@@ -96,7 +98,7 @@ _MASTER_PROBLEMS = (
         emergency=Emergency.REREAD_SOURCE,
         is_detected=True,
         is_doubted=True,
-        facts=("not acted upon: no replica can be reached to be promoted",),
+        obstacles=("no replica can be reached to be promoted",),
     ),
     Problem(
         _Code.DEAD_MASTER_AND_SOME_REPLICAS,

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timezone
 
 from services.analysis.codes import AnalysisCode, Emergency, RecoveryKind
-from services.analysis.evidence import weigh
+from services.analysis.evidence import as_reason, weigh
 from services.analysis.facts import Facts, observe
 from services.analysis.living_masters import more_exact
 from services.analysis.outages import left_behind, way_out
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.problems import NO_PROBLEM, Problem, as_disputed, problem_of
 from services.analysis.semi_sync import blocked_commits, semi_sync_gap
+from services.analysis.severity import Severity, severity_of
 from services.analysis.structure import structure_problems_of
 from services.topology.ancestry import is_unread
 from services.topology.coordinates import BinlogCoordinates
@@ -117,12 +118,20 @@ class ReplicationAnalysis:
     """The problem calls for a recovery and the evidence is complete: see `services.analysis.evidence`."""
     reasons: tuple[str, ...]
     """The facts that led to it, and what is missing for acting upon it."""
+    obstacles: tuple[str, ...]
+    """Why nothing is done about it."""
+    severity: Severity
     emergency: Emergency
     is_detected: bool
     """A detection of it is recorded, and its hooks are run."""
     recovery: RecoveryKind
     semi_sync_gap: str = ""
     """Semi-sync settings with which a failover can lose committed writes, or ""."""
+
+    def held_back_by(self, obstacle: str) -> ReplicationAnalysis:
+        return replace(
+            self, reasons=(*self.reasons, as_reason(obstacle)), obstacles=(*self.obstacles, obstacle)
+        )
 
     @property
     def text(self) -> str:
@@ -375,6 +384,8 @@ def _entry(
         is_read_only=instance.read_only,
         actionable=verdict.actionable,
         reasons=(*verdict.reasons, *problem.facts, *gaps.texts, *filter(None, [way])),
+        obstacles=verdict.obstacles,
+        severity=severity_of(problem.code, structure),
         emergency=problem.emergency,
         is_detected=problem.is_detected and not instance.maintenance,
         recovery=problem.recovery,

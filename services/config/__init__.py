@@ -37,7 +37,7 @@ from services.config.loading import (
     reload,
     settings_for_demo,
 )
-from services.config.settings import KEYS, OWN_KEYS, Settings
+from services.config.settings import KEYS, OWN_KEYS, EffectiveSettings, Settings
 from services.config.values import FrozenMap, Secret
 
 __all__ = [
@@ -45,6 +45,7 @@ __all__ = [
     "KEYS",
     "OWN_KEYS",
     "ConfigurationError",
+    "EffectiveSettings",
     "FrozenMap",
     "LoadedConfiguration",
     "Secret",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, cast
 
 from services.config.errors import DoubtfulValueError, UnfitValueError
 from services.config.filters import matching_filters
@@ -12,7 +12,7 @@ from services.config.kinds import Kind, shown
 from services.config.values import FrozenMap
 
 if TYPE_CHECKING:
-    from services.config.settings import Settings
+    from services.config.settings import EffectiveSettings, Settings
 
 __all__ = ["BY_CLUSTER", "ClusterValues", "settings_for"]
 
@@ -70,14 +70,14 @@ class ClusterValues(Kind[FrozenMap[Any]]):
         return FrozenMap(found)
 
 
-def settings_for(settings: Settings, name: str, alias: str) -> Settings:
+def settings_for(settings: Settings, name: str, alias: str) -> EffectiveSettings:
     """Those of the cluster with this name and alias. Of several filters that match the most exact decides."""
     if not settings.ClusterSettings:
-        return settings
+        return cast("EffectiveSettings", settings)
     values: dict[str, Any] = {}
     for entry in matching_filters(settings.ClusterSettings, name, alias):
         values.update(settings.ClusterSettings[entry])
-    return _with(settings, FrozenMap(values)) if values else settings
+    return cast("EffectiveSettings", _with(settings, FrozenMap(values)) if values else settings)
 
 
 @lru_cache(maxsize=256)

@@ -10,13 +10,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 from types import MappingProxyType
+from typing import NewType
 
 from services.config.addresses import parse_listen_address
 from services.config.keys import Key, declared_keys
 from services.config.kinds import state_directory
 from services.config.unsupported_keys import UnsupportedKeys
 
-__all__ = ["KEYS", "OWN_KEYS", "Settings"]
+__all__ = ["KEYS", "OWN_KEYS", "EffectiveSettings", "Settings"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
@@ -68,3 +69,7 @@ KEYS = MappingProxyType({entry.name: entry for entry in declared_keys(Settings)}
 
 OWN_KEYS: tuple[Key, ...] = tuple(entry for entry in KEYS.values() if entry.own)
 """The keys that orchestrator does not know."""
+
+
+EffectiveSettings = NewType("EffectiveSettings", Settings)
+"""The settings of one cluster, with its ``ClusterSettings`` applied. Only ``settings_for`` makes them."""

@@ -7,6 +7,9 @@ from functools import partial
 
 from services.execution.appliers import abort_applier, pin_relay_log, stop_both_threads
 from services.execution.by_position import see_log_end
+from services.execution.channel_settings import (
+    read_channel,
+)
 from services.execution.detaching import detach
 from services.execution.draining import drain, wait_executed
 from services.execution.environment import Environment
@@ -22,6 +25,8 @@ from services.execution.relay_logs import (
     read_text,
     replicates_by_gtid,
 )
+from services.execution.replication_account import ChannelTemplate
+from services.mysql.channel_options import options_in
 from services.mysql.column_values import flag
 from services.mysql.errors import ConnectError, LostError, StatementError
 from services.mysql.instance_from_rows import apply_semi_sync
@@ -196,9 +201,12 @@ async def open_for_writes(step: Step, env: Environment) -> None:
 
 async def forget_source(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
-    channel = await channel_of(session)
-    if channel is None:
+    known = await read_channel(session)
+    if known.status is None:
         return
+    if step.instance not in env.channels:  # the old master of a pair has no other model when it rejoins
+        template = ChannelTemplate(session.dialect.channel or "", options_in(known.settings))
+        await env.remember_channel(step, step.instance, template)
     await stop_both_threads(step, env, session)
     await session.act(session.dialect.reset_replica_all, step=str(step.number), timeout=env.timing.statement)
 

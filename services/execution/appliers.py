@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import time
 
 from services.execution.environment import Environment
+from services.execution.errors import StepFailedError
 from services.execution.recovery_record import remark
 from services.execution.relay_logs import channel_of, start_would_discard
 from services.mysql.connection import Row
@@ -15,13 +17,21 @@ from services.mysql.literals import quoted_file
 from services.mysql.session import ActingSession
 from services.planning.plan import Step, StepKind
 
-__all__ = ["abort_applier", "pin_relay_log", "start_without_delay", "stop_both_threads"]
+__all__ = [
+    "abort_applier",
+    "pin_relay_log",
+    "refuse_blocked_applier",
+    "start_without_delay",
+    "stop_both_threads",
+]
 
 _STOP_SECONDS = 70.0
 """Unless it is killed, MySQL's applier waits 60 s for the rest of a partly received transaction."""
 _CHECK_SECONDS = 0.25
 _BUSY_SECONDS = 5.0
 """An applier that is doing work gets this long to finish its transaction."""
+_BLOCKED_SECONDS = 2.0
+_LOCK_WAIT = re.compile(r"Waiting for .*\block\b")
 _URGENT = frozenset({StepKind.REPOINT, StepKind.FORGET_SOURCE, StepKind.ABORT_APPLIER, StepKind.DRAIN})
 
 
@@ -75,6 +85,26 @@ def _is_waiting(row: Row) -> bool:
     """For a lock, for another thread, or for more events; not in the middle of a commit."""
     state = str(row["State"]).lower()
     return "waiting" in state and "handler commit" not in state
+
+
+async def refuse_blocked_applier(step: Step, session: ActingSession) -> None:
+    """Raises StepFailedError if the SQL thread keeps waiting for a lock, such as that of a backup.
+
+    It cannot catch up then, and a STOP would hang and take effect long after the operation has ended.
+    """
+    deadline = time.monotonic() + _BLOCKED_SECONDS
+    while not session.several_channels:
+        states = [
+            str(row["State"]) for row in await session.read("SHOW PROCESSLIST") if _is_applier(row, session)
+        ]
+        blocked = next(filter(_LOCK_WAIT.match, states), "")
+        if not blocked:
+            return
+        if time.monotonic() > deadline:
+            raise StepFailedError(
+                step, f"the SQL thread of {session.key} is blocked ({blocked}): release that lock"
+            )
+        await asyncio.sleep(_CHECK_SECONDS)
 
 
 async def abort_applier(step: Step, env: Environment) -> None:

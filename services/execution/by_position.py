@@ -15,12 +15,11 @@ from services.execution.environment import Environment
 from services.execution.errors import NoProgressError, StepFailedError
 from services.execution.relay_logs import channel_of, is_torn
 from services.mysql.connection import Row
-from services.mysql.literals import quoted_file, quoted_host
+from services.mysql.literals import quoted_file
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
-from services.topology.coordinates import BinlogCoordinates
 
-__all__ = ["next_relay_log", "point_to_place", "see_log_end", "wait_relay_log_executed"]
+__all__ = ["next_relay_log", "see_log_end", "stop_for_position", "wait_relay_log_executed"]
 
 _STANDS_STILL_SECONDS = 0.5
 """An applier's position is final if it has not moved for so long: the server updates it every 0.3 s."""
@@ -67,13 +66,8 @@ async def see_log_end(step: Step, session: ActingSession) -> None:
         )
 
 
-async def point_to_place(
-    step: Step, env: Environment, session: ActingSession, host: str, channel: Row
-) -> None:
-    """Once only: repeated after it has begun to replicate from there, it would execute things twice."""
-    if (channel["Source_Host"], int(channel["Source_Port"])) == (host, step.source.port):
-        return
-    place = BinlogCoordinates.parse(step.place)
+async def stop_for_position(step: Step, env: Environment, session: ActingSession, channel: Row) -> None:
+    """Stop the threads for a change to ``step.place``, which must still correspond to what is executed."""
     if channel["Replica_IO_Running"] != "No":
         await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
         channel = await channel_of(session) or channel
@@ -84,10 +78,6 @@ async def point_to_place(
         # A transaction without an end, and the next one would wait for it for ever: with both threads
         # stopped, the relay log is thrown away.
         await stop_both_threads(step, env, session)
-    statement = session.dialect.change_position_to(
-        quoted_host(host), step.source.port, quoted_file(place.log_file), place.log_pos
-    )
-    await session.act(statement, step=str(step.number))
 
 
 def _executed(channel: Row) -> str:

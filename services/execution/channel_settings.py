@@ -1,71 +1,125 @@
-"""The settings of a replication channel: they are the same after a change of its source.
+"""Reads a channel's settings, and sends every statement that gives a replica another source.
 
-CHANGE keeps what it does not name, with one exception: the period of heartbeats becomes half the net timeout
-again. So that is read before, and named. Afterwards all settings are compared with what they were.
+A CHANGE of the host resets the heartbeat period, and defaults for TLS differ between versions. So the
+connection options are always restated.
 """
 
 from __future__ import annotations
 
+import contextlib
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 
 from services.execution.errors import StepFailedError
+from services.execution.relay_logs import read_text
+from services.mysql.channel_options import CHANNEL_OPTIONS, options_in
 from services.mysql.channels_from_rows import default_channel
 from services.mysql.connection import Row
-from services.mysql.errors import StatementError
+from services.mysql.dialect import modern_columns
+from services.mysql.errors import StatementError, secret_statement
+from services.mysql.literals import quoted_file, quoted_text
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
+from services.topology.keys import InstanceKey
+from services.topology.transactions import TransactionSet
 
-__all__ = ["ChannelSettings", "check_settings", "forgotten_by_change", "settings_of"]
-
-ChannelSettings = Mapping[str, str]
+__all__ = [
+    "ChannelState",
+    "at_position",
+    "change_channel",
+    "change_source",
+    "check_settings",
+    "read_channel",
+    "start_statements",
+]
 
 _IN_STATUS = re.compile(
     r"Source_(User|Bind|Retry_Count|SSL_.*|TLS_Version|public_key_path)|Get_Source_public_key|Connect_Retry"
     r"|Replicate_.*|SQL_Delay|Auto_Position|Using_Gtid|Network_Namespace|Parallel_Mode"
     r"|Replica_heartbeat_period"
 )
-_TABLES = (
-    "SELECT * FROM performance_schema.replication_connection_configuration",
-    "SELECT * FROM performance_schema.replication_applier_configuration",
-)
 _OF_THE_SOURCE = frozenset({"HOST", "PORT", "CHANNEL_NAME"})
-_HEARTBEAT = ("HEARTBEAT_INTERVAL", "Replica_heartbeat_period")  # on MySQL, on MariaDB
 
 
-async def settings_of(session: ActingSession) -> ChannelSettings:
-    """All that the server shows but the source itself. No password is among them."""
+@dataclass(frozen=True, slots=True)
+class ChannelState:
+    status: Row | None
+    """None if the server has no such channel."""
+    executed: TransactionSet
+    settings: Mapping[str, str]
+    """By column: all that the server shows except the source. There is no password among them."""
+
+    @property
+    def connection_options(self) -> dict[str, str]:
+        options = options_in(self.settings)
+        return {name: value for name, value in options.items() if not CHANNEL_OPTIONS[name].is_of_applier}
+
+
+async def read_channel(session: ActingSession) -> ChannelState:
+    """In one round trip, if the account may read performance_schema."""
+    name = session.dialect.channel or ""
+    channels, executed, *tables = await _read_permitted(session)
+    status = default_channel(channels, name if session.dialect.mariadb else session.dialect.channel)
+    shown = {column: value for column, value in (status or {}).items() if _IN_STATUS.fullmatch(column)}
+    for row in (modern_columns(row) for table in tables for row in table if row["CHANNEL_NAME"] == name):
+        shown |= {column: value for column, value in row.items() if column not in _OF_THE_SOURCE}
+    settings = {column: "" if value is None else str(value) for column, value in shown.items()}
+    return ChannelState(status, read_text(session, executed[0]["executed"]), settings)
+
+
+async def _read_permitted(session: ActingSession) -> list[list[Row]]:
+    always = session.dialect.channels, f"SELECT {session.dialect.executed} AS executed"
+    for tables in session.dialect.channel_tables:
+        with contextlib.suppress(StatementError):
+            return await session.read_all(*always, *tables)
+    return await session.read_all(*always)
+
+
+async def change_source(
+    step: Step,
+    session: ActingSession,
+    source: InstanceKey,
+    options: Mapping[str, str] | None = None,
+    *,
+    known: ChannelState | None = None,
+    then: Sequence[str] = (),
+) -> None:
+    """Point the channel to ``source``. The threads that the change requires to be stopped must be stopped.
+
+    ``options`` override the channel's own, which are read unless they are ``known``.
+    """
+    kept = (known or await read_channel(session)).connection_options
+    endpoint = {"HOST": quoted_text(source.hostname), "PORT": f"{source.port:d}"}
+    await change_channel(step, session, {**endpoint, **kept, **(options or {})}, then=then)
+
+
+async def change_channel(
+    step: Step, session: ActingSession, options: Mapping[str, str], *, then: Sequence[str] = ()
+) -> None:
+    change = session.dialect.change_options(options)
+    escapes = ["SET SESSION sql_mode = ''"] if "\\" in change else []  # without NO_BACKSLASH_ESCAPES
+    with secret_statement() if "PASSWORD" in options else contextlib.nullcontext():
+        await session.act(*escapes, change, *then, step=str(step.number))
+
+
+def at_position(file: object, position: int | str) -> dict[str, str]:
+    return {"LOG_FILE": quoted_file(str(file)), "LOG_POS": str(int(position))}
+
+
+def start_statements(session: ActingSession, *, receiver: bool, applier: bool) -> tuple[str, ...]:
     dialect = session.dialect
-    if dialect.mariadb:
-        return _from_status(await session.read(dialect.channels), dialect.channel or "")
-    settings = dict(_from_status(await session.read(dialect.channels), dialect.channel))
-    try:
-        connections, appliers = await session.read_all(*_TABLES)
-    except StatementError:  # no SELECT on them
-        return settings
-    for row in (*connections, *appliers):
-        if row["CHANNEL_NAME"] == (dialect.channel or ""):
-            settings |= {name: str(value) for name, value in row.items() if name not in _OF_THE_SOURCE}
-    return settings
+    if receiver:
+        return (dialect.start_replica if applier else dialect.start_receiver,)
+    return (dialect.start_applier,) if applier else ()
 
 
-def _from_status(rows: list[Row], name: str | None) -> ChannelSettings:
-    channel = default_channel(rows, name) or {}
-    return {column: str(value) for column, value in channel.items() if _IN_STATUS.fullmatch(column)}
-
-
-def forgotten_by_change(settings: ChannelSettings) -> dict[str, str]:
-    """Options of CHANGE, without their prefix, each with its literal."""
-    period = next((settings[name] for name in _HEARTBEAT if name in settings), "")
-    return {"HEARTBEAT_PERIOD": f"{float(period):.3f}"} if period else {}
-
-
-async def check_settings(step: Step, session: ActingSession, before: ChannelSettings) -> None:
+async def check_settings(step: Step, session: ActingSession, before: ChannelState) -> None:
     """Raises StepFailedError with those that are not as they were."""
-    now = await settings_of(session)
+    now = (await read_channel(session)).settings
     changed = [
         f"{name} was {value!r}, is {now.get(name)!r}"
-        for name, value in before.items()
+        for name, value in before.settings.items()
         if now.get(name) != value
     ]
     if changed:

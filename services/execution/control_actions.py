@@ -72,6 +72,9 @@ async def release_writes(step: Step, env: Environment) -> None:
     Its next acknowledgement does. So something is written to the binary log that changes no data.
     """
     session = await env.sessions.on(step.instance)
+    waiting = await session.read(r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_wait\_sessions'")
+    if not any(int(row["Value"]) for row in waiting) or await session.is_read_only():
+        return
     what = "QUERY CACHE" if session.dialect.mariadb else "OPTIMIZER_COSTS"
     await session.act(f"FLUSH {what}", step=str(step.number))
 

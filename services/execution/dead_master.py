@@ -10,9 +10,8 @@ the deposal of the failed master in the store.
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 
 from services.execution.environment import Environment
 from services.execution.errors import (
@@ -22,15 +21,15 @@ from services.execution.errors import (
     ServerFailedError,
     StepFailedError,
 )
-from services.execution.executor import Executor, steps_from_json
+from services.execution.executor import Executor
 from services.execution.interrupted_promotion import promoted_candidate
-from services.execution.journalled_plan import PLAN_KIND, lost_from_json, plan_to_json
+from services.execution.journalled_plan import plan_entry, restore_environment
 from services.execution.living_master import as_closed
 from services.execution.recovery_record import Decision
 from services.execution.replica_reads import read_again, why_commits_hang, with_progress
-from services.execution.saved_state import BEFORE_KIND, state_from_json
+from services.execution.results import RecoveryResult
 from services.execution.source_names import names_of
-from services.planning.candidates import PromotionPolicy
+from services.planning.eligibility import PromotionPolicy, for_co_master
 from services.planning.followers import with_their_replicas
 from services.planning.frozen import Frozen
 from services.planning.living_master import closed_first
@@ -38,10 +37,11 @@ from services.planning.master_recovery import plan_drain, plan_freeze, plan_last
 from services.planning.plan import Plan, Refusal, Step, StepKind, turning_point
 from services.planning.replanning import after_failure, is_dispensable, plan_fetch, plan_substitutes
 from services.topology.instance import Instance
-from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.keys import InstanceKey
+from services.topology.notes import Note, NoteCode
 from services.topology.records import JournalEntry, JournalPhase
 
-__all__ = ["DeadMasterRecovery", "RecoveryResult"]
+__all__ = ["DeadMasterRecovery"]
 
 _FORCED_WAIT_SECONDS = 2.0
 """How long a forced failover waits for a slow replica if another one is ready."""
@@ -51,29 +51,6 @@ _NOT_OPENED = (
     "ApplyMySQLPromotionAfterMasterFailover is false; it stays read-only and keeps its replication channel, "
     "stopped, for a hook or a person to open it"
 )
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RecoveryResult:
-    """How a recovery ended. ``successor`` is NO_KEY if no server was promoted."""
-
-    successor: InstanceKey = NO_KEY
-    refusal: Refusal | None = None
-    lost: dict[InstanceKey, str] = field(default_factory=dict)
-    participants: tuple[InstanceKey, ...] = ()
-    errors: tuple[str, ...] = ()
-    verified: bool = False
-    """The successor was seen to be writable in the end, if it was to be opened."""
-    opened: bool = True
-    """False: the successor was left read-only, as configured."""
-    warning: str = ""
-    """Why the successor cannot commit, and what to do about it."""
-    abandoned: str = ""
-    """Transactions that the successor lacks although they may have been acknowledged."""
-
-    @property
-    def succeeded(self) -> bool:
-        return self.successor != NO_KEY
 
 
 class DeadMasterRecovery:
@@ -119,14 +96,14 @@ class DeadMasterRecovery:
 
         Raises MandateOverError, RecoveryInterruptedError or a journal's error: then it is to be resumed.
         """
-        self._policy = policy
-        self._env.sessions.know(below)
-        self._remember({replica.key: replica for replica in replicas})
+        self._policy = for_co_master(failed, replicas, policy)
+        self._env.sessions.know((*below, *replicas))
+        self._env.before.update({replica.key: replica for replica in replicas})
         self._env.names.update(names_of((failed, *replicas)))
         freeze = plan_freeze(self._cluster_id, failed, replicas)
         if is_alive:
             freeze = closed_first(freeze)
-        self._journal_plan(freeze, before=replicas, executed=failed.executed)
+        self._executor.announce(plan_entry(self._env, freeze, replicas, failed.executed))
         self._touched += freeze.steps
         try:
             unstopped = await self._executor.run(freeze.steps)
@@ -147,7 +124,7 @@ class DeadMasterRecovery:
         for _ in range(3 * len(self._frozen.reachable) + 2):
             plan = await self._decide()
             if isinstance(plan, Refusal):
-                await self._env.journal.note(f"no server is promoted: {plan}")
+                await self._env.journal.note(Note.of(NoteCode.RANKED, f"no server is promoted: {plan}"))
                 return await self._abandon(refusal=plan)
             before = self._frozen
             try:
@@ -182,11 +159,12 @@ class DeadMasterRecovery:
                 await self._env.journal.note(remark)
             for ranked in plan.ranking:
                 verdict = "may be promoted" if ranked.promotable else "may not be promoted"
-                await self._env.journal.note(f"candidate {ranked.key} {verdict}: {', '.join(ranked.reasons)}")
+                text = f"candidate {ranked.key} {verdict}: {', '.join(ranked.reasons)}"
+                await self._env.journal.note(Note.of(NoteCode.RANKED, text))
         return plan
 
     async def _run(self, plan: Plan) -> dict[InstanceKey, str]:
-        self._journal_plan(plan)
+        self._executor.announce(plan_entry(self._env, plan))
         self._touched += plan.steps
         return await self._executor.run(plan.steps)
 
@@ -233,15 +211,8 @@ class DeadMasterRecovery:
         Raises RecoveryInterruptedError while it is unknown whether the candidate is open, and as ``run``
         does.
         """
-        details = [json.loads(entry.detail) for entry in entries if entry.kind == PLAN_KIND]
-        steps = [step for detail in details for step in steps_from_json(json.dumps(detail["steps"]))]
-        remembered = [json.dumps(detail["before"]) for detail in details]
-        remembered += [entry.detail for entry in entries if entry.kind == BEFORE_KIND]
-        for text in remembered:
-            self._remember(state_from_json(text))
-        for detail in details:  # not in the journals of earlier versions
-            names = [InstanceKey(*name) for name in detail.get("names", ())]
-            self._env.names.update(dict.fromkeys(names, self._failed))
+        plans = restore_environment(self._env, entries, self._failed)
+        steps = [step for plan in plans for step in plan.steps]
         opened = await promoted_candidate(self._env, self._failed, entries, steps)
         if opened is None:
             begun = {entry.step_no for entry in entries if entry.phase is JournalPhase.INTENT}
@@ -251,13 +222,9 @@ class DeadMasterRecovery:
         rest = [step for step in steps if step.number > turning.number]
         what = "opened" if turning.kind is StepKind.OPEN else "made the master"
         await self._env.journal.note(f"{opened} was {what} before the interruption: completing the recovery")
-        lost = lost_from_json(details[-1])
+        lost = dict(plans[-1].left_out)
         outcome = await self._complete(opened, turning, rest, lost)
         return replace(outcome, warning=await why_commits_hang(self._env, opened, steps))
-
-    def _remember(self, before: Mapping[InstanceKey, Instance]) -> None:
-        self._env.before.update(before)
-        self._env.sessions.know(before.values())
 
     async def _drain_by_position(self) -> None:
         """Without GTID the replicas execute what they retrieved before anything is compared."""
@@ -274,7 +241,7 @@ class DeadMasterRecovery:
         )
 
     async def _promote(self, plan: Plan) -> RecoveryResult:
-        self._journal_plan(plan)
+        self._executor.announce(plan_entry(self._env, plan))
         turning = turning_point(plan.steps)
         opening = turning.stage
         self._touched += [step for step in plan.steps if step.stage < opening]
@@ -376,7 +343,8 @@ class DeadMasterRecovery:
     async def _abandon(self, *, refusal: Refusal | None = None, error: str = "") -> RecoveryResult:
         if error:
             await self._env.journal.note(error)
-        complaints = await self._executor.undo(self._touched, self._failed)
+        failures = await self._executor.roll_back(self._touched)
+        complaints = [f"could not put back {key}: {why}" for key, why in sorted(failures.items())]
         for complaint in complaints:
             await self._env.journal.note(complaint)
         errors = tuple(text for text in (error, str(refusal or ""), *complaints) if text)
@@ -384,19 +352,3 @@ class DeadMasterRecovery:
 
     def _next_step(self) -> int:
         return 100 * (1 + max((step.number for step in self._touched), default=0) // 100)
-
-    def _journal_plan(self, plan: Plan, before: Sequence[Instance] = (), executed: str = "") -> None:
-        """``executed`` is what the failed master was last seen to have; it is in the first plan's entry."""
-        names = [name for name, key in self._env.names.items() if key == self._failed]
-        detail = plan_to_json(plan, before, executed=executed, hook_facts=self._env.hook_facts, names=names)
-        entry = JournalEntry(
-            recovery_uid=self._env.recovery_uid,
-            term=self._env.mandate.term,
-            step_no=plan.steps[0].number if plan.steps else 0,
-            kind=PLAN_KIND,
-            instance=plan.candidate,
-            phase=JournalPhase.INTENT,
-            detail=detail,
-            at=self._env.utc_now(),
-        )
-        self._executor.announce(entry)

@@ -8,14 +8,19 @@ only once it has executed what it retrieved.
 
 from __future__ import annotations
 
+from services.execution.channel_settings import (
+    at_position,
+    change_source,
+    start_statements,
+)
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
 from services.execution.relay_logs import channel_of, executed_on, has_backlog
 from services.execution.source_names import source_of
 from services.mysql.connection import Row
-from services.mysql.literals import quoted_file, quoted_host
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
+from services.topology.keys import InstanceKey
 
 __all__ = ["detach"]
 
@@ -28,15 +33,14 @@ async def detach(step: Step, env: Environment) -> None:
         return
     if source_of(channel, env) != step.source:
         return
-    host, number = f"'//{quoted_host(str(channel['Source_Host']))[1:]}", str(step.number)
-    by_gtid = session.dialect.change_source_to(host, step.source.port, auto_position=False)
+    nowhere, number = InstanceKey(f"//{channel['Source_Host']}", step.source.port), str(step.number)
     has_auto_position = str(channel.get("Auto_Position", 0)) == "1"
     applies = channel["Replica_SQL_Running"] == "Yes"
     if not has_auto_position or not applies:
         await _refuse_backlog(step, session, channel)
     await session.act(session.dialect.stop_receiver, step=number, timeout=env.timing.stop)
     if has_auto_position:
-        await session.act(by_gtid, session.dialect.start_receiver, step=number)
+        await change_source(step, session, nowhere, then=[session.dialect.start_receiver])
         return
     channel = await channel_of(session) or channel
     try:
@@ -46,15 +50,12 @@ async def detach(step: Step, env: Environment) -> None:
         raise
     await session.act(session.dialect.stop_replica, step=number, timeout=env.timing.stop)
     uses_gtid = channel.get("Using_Gtid", "No") != "No"
-    change = by_gtid if uses_gtid else _at_its_place(step, session, host, channel)
-    start = session.dialect.start_replica if applies else session.dialect.start_receiver
-    await session.act(change, start, step=number)
-
-
-def _at_its_place(step: Step, session: ActingSession, host: str, channel: Row) -> str:
-    """Without GTID the place would be lost with the host's name."""
-    file, position = str(channel["Relay_Source_Log_File"]), int(channel["Exec_Source_Log_Pos"])
-    return session.dialect.change_position_to(host, step.source.port, quoted_file(file), position)
+    # Without GTID the position would be lost with the host's name.
+    position = (
+        {} if uses_gtid else at_position(channel["Relay_Source_Log_File"], channel["Exec_Source_Log_Pos"])
+    )
+    start = start_statements(session, receiver=True, applier=applies)
+    await change_source(step, session, nowhere, position, then=start)
 
 
 async def _refuse_backlog(step: Step, session: ActingSession, channel: Row) -> None:

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import math
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from services.execution.recovery_record import RecoveryRecord
-from services.execution.replication_account import ReplicationAccount
+from services.execution.replication_account import ChannelTemplate, ReplicationAccount
 from services.execution.saved_state import BEFORE_KIND, state_to_json
 from services.execution.wait_reports import Waits
 from services.mysql.connection import Login
@@ -18,13 +19,15 @@ from services.mysql.errors import ConnectError
 from services.mysql.session import ActingSession, Mandate
 from services.planning.plan import Step
 from services.topology.instance import CheckOutcome, Instance
-from services.topology.keys import InstanceKey
+from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import JournalEntry, JournalPhase
 
-__all__ = ["DECIDED_KIND", "Environment", "Journal", "Sessions", "Timing"]
+__all__ = ["CHANNEL_KIND", "DECIDED_KIND", "Environment", "Journal", "Sessions", "Timing"]
 
 DECIDED_KIND = "decided"
 """Kind of the journal entries that ``Environment.decide`` writes."""
+CHANNEL_KIND = "channel"
+"""Kind of the journal entries that ``Environment.remember_channel`` writes."""
 
 
 class Journal(Protocol):
@@ -49,16 +52,20 @@ class Timing:
     no_progress: float = 10.0  # an applier that drains (ReasonableReplicationLagSeconds)
     drain_within: float = math.inf  # all of it, if FailMasterPromotionIfSQLThreadNotUpToDate
     obstacles: float = 5.0  # a planned takeover: for clients that would hold up the closing of the master
+    catch_up: float = 20.0  # its candidate's lag (ReasonableMaintenanceReplicationLagSeconds)
+    prepare: float = 300.0  # the whole catch-up, or the rollback of killed transactions
     close: float = 0.3  # the closing; nobody can write meanwhile
     switch: float = 1.0  # then, until the new master has executed everything
     connect_replica: float = 5.0  # a re-pointed receiver until it receives
+    connect_in_switch: float = 0.6  # the same while no server is writable
     poll: float = 0.005  # first pause between two checks of a condition; grows tenfold at most
 
 
 class Sessions:
     """The acting sessions of one recovery, one per server, opened when first needed."""
 
-    def __init__(self, login: Login, mandate: Mandate, timing: Timing) -> None:
+    def __init__(self, login: Login, mandate: Mandate, timing: Timing, *, dry_run: bool = False) -> None:
+        self._connect = ActingSession.open_for_reading if dry_run else ActingSession.open
         self._login = login
         self._mandate = mandate
         self._timing = timing
@@ -75,6 +82,10 @@ class Sessions:
         must."""
         self._known.update({instance.key: instance for instance in instances})
 
+    def name_channel(self, key: InstanceKey, name: str) -> None:
+        """The same for a channel that is about to be created."""
+        self._known[key] = replace(self._known.get(key) or Instance(key=key), channel_name=name)
+
     async def on(self, key: InstanceKey) -> ActingSession:
         """The session on a server; a new one if there is none or it was lost. Raises as its ``open``."""
         async with self._turns.setdefault(key, asyncio.Lock()):
@@ -83,9 +94,7 @@ class Sessions:
                 raise silent
             session = self._open.get(key)
             if session is None or session.closed:
-                session = await ActingSession.open(
-                    key, self._login, self._mandate, timeout=self._timing.statement
-                )
+                session = await self._connect(key, self._login, self._mandate, timeout=self._timing.statement)
                 self._open[key] = session
             if key in self._known:
                 session.use_channel_of(self._known[key])
@@ -112,7 +121,7 @@ class Sessions:
             await before.close()
         if self.is_connect_unanswered(key):
             raise ConnectError(key, CheckOutcome.SILENT, "a connection attempt is still unanswered")
-        session = await ActingSession.open(key, self._login, self._mandate, timeout=self._timing.dial)
+        session = await self._connect(key, self._login, self._mandate, timeout=self._timing.dial)
         self._open[key] = session
         return session
 
@@ -152,6 +161,10 @@ async def _keep_waiting(_step: Step, _seconds: float) -> None:
     return
 
 
+async def _nothing() -> None:
+    return
+
+
 def _not_forced() -> InstanceKey | None:
     return None
 
@@ -176,6 +189,8 @@ class Environment:
     utc_now: Callable[[], str]
     depose: Callable[[InstanceKey, InstanceKey], Awaitable[None]]
     """Store that ``failed`` is deposed and ``promoted`` is the cluster's master: (failed, promoted)."""
+    hand_over: Callable[[InstanceKey, InstanceKey], Awaitable[None]]
+    """The same after a takeover, whose old master is not deposed but becomes a replica."""
     before: dict[InstanceKey, Instance] = field(default_factory=dict)
     """Servers as they were before the recovery touched them: what an abort restores."""
     timing: Timing = Timing()
@@ -193,6 +208,10 @@ class Environment:
     """Gets the seconds that a step has waited for an applier. Raises NoProgressError to end the wait."""
     forced: Callable[[], InstanceKey | None] = _not_forced
     """Not None once an operator forces the failover while it runs: the designated replica, or NO_KEY."""
+    during_switch: Callable[[], Awaitable[None]] = _nothing
+    """Runs the steps that share their stage with SWITCH, while no server is writable."""
+    channels: dict[InstanceKey, ChannelTemplate] = field(default_factory=dict)
+    """By server: the channel that it is to get, or that it had before its promotion."""
     detach_lost: bool = False
     names: dict[InstanceKey, InstanceKey] = field(default_factory=dict)
     """Other names that replicas may use for a server, and that server."""
@@ -203,34 +222,40 @@ class Environment:
     decided: dict[int, str] = field(default_factory=dict)
     """What steps found out before they changed something, by their numbers. See ``decide``."""
 
-    async def decide(self, step: Step, text: str) -> None:
-        """Journal what ``step`` needs to know if it is repeated after it has changed the server."""
-        entry = JournalEntry(
+    def entry(
+        self,
+        kind: str,
+        detail: str,
+        number: int = 0,
+        key: InstanceKey = NO_KEY,
+        phase: JournalPhase = JournalPhase.INTENT,
+    ) -> JournalEntry:
+        return JournalEntry(
             recovery_uid=self.recovery_uid,
             term=self.mandate.term,
-            step_no=step.number,
-            kind=DECIDED_KIND,
-            instance=step.instance,
-            phase=JournalPhase.INTENT,
-            detail=text,
+            step_no=number,
+            kind=kind,
+            instance=key,
+            phase=phase,
+            detail=detail,
             at=self.utc_now(),
         )
-        await self.journal.write([entry])
+
+    async def decide(self, step: Step, text: str) -> None:
+        """Journal what ``step`` needs to know if it is repeated after it has changed the server."""
+        await self.journal.write([self.entry(DECIDED_KIND, text, step.number, step.instance)])
         self.decided[step.number] = text
 
     async def remember(self, before: Instance, step: Step) -> None:
         """Durably, before ``step`` changes a server that the plan did not expect to find alive."""
-        if before.key in self.before:
-            return
-        entry = JournalEntry(
-            recovery_uid=self.recovery_uid,
-            term=self.mandate.term,
-            step_no=step.number,
-            kind=BEFORE_KIND,
-            instance=before.key,
-            phase=JournalPhase.INTENT,
-            detail=state_to_json([before]),
-            at=self.utc_now(),
-        )
-        await self.journal.write([entry])
-        self.before[before.key] = before
+        if before.key not in self.before:
+            await self.journal.write(
+                [self.entry(BEFORE_KIND, state_to_json([before]), step.number, before.key)]
+            )
+            self.before[before.key] = before
+
+    async def remember_channel(self, step: Step, key: InstanceKey, template: ChannelTemplate) -> None:
+        detail = json.dumps({"name": template.name, "options": template.options})
+        await self.journal.write([self.entry(CHANNEL_KIND, detail, step.number, key)])
+        self.channels[key] = template
+        self.sessions.name_channel(key, template.name)

@@ -10,23 +10,19 @@ The order that makes a crash survivable, for each stage:
 from __future__ import annotations
 
 import asyncio
-import json
-from collections.abc import Sequence
-from dataclasses import fields, replace
-from itertools import groupby
-from typing import Any
+from collections.abc import Collection, Sequence
+from dataclasses import replace
 
-from services.execution.environment import Environment
+from services.execution.environment import Environment, Timing
 from services.execution.errors import ServerFailedError, StepFailedError
 from services.execution.operation_actions import ALL_ACTIONS
-from services.execution.undoing import restore
 from services.mysql.errors import LostError, MySQLError
-from services.mysql.session import MandateOverError
-from services.planning.plan import NOT_REPEATED, SemiSync, Step, StepKind
+from services.planning.plan import NOT_REPEATED, Step, StepKind, stages_of
+from services.planning.rollback import plan_rollback
 from services.topology.keys import InstanceKey
 from services.topology.records import JournalEntry, JournalPhase
 
-__all__ = ["Executor", "steps_from_json", "steps_to_json"]
+__all__ = ["Executor"]
 
 _READS = frozenset({StepKind.VERIFY})
 """They change nothing, so a crash in the middle of them needs no trace."""
@@ -52,9 +48,15 @@ class Executor:
         Raises StepFailedError, MandateOverError, or what the journal raises; then later stages did not run.
         """
         self.failures = {}
-        for _, stage in groupby(steps, key=lambda step: step.stage):
-            await self._stage(list(stage))
+        for stage in stages_of(steps):
+            await self._stage(stage)
         return self.failures
+
+    async def run_nested(self, steps: Sequence[Step], timing: Timing) -> None:
+        """As ``run``, from within a running step and with other time limits."""
+        nested = Executor(replace(self._env, timing=timing))
+        await nested.run(steps)
+        self._outcomes += nested._outcomes
 
     async def _stage(self, steps: list[Step]) -> None:
         intents = [self._entry(step, JournalPhase.INTENT) for step in steps if step.kind not in _READS]
@@ -109,59 +111,24 @@ class Executor:
             await self._env.journal.write(entries)
 
     def _entry(self, step: Step, phase: JournalPhase, detail: str = "") -> JournalEntry:
-        return JournalEntry(
-            recovery_uid=self._env.recovery_uid,
-            term=self._env.mandate.term,
-            step_no=step.number,
-            kind=step.kind.value,
-            instance=step.instance,
-            phase=phase,
-            detail=detail or step.what,
-            at=self._env.utc_now(),
-        )
+        return self._env.entry(step.kind.value, detail or step.what, step.number, step.instance, phase)
 
-    async def undo(self, touched: Sequence[Step], failed_master: InstanceKey) -> list[str]:
-        """Put back what an aborted recovery did, as far as it can be. Returns what could not be."""
-        complaints: list[str] = []
-        by_instance: dict[InstanceKey, list[Step]] = {}
-        for step in touched:
-            by_instance.setdefault(step.instance, []).append(step)
-        for key, steps in sorted(by_instance.items(), key=lambda item: (item[0] != failed_master, item[0])):
-            before = self._env.before.get(key)
-            if before is None:
-                continue
-            try:
-                await restore(self._env, before, steps, failed_master)
-            except (MySQLError, MandateOverError, ValueError) as error:
-                complaints.append(f"could not put back {key}: {error}")
-            else:
-                what = "as it was before" if key == failed_master else "replication as before"
-                self._outcomes.append(self._entry(replace(steps[-1], what=what), JournalPhase.UNDONE))
+    async def roll_back(
+        self, begun: Sequence[Step], unreachable: Collection[InstanceKey] = ()
+    ) -> dict[InstanceKey, str]:
+        """Undo these steps. Returns the servers that could not be restored, with the reasons.
+
+        Raises MandateOverError or a journal's error. A rollback can be repeated, so it needs no intents.
+        """
+        undone, failures = {step.number: step for step in begun}, dict[InstanceKey, str]()
+        for steps in stages_of(plan_rollback(begun, self._env.before, unreachable)):
+            results = await asyncio.gather(*map(self._do, steps), return_exceptions=True)
+            for step, result in zip(steps, results, strict=True):
+                if isinstance(result, (StepFailedError, MySQLError)):
+                    failures[step.instance] = result.reason
+                elif result is not None:
+                    raise result
+                else:
+                    self._outcomes.append(self._entry(undone[step.number], JournalPhase.UNDONE, step.what))
         await self.flush()
-        return complaints
-
-
-def steps_to_json(steps: Sequence[Step]) -> str:
-    """The steps as the journal keeps them."""
-    return json.dumps(steps, default=_fields_of)
-
-
-def _fields_of(value: Any) -> dict[str, Any]:
-    """Of a data class; ``asdict`` would copy every value, on the way of a failover."""
-    return {field.name: getattr(value, field.name) for field in fields(value)}
-
-
-def steps_from_json(text: str) -> tuple[Step, ...]:
-    """Read what ``steps_to_json`` wrote."""
-
-    def step(values: dict[str, object]) -> Step:
-        semi_sync = values.pop("semi_sync")
-        for name in ("instance", "source"):
-            key = values[name]
-            assert isinstance(key, dict)
-            values[name] = InstanceKey(**key)
-        values["kind"] = StepKind(values["kind"])
-        values["semi_sync"] = SemiSync(**semi_sync) if isinstance(semi_sync, dict) else None
-        return Step(**values)  # type: ignore[arg-type]
-
-    return tuple(step(values) for values in json.loads(text))
+        return failures

@@ -1,125 +1,129 @@
-"""Making a server without a source a replica: of the old master, once another has its place.
-
-It gets what the replica that took its place used: account, TLS settings, the source's public key. The account
-is read from that replica: by ``ReplicationCredentialsQuery`` if it is configured, else, on MySQL, from
-``mysql.slave_master_info``. The password stands in one statement, and nowhere else.
-"""
+"""Makes a server without a source a replica, with the channel name, options and account of another one."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from services.execution.actions import semi_sync_replica_on
+from services.execution.channel_settings import at_position, change_source, read_channel
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
+from services.execution.moving import wait_until_source_has
 from services.execution.pointing import wait_receiving
-from services.execution.relay_logs import channel_of, executed_on
-from services.execution.source_names import source_host, source_of
-from services.execution.takeover_checks import NO_ACCOUNT
-from services.mysql.connection import Row
-from services.mysql.errors import StatementError
-from services.mysql.literals import quoted_file, quoted_host, quoted_text
+from services.execution.relay_logs import channel_of, executed_on, read_text
+from services.execution.replication_account import NO_ACCOUNT, ChannelTemplate
+from services.execution.source_names import configured_source, source_endpoint, source_of
+from services.mysql.channel_options import options_in
+from services.mysql.errors import ConnectError, StatementError
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
 from services.topology.keys import NO_KEY, InstanceKey
 
-__all__ = ["follow"]
+__all__ = ["copy_channel", "follow"]
 
-_COPIED = {
-    # column of the replica status: option of CHANGE, without its prefix
-    "Source_SSL_CA_File": "SSL_CA",
-    "Source_SSL_CA_Path": "SSL_CAPATH",
-    "Source_SSL_Cert": "SSL_CERT",
-    "Source_SSL_Cipher": "SSL_CIPHER",
-    "Source_SSL_Key": "SSL_KEY",
-    "Source_SSL_Crl": "SSL_CRL",
-    "Source_SSL_Crlpath": "SSL_CRLPATH",
-    "Source_TLS_Version": "TLS_VERSION",
-    "Source_public_key_path": "PUBLIC_KEY_PATH",
-}
+_BEHIND_BINLOG = 1947
+_POSITION_ATTEMPTS = 50
 
 
 async def follow(step: Step, env: Environment, like: InstanceKey = NO_KEY) -> None:
     """Point ``step.instance``, which has no source, to ``step.source``, and see that it receives.
 
-    ``like`` is the replica whose account and settings it gets; without one that is ``step.source``.
+    ``like`` is the replica whose channel is copied; without one that is ``step.source``.
     """
     session = await env.sessions.on(step.instance)
     channel = await channel_of(session)
     if channel is not None and source_of(channel, env) == step.source:
         if channel["Replica_IO_Running"] != "Yes":
             await session.act(session.dialect.start_replica, step=str(step.number))
+    elif channel is not None and channel["Replica_IO_Running"] != "No":
+        raise StepFailedError(step, f"it replicates from {configured_source(channel)}")
     else:
-        await _point(step, env, session, channel, like=step.source if like == NO_KEY else like)
-    await wait_receiving(step, env, session)
+        await _create(step, env, step.source if like == NO_KEY else like)
+    await wait_receiving(step, env, await env.sessions.on(step.instance))
 
 
-async def _point(
-    step: Step, env: Environment, session: ActingSession, channel: Row | None, *, like: InstanceKey
-) -> None:
-    if channel is not None and channel["Replica_IO_Running"] != "No":
-        raise StepFailedError(step, f"it replicates from {channel['Source_Host']}:{channel['Source_Port']}")
+async def copy_channel(step: Step, env: Environment, model: InstanceKey, to: InstanceKey) -> ChannelTemplate:
+    """The channel that ``to`` will get. It is read once, so the model may die afterwards."""
+    template = env.channels.get(to)
+    if template is None:
+        theirs, ours = await env.sessions.on(model), await env.sessions.on(to)
+        known, template = await read_channel(theirs), env.channels.get(model, ChannelTemplate())
+        if known.status is not None:
+            template = ChannelTemplate(theirs.dialect.channel or "", options_in(known.settings))
+        if await channel_of(ours) is not None:  # a leftover channel is reused
+            template = replace(template, name=ours.dialect.channel or "")
+        await env.remember_channel(step, to, template)
+    if template.account is None:
+        try:
+            account = await env.replication_account(await env.sessions.on(model))
+        except ConnectError:
+            account = await env.replication_account(await env.sessions.on(to))
+        if account is None:
+            raise StepFailedError(step, NO_ACCOUNT.format(source=model))
+        template = env.channels[to] = replace(template, account=account)
+    return template
+
+
+async def _create(step: Step, env: Environment, model: InstanceKey) -> None:
+    template = await copy_channel(step, env, model, step.instance)
+    assert template.account is not None
+    session = await env.sessions.on(step.instance)
     if step.semi_sync_replica:
         await semi_sync_replica_on(step, session)
-    source, model = await env.sessions.on(step.source), await env.sessions.on(like)
-    account, theirs = await env.replication_account(model), await channel_of(model)
-    if account is None:
-        raise StepFailedError(step, NO_ACCOUNT.format(source=like))
-    dialect, options = session.dialect, _options_like(theirs)
-    options["USER"], options["PASSWORD"] = quoted_text(account.user), quoted_text(account.password)
-    host = quoted_host(await source_host(step, env))
-    place = await _place(step, session, source, options)
-    try:
-        await session.act(
-            "SET SESSION sql_mode = ''",  # else a backslash in a text may mean itself
-            *place,
-            dialect.change_source_to(
-                host, step.source.port, auto_position=not step.by_position, options=options
-            ),
-            dialect.start_replica,
-            step=str(step.number),
-        )
-    except StatementError as error:
-        raise StatementError(error.key, account.masked(error.text), error.errno) from None
+    options = {**template.options, **await _position(step, env, session), **template.account.options}
+    if options.get("SSL") != "1" and "PUBLIC_KEY_PATH" not in options:
+        options["GET_PUBLIC_KEY"] = "1"  # the new source may not have cached the account's password yet
+    await change_source(
+        step, session, await source_endpoint(step, env), options, then=[session.dialect.start_replica]
+    )
 
 
-async def _place(
-    step: Step, session: ActingSession, source: ActingSession, options: dict[str, str]
-) -> list[str]:
-    """Where it begins: statements before the CHANGE, or ``options`` of that.
+async def _position(step: Step, env: Environment, session: ActingSession) -> dict[str, str]:
+    """The options that say where it begins.
 
     Without GTID it begins at the present end of the source's binary log. That is right as long as the source
     replicates from this server: what follows there are this server's own transactions, which it skips.
     """
     if step.by_position:
-        (row,) = await source.read(source.dialect.binary_log_status)
-        options |= {"LOG_FILE": quoted_file(str(row["File"])), "LOG_POS": str(int(row["Position"]))}
-        return []
-    if not session.dialect.mariadb:
-        return []
-    ahead = await executed_on(session) - await executed_on(source)
-    if ahead:
+        (row,) = await (await env.sessions.on(step.source)).binary_log_status()
+        without_gtid = {"USE_GTID": "no"} if session.dialect.mariadb else {}
+        return without_gtid | at_position(row["File"], row["Position"])
+    if session.dialect.mariadb:
+        if await session.is_read_only():
+            await _refuse_if_ahead(step, env, session)
+            await _set_replica_position(step, session)
+        else:
+            await wait_until_source_has(
+                step, env, read_text(session, await _set_replica_position(step, session))
+            )
+    return session.dialect.by_gtid
+
+
+async def _refuse_if_ahead(step: Step, env: Environment, session: ActingSession) -> None:
+    try:
+        source = await env.sessions.on(step.source)
+    except ConnectError:
+        return  # as a replica of the dead successor, it is a candidate in the failover
+    if ahead := await executed_on(session) - await executed_on(source):
         raise StepFailedError(
-            step,
-            f"accounts that read_only does not bind wrote to it what {step.source} has not: {ahead}",
+            step, f"accounts that read_only does not bind wrote to it what {step.source} has not: {ahead}"
         )
-    # MariaDB keeps where a replica goes on apart from what a master wrote.
-    (row,) = await session.read("SELECT @@global.gtid_binlog_pos AS place")
-    if not row["place"]:  # its binary logs were reset: a person has set where it goes on
-        return []
-    return [f"SET GLOBAL gtid_slave_pos = {quoted_text(str(row['place']))}"]
 
 
-def _options_like(channel: Row | None) -> dict[str, str]:
-    """TLS settings and the like of another replica's channel, as options with their literals."""
-    if channel is None:
-        return {"GET_PUBLIC_KEY": "1"}
-    options = {
-        option: quoted_text(str(channel[column]))
-        for column, option in _COPIED.items()
-        if channel.get(column) and (channel.get("Source_SSL_Allowed") == "Yes" or "public" in column)
-    }
-    if channel.get("Source_SSL_Allowed") == "Yes":
-        options["SSL"] = "1"
-        options["SSL_VERIFY_SERVER_CERT"] = str(int(channel.get("Source_SSL_Verify_Server_Cert") == "Yes"))
-    if "Get_Source_public_key" in channel:
-        options["GET_PUBLIC_KEY"] = str(int(str(channel["Get_Source_public_key"]) in ("1", "Yes")))
-    return options
+async def _set_replica_position(step: Step, session: ActingSession) -> str:
+    """MariaDB keeps a replica's position apart from what it wrote as a master. Returns the position."""
+    # With empty binary logs, a DBA has reset them and set the position.
+    position = "COALESCE(NULLIF(@@global.gtid_binlog_pos, ''), @@global.gtid_slave_pos)"
+    for _ in range(_POSITION_ATTEMPTS):
+        try:
+            (row,) = await session.act(
+                f"SET GLOBAL gtid_slave_pos = {position}",
+                step=str(step.number),
+                then="SELECT @@global.gtid_slave_pos AS place",
+            )
+        except StatementError as error:
+            if error.errno != _BEHIND_BINLOG:  # gtid_strict_mode, and a commit came in between
+                raise
+        else:
+            return str(row["place"])
+    raise StepFailedError(step, "it commits too often to set gtid_slave_pos: retry under less load")

@@ -16,15 +16,21 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 
-from services.execution.channel_settings import check_settings, forgotten_by_change, settings_of
+from services.execution.channel_settings import (
+    at_position,
+    change_source,
+    check_settings,
+    read_channel,
+    start_statements,
+)
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
-from services.execution.pointing import STEADY_SECONDS
+from services.execution.pointing import wait_receiving
 from services.execution.relay_logs import channel_of
-from services.execution.source_names import source_host, source_of
+from services.execution.source_names import configured_source, source_endpoint, source_of
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError
-from services.mysql.literals import quoted_file, quoted_host, quoted_text
+from services.mysql.literals import quoted_file
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
 from services.topology.coordinates import BinlogCoordinates
@@ -104,7 +110,7 @@ async def _was_there(step: Step, env: Environment, replica: ActingSession) -> bo
     if source_of(await _channel(step, replica), env) != step.source:
         return False
     await _act(step, env, replica, replica.dialect.start_replica)
-    await _wait_accepted(step, env, replica)
+    await wait_receiving(step, env, replica)
     return True
 
 
@@ -131,41 +137,27 @@ async def _point(
     step: Step, env: Environment, replica: ActingSession, place: BinlogCoordinates, *, back: BinlogCoordinates
 ) -> None:
     """Both threads are stopped. If it cannot read there it is pointed to ``back`` in its present source."""
-    before, settings = await _channel(step, replica), await settings_of(replica)
-    options = forgotten_by_change(settings)
-
-    def change(host: str, port: int, to: BinlogCoordinates) -> str:
-        return replica.dialect.change_position_to(host, port, quoted_file(to.log_file), to.log_pos, options)
-
-    host = quoted_host(await source_host(step, env))
-    await _act(step, env, replica, replica.dialect.stop_replica, change(host, step.source.port, place))
+    previous, known = configured_source(await _channel(step, replica)), await read_channel(replica)
+    source = await source_endpoint(step, env)
+    await _act(step, env, replica, replica.dialect.stop_replica)
+    await change_source(step, replica, source, at_position(place.log_file, place.log_pos), known=known)
     try:
-        await _act(step, env, replica, replica.dialect.start_replica)
-        await _wait_accepted(step, env, replica)
-        await check_settings(step, replica, settings)
+        await _start_as_planned(step, env, replica)
+        if step.starts("receiver"):
+            await wait_receiving(step, env, replica)
+        await check_settings(step, replica, known)
     except (StepFailedError, MySQLError):
         await _act(step, env, replica, replica.dialect.stop_replica)
         if _executed(await _channel(step, replica)) == place:
-            there = quoted_text(str(before["Source_Host"])), int(before["Source_Port"])
-            await _act(step, env, replica, change(*there, back))
+            await change_source(
+                step, replica, previous, at_position(back.log_file, back.log_pos), known=known
+            )
         raise
 
 
-async def _wait_accepted(step: Step, env: Environment, replica: ActingSession) -> None:
-    deadline, steady_since = time.monotonic() + env.timing.connect_replica, None
-    while True:
-        channel = await _channel(step, replica)
-        now, state = time.monotonic(), channel["Replica_IO_Running"]
-        if state != "Yes":
-            steady_since = None
-        elif steady_since is None:
-            steady_since = now
-        elif now - steady_since > STEADY_SECONDS:
-            return
-        if (state == "No" and int(channel["Last_IO_Errno"])) or now > deadline:
-            why = channel["Last_IO_Error"] or "no reason given"
-            raise StepFailedError(step, f"it does not receive from {step.source}: {why}")
-        await asyncio.sleep(env.timing.poll * 2)
+async def _start_as_planned(step: Step, env: Environment, session: ActingSession) -> None:
+    if start := start_statements(session, receiver=step.starts("receiver"), applier=step.starts("applier")):
+        await _act(step, env, session, *start)
 
 
 async def _act(step: Step, env: Environment, session: ActingSession, *statements: str) -> None:
@@ -174,7 +166,7 @@ async def _act(step: Step, env: Environment, session: ActingSession, *statements
 
 async def _start(step: Step, env: Environment, session: ActingSession) -> None:
     try:
-        await _act(step, env, session, session.dialect.start_replica)
+        await _start_as_planned(step, env, session)
     except MySQLError as error:
         await env.journal.note(f"{session.key} could not be started again: {error}")
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from services.execution import channel_changes, control_actions
+from services.execution import channel_changes, control_actions, undoing
 from services.execution.actions import ACTIONS, Action
 from services.execution.following import follow
 from services.execution.living_master import close_master
@@ -48,4 +48,9 @@ ALL_ACTIONS: dict[StepKind, Action] = {
     StepKind.FLUSH_LOGS: control_actions.flush_logs,
     StepKind.PURGE_LOGS: control_actions.purge_logs,
     StepKind.KILL_QUERY: control_actions.kill_query,
+    StepKind.RESTORE_WRITES: undoing.restore_writes,
+    StepKind.RESTORE_SEMI_SYNC_SOURCE: undoing.restore_semi_sync_source,
+    StepKind.RESTORE_SEMI_SYNC_REPLICA: undoing.restore_semi_sync_replica,
+    StepKind.RESTORE_SOURCE: undoing.restore_source,
+    StepKind.RESTORE_THREADS: undoing.restore_threads,
 }

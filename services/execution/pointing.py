@@ -5,11 +5,16 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Mapping
 from dataclasses import replace
 
 from services.execution.appliers import pin_relay_log, stop_both_threads
-from services.execution.by_position import point_to_place
+from services.execution.by_position import stop_for_position
+from services.execution.channel_settings import (
+    at_position,
+    change_source,
+    read_channel,
+    start_statements,
+)
 from services.execution.draining import wait_executed
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
@@ -25,54 +30,48 @@ from services.execution.relay_logs import (
     replicates_by_gtid,
     retrieved_by,
 )
-from services.execution.source_names import source_host
+from services.execution.source_names import configured_source, source_endpoint
 from services.mysql.connection import Row
-from services.mysql.literals import quoted_host
 from services.mysql.session import ActingSession
 from services.planning.plan import DISCARD_SURPLUS, Step, StepKind
+from services.topology.coordinates import BinlogCoordinates
 
-__all__ = ["STEADY_SECONDS", "point_and_start", "wait_receiving"]
+__all__ = ["point_and_start", "wait_receiving"]
 
-STEADY_SECONDS = 0.1
+_STEADY_SECONDS = 0.1
 """A source that refuses a connected replica does so within this time."""
 
 
-async def point_and_start(
-    step: Step, env: Environment, session: ActingSession, options: Mapping[str, str] | None = None
-) -> None:
-    """To ``step.source``. A channel that has auto-position keeps its applier running, and its relay log.
-
-    ``options`` as for ``Dialect.change_source_to``.
-    """
-    name = await source_host(step, env)
-    try:
-        host = quoted_host(name)
-    except ValueError as error:
-        raise StepFailedError(step, str(error)) from None
+async def point_and_start(step: Step, env: Environment, session: ActingSession) -> None:
+    """To ``step.source``. A channel that has auto-position keeps its applier running, and its relay log."""
+    source = await source_endpoint(step, env)
     await env.sessions.stopped(step.instance)
-    channel, executed = await channel_and_executed(session)
+    known, dialect = await read_channel(session), session.dialect
+    channel = known.status
     if channel is None:
         raise StepFailedError(step, "it has no replication channel any more")
-    dialect = session.dialect
-    statements = [dialect.start_receiver if step.threads == "receiver" else dialect.start_replica]
+    start = start_statements(session, receiver=step.starts("receiver"), applier=step.starts("applier"))
+    by_gtid = replicates_by_gtid(session, channel)
+    position = {} if by_gtid else dialect.by_gtid
     if step.place:
-        await point_to_place(step, env, session, name, channel)
+        if configured_source(channel) == source:  # a second CHANGE would apply transactions twice
+            await session.act(*start, step=str(step.number))
+            return
+        await stop_for_position(step, env, session, channel)
+        place = BinlogCoordinates.parse(step.place)
+        position = at_position(place.log_file, place.log_pos)
+    elif step.argument == DISCARD_SURPLUS:
+        await _stop_before_surplus(step, env, session, channel)
+    elif dialect.mariadb:
+        await _stop_mariadb(step, env, session, channel)
     else:
-        by_gtid = replicates_by_gtid(session, channel)
-        if step.argument == DISCARD_SURPLUS:
-            await _stop_before_surplus(step, env, session, channel)
-        elif dialect.mariadb:
-            await _stop_mariadb(step, env, session, channel)
-        else:
-            if not by_gtid:
-                await stop_both_threads(step, env, session)
-            elif channel["Replica_IO_Running"] != "No":
-                await session.act(dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
-            if step.kind is StepKind.REPOINT:
-                await keep_nothing_unexecuted(step, env, session, channel, executed)
-        change = dialect.change_source_to(host, step.source.port, auto_position=not by_gtid, options=options)
-        statements.insert(0, change)
-    await session.act(*statements, step=str(step.number), timeout=env.timing.statement)
+        if not by_gtid:
+            await stop_both_threads(step, env, session)
+        elif channel["Replica_IO_Running"] != "No":
+            await session.act(dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
+        if step.kind is StepKind.REPOINT:
+            await keep_nothing_unexecuted(step, env, session, channel, known.executed)
+    await change_source(step, session, source, position, known=known, then=start)
 
 
 async def _stop_before_surplus(step: Step, env: Environment, session: ActingSession, channel: Row) -> None:
@@ -94,7 +93,7 @@ async def _stop_before_surplus(step: Step, env: Environment, session: ActingSess
 async def _stop_mariadb(step: Step, env: Environment, session: ActingSession, channel: Row) -> None:
     """The CHANGE discards the relay log, so the replica first applies what the new source has purged."""
     if channel["Replica_IO_Running"] != "No":
-        if step.threads != "receiver":
+        if step.starts("applier"):
             await keep_applier_running(step, session)
         await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
     now, executed = await channel_and_executed(session)
@@ -117,17 +116,18 @@ async def _stop_mariadb(step: Step, env: Environment, session: ActingSession, ch
 async def wait_receiving(step: Step, env: Environment, session: ActingSession) -> None:
     """Until the source has begun to send: it may refuse a replica that is connected already.
 
-    MySQL shows the name of the source's binary log from then on. MariaDB shows an earlier one before.
+    MySQL shows the name of the source's binary log from then on. MariaDB, and a channel without GTID, show
+    one before.
     """
     deadline, pause, since = time.monotonic() + env.timing.connect_replica, env.timing.poll, math.inf
-    steady = STEADY_SECONDS if session.dialect.mariadb else 0.0
     while True:
         channel, now = await channel_of(session), time.monotonic()
         if channel is None:
             raise StepFailedError(step, "it has no replication channel any more")
         state, why = channel["Replica_IO_Running"], channel["Last_IO_Error"]
         since = min(since, now) if state == "Yes" and channel["Source_Log_File"] else math.inf
-        if now - since >= steady:
+        is_shown_early = session.dialect.mariadb or not replicates_by_gtid(session, channel)
+        if now - since >= (_STEADY_SECONDS if is_shown_early else 0.0):
             return
         if (state == "No" and int(channel["Last_IO_Errno"])) or now > deadline:
             raise StepFailedError(step, f"it does not receive from {step.source}: {why or 'no reason given'}")

@@ -1,39 +1,67 @@
-"""The account by which replicas read from their source, for a server that is to become a replica."""
+"""The account and the options for a new replication channel."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from services.mysql.errors import StatementError
+from services.mysql.errors import StatementError, secret_statement
+from services.mysql.literals import quoted_text
 from services.mysql.session import ActingSession
 
-__all__ = ["ReplicationAccount", "read_account"]
+__all__ = ["NO_ACCOUNT", "ChannelTemplate", "ReplicationAccount", "read_account"]
+
+NO_ACCOUNT = (
+    "the account that replicas use is not known: let orchestray's account read it on {source} (GRANT SELECT "
+    "ON mysql.slave_master_info), or set ReplicationCredentialsQuery, which MariaDB always needs"
+)
 
 
 @dataclass(frozen=True, slots=True)
 class ReplicationAccount:
+    """In the order of the columns of ``ReplicationCredentialsQuery``. Paths are on the replica's host."""
+
     user: str
     password: str = field(repr=False)
+    ca: str = ""
+    certificate: str = ""
+    private_key: str = ""
 
-    def masked(self, text: str) -> str:
-        """A server's complaint about a statement may quote a part of it."""
-        return text.replace(self.password, "***") if self.password else text
+    @property
+    def options(self) -> dict[str, str]:
+        paths = {"SSL_CA": self.ca, "SSL_CERT": self.certificate, "SSL_KEY": self.private_key}
+        tls = {name: quoted_text(path) for name, path in paths.items() if path}
+        login = {"USER": quoted_text(self.user), "PASSWORD": quoted_text(self.password)}
+        return {"SSL": "1", **tls, **login} if tls else login
+
+
+@dataclass(frozen=True, slots=True)
+class ChannelTemplate:
+    """A copy of a channel, which outlives the original. It is journalled without the account."""
+
+    name: str = ""
+    options: Mapping[str, str] = field(default_factory=dict)
+    account: ReplicationAccount | None = None
 
 
 async def read_account(session: ActingSession, query: str = "") -> ReplicationAccount | None:
     """The account of the replica at the other end of ``session``; None if it cannot be read.
 
-    ``query`` gives user and password in its first two columns. Without one it is read from the table in which
-    MySQL keeps it; MariaDB has none.
+    Without a ``query`` it is read from the table in which MySQL keeps it; MariaDB has none.
     """
     if query:
-        rows = await session.read(query)
+        with secret_statement():
+            rows = await session.read(query)
         values = [str(value or "") for value in rows[0].values()] if rows else []
-        return ReplicationAccount(values[0], values[1]) if len(values) > 1 and values[0] else None
+        return ReplicationAccount(*values[:5]) if len(values) > 1 and values[0] else None
     if not session.dialect.kept_account:
         return None
     try:
         rows = await session.read(session.dialect.kept_account)
     except StatementError:  # no SELECT on it
         return None
-    return ReplicationAccount(str(rows[0]["user"]), str(rows[0]["password"])) if rows else None
+    return (
+        ReplicationAccount(str(rows[0]["user"]), str(rows[0]["password"]))
+        if rows and rows[0]["user"]
+        else None
+    )

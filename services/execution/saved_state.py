@@ -8,7 +8,7 @@ from typing import Any
 
 from services.topology.channel import Channel
 from services.topology.instance import Instance, ThreadState
-from services.topology.keys import InstanceKey
+from services.topology.keys import NO_KEY, InstanceKey
 
 __all__ = ["BEFORE_KIND", "state_from_json", "state_to_json"]
 
@@ -39,6 +39,8 @@ def state_to_json(instances: Iterable[Instance]) -> str:
                 "port": instance.key.port,
                 **{name: getattr(instance, name) for name in (*_PLAIN, _SOURCE_HOST)},
                 **{name: getattr(instance, name).value for name in _THREADS},
+                "source": (instance.master_key.hostname, instance.master_key.port),
+                "acknowledges": instance.semi_sync_replica_enabled,
                 _CHANNEL: instance.channel_name,
                 _CHANNELS: [channel.name for channel in instance.channels],
             }
@@ -57,5 +59,7 @@ def state_from_json(text: str) -> dict[InstanceKey, Instance]:
         facts[_SOURCE_HOST] = values.get(_SOURCE_HOST, "")
         channels = tuple(Channel(name=name) for name in values.get(_CHANNELS, ()))
         facts |= {"channel_name": values.get(_CHANNEL, ""), "channels": channels}
+        facts["master_key"] = InstanceKey(*values["source"]) if "source" in values else NO_KEY
+        facts["semi_sync_replica_enabled"] = values.get("acknowledges", True)
         found[key] = Instance(key=key, **facts)
     return found

@@ -12,13 +12,15 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from services.execution.environment import Environment
+from services.execution.errors import StepFailedError
 from services.mysql.connection import Row
+from services.mysql.literals import quoted_host
 from services.mysql.server_identity import is_same_server
 from services.planning.plan import Step
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 
-__all__ = ["named_as_known", "names_of", "source_host", "source_of"]
+__all__ = ["configured_source", "named_as_known", "names_of", "source_endpoint", "source_of"]
 
 
 def names_of(instances: Iterable[Instance]) -> dict[InstanceKey, InstanceKey]:
@@ -32,18 +34,28 @@ def named_as_known(read: Instance, env: Environment) -> Instance:
     return read if known is None else replace(read, master_key=known)
 
 
+def configured_source(channel: Row) -> InstanceKey:
+    return InstanceKey(str(channel["Source_Host"]), int(channel["Source_Port"]))
+
+
 def source_of(channel: Row, env: Environment) -> InstanceKey:
     """The server that a channel replicates from."""
-    key = InstanceKey(str(channel["Source_Host"]), int(channel["Source_Port"]))
+    key = configured_source(channel)
     return env.names.get(key, key)
 
 
-async def source_host(step: Step, env: Environment) -> str:
-    """The source host to configure on the step's instance.
+async def source_endpoint(step: Step, env: Environment) -> InstanceKey:
+    """The source to configure on the step's instance. Raises StepFailedError for an invalid host name."""
+    host = await _source_host(step, env)
+    try:
+        quoted_host(host)
+    except ValueError as error:
+        raise StepFailedError(step, str(error)) from None
+    return InstanceKey(host, step.source.port)
 
-    This is the name registered for the source if it leads to that server, otherwise the name that orchestray
-    itself uses to connect to it.
-    """
+
+async def _source_host(step: Step, env: Environment) -> str:
+    """The name registered for the source if it leads to that server, else the one that orchestray uses."""
     if not step.source_name or step.source_name == step.source.hostname:
         return step.source.hostname
     named = InstanceKey(step.source_name, step.source.port)

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 
 import structlog
 
@@ -12,53 +13,48 @@ from services.execution.recovery_record import remark
 from services.store.errors import StoreError
 from services.store.store import Store
 from services.store.times import utc_now
-from services.topology.records import JournalEntry
+from services.topology.notes import Note
+from services.topology.records import JournalEntry, JournalPhase
 
-__all__ = ["StoreJournal", "note_after_the_end"]
+__all__ = ["FACTS_KIND", "StoreJournal"]
 
+FACTS_KIND = "facts"
+"""Kind of the entries with the codes and fields of notes, as a JSON list."""
 _WAITING_LINES = 1000
 _GATHER_SECONDS = 0.25
 _KEEP_SECONDS = 5.0
 _log = structlog.get_logger(__name__)
 
 
-async def _add_lines(store: Store, uid: str, lines: list[tuple[str, str]]) -> None:
-    try:
-        if lines:
-            await store.journal.add_steps(uid, lines)
-    except StoreError as error:
-        _log.warning("audit lines not kept", recovery=uid, lines=lines, reason=str(error))
-
-
-def note_after_the_end(store: Store, uid: str) -> Callable[[str], Awaitable[None]]:
-    """``StoreJournal.note`` for a recovery that has ended: each line is written at once."""
-
-    async def note(message: str) -> None:
-        _log.info("recovery", recovery=uid, step=message)
-        await _add_lines(store, uid, [(utc_now(), message)])
-
-    return note
-
-
 class StoreJournal:
     """Intents and outcomes are written before anything goes on; lines for people follow behind, in order."""
 
-    def __init__(self, store: Store, uid: str, before_changes: Callable[[], None] | None = None) -> None:
-        """``before_changes`` is called once, before the first intent is written.
-
-        From here on, all that this task and those that it starts log, and the events that they report, have
-        the id of the recovery.
-        """
-        structlog.contextvars.bind_contextvars(recovery=uid)
+    def __init__(
+        self, store: Store, uid: str, term: int, before_changes: Callable[[], None] | None = None
+    ) -> None:
+        """``before_changes`` is called once, before the first intent is written."""
         self._store = store
         self._uid = uid
+        self._term = term
         self._before_changes = before_changes
+        self._facts: list[dict[str, object]] = []
         self._began = time.monotonic()
         self._lines: list[tuple[str, str]] = []
         self._writing = asyncio.Lock()
         self._later: asyncio.Task[None] | None = None
         self._keeping: asyncio.Task[None] | None = None
         self._closed = False
+
+    @classmethod
+    def of_ended(cls, store: Store, uid: str, term: int) -> StoreJournal:
+        """For hooks that run after the end: each line is written at once."""
+        journal = cls(store, uid, term)
+        journal._closed = True
+        return journal
+
+    def tag_logs(self) -> None:
+        """From now on, logs and events of this task and of those that it starts have the recovery's id."""
+        structlog.contextvars.bind_contextvars(recovery=self._uid)
 
     async def write(self, entries: Sequence[JournalEntry]) -> None:
         if self._before_changes is not None:
@@ -67,18 +63,20 @@ class StoreJournal:
         await self._store.journal.write(*entries)
 
     async def note(self, message: str) -> None:
-        remark(message)
-        if self._closed:  # a hook that ends after the recovery
-            await note_after_the_end(self._store, self._uid)(message)
-            return
-        _log.info("recovery", step=message)
+        text, after = str(message), time.monotonic() - self._began
+        remark(text)
+        _log.info("recovery", recovery=self._uid, step=text)
         if len(self._lines) < _WAITING_LINES:
-            # The time of a line has whole seconds, which programs rely on; most recoveries take less than
-            # one.
-            first, newline, rest = message.partition("\n")
-            after = f"{time.monotonic() - self._began:.3f}"
-            self._lines.append((utc_now(), f"{first} [+{after} s]{newline}{rest}"))
-        if self._later is None or self._later.done():
+            # Programs rely on the whole seconds of a line's time, and most recoveries take less than one.
+            first, newline, rest = text.partition("\n")
+            self._lines.append(
+                (utc_now(), text if self._closed else f"{first} [+{after:.3f} s]{newline}{rest}")
+            )
+            if isinstance(message, Note):
+                self._facts.append({"code": message.code, "after": round(after, 3), "fields": message.fields})
+        if self._closed:
+            await self._write_lines()
+        elif self._later is None or self._later.done():
             self._later = asyncio.ensure_future(self._keep_later())
 
     async def _keep_later(self) -> None:
@@ -89,8 +87,25 @@ class StoreJournal:
 
     async def _write_lines(self) -> None:
         async with self._writing:
-            lines, self._lines = self._lines, []
-            await _add_lines(self._store, self._uid, lines)
+            lines, facts, self._lines, self._facts = self._lines, self._facts, [], []
+            try:
+                if lines:
+                    await self._store.journal.add_steps(self._uid, lines)
+                if facts:
+                    await self._store.journal.write(self._facts_entry(facts))
+            except StoreError as error:
+                _log.warning("audit lines not kept", recovery=self._uid, lines=lines, reason=str(error))
+
+    def _facts_entry(self, facts: list[dict[str, object]]) -> JournalEntry:
+        return JournalEntry(
+            recovery_uid=self._uid,
+            term=self._term,
+            step_no=0,
+            kind=FACTS_KIND,
+            phase=JournalPhase.DONE,
+            detail=json.dumps(facts),
+            at=utc_now(),
+        )
 
     async def keep(self) -> None:
         """Write the lines so far, for a bounded time; what is late follows by itself."""

@@ -3,7 +3,8 @@
 1. The old master is closed. That waits for statements that write, and nobody else can write meanwhile, so it
    is given up after ``Timing.close``, and tried once more. Where read-only does not bind every account, the
    sessions of those that it does not bind are ended. Then what it has executed is read.
-2. The new one waits until it has executed the same.
+2. The new one waits until it has executed the same. Replicas that both masters need for acknowledgements
+   change sides.
 3. It is opened, with semi-synchronous replication as the old one had it.
 
 Clients behind a proxy wait there from before 1 until after 3.
@@ -17,15 +18,15 @@ from __future__ import annotations
 
 import asyncio
 import re
+import time
 from collections.abc import Collection
 
 from services.execution.actions import apply_semi_sync_source
+from services.execution.blocking_sessions import blocking_sessions, listed
 from services.execution.environment import Environment
 from services.execution.errors import RecoveryInterruptedError, StepFailedError
 from services.execution.fencing import end_client_sessions
 from services.execution.takeover_checks import (
-    listed,
-    obstacles,
     position_in,
     position_of,
     position_query,
@@ -85,11 +86,12 @@ async def _hand_over(
     try:
         executed = await _close(step, env, old, beside)
         if unbound is None or unbound:
-            executed = await _end_unbound(step, old, unbound)
+            executed = await _end_unbound(step, env, old, unbound)
         await _wait_executed(step, env, new, executed)
+        await env.during_switch()
         if step.semi_sync is not None:
             await apply_semi_sync_source(new, step.semi_sync, enabled=True, step=number)
-    except (StepFailedError, MySQLError, MandateOverError) as error:
+    except Exception as error:  # including those of the journal
         await _open_again(step, env, error)
         raise
     try:
@@ -113,7 +115,7 @@ async def _close(step: Step, env: Environment, old: ActingSession, beside: Actin
     )
     await asyncio.wait({closing}, timeout=env.timing.close + round_trips.allowance(3, old.key.hostname))
     if not closing.done():
-        in_the_way = await obstacles(beside, longer_than=0)
+        in_the_way = await blocking_sessions(beside, longer_than=0)
         await beside.act(f"KILL QUERY {old.thread_id}", step=str(step.number))
         try:
             await closing
@@ -149,16 +151,25 @@ async def _users_not_bound(session: ActingSession) -> Collection[str] | None:
     return {found[1] for row in rows if (found := _USER.fullmatch(str(row["account"])))}
 
 
-async def _end_unbound(step: Step, old: ActingSession, users: Collection[str] | None) -> str:
+async def _end_unbound(
+    step: Step, env: Environment, old: ActingSession, users: Collection[str] | None
+) -> str:
     """End their sessions; of all, if it is not known whose. Returns what the server has executed then."""
     ended = await end_client_sessions(old, step=str(step.number), users=users)
+    deadline = time.monotonic() + env.timing.switch
     while ended:  # one that was committing may still end well
+        if time.monotonic() > deadline:
+            raise StepFailedError(
+                step, f"privileged connections to {step.source} do not end: {sorted(ended)}"
+            )
         ended &= {int(row["Id"]) for row in await old.read("SHOW PROCESSLIST")}
     return await position_of(step, old)
 
 
 async def _open_again(step: Step, env: Environment, error: Exception) -> None:
     """The old master takes writes as before. Raises RecoveryInterruptedError if that is not known."""
+    if env.before[step.source].read_only:
+        return
     for attempt in (1, 2):  # an interruption that came late ends the next statement
         try:
             old = await env.sessions.on(step.source)

@@ -1,8 +1,7 @@
-"""What is seen to before a planned takeover stops writes.
+"""The checks and waits of a takeover before writes stop.
 
-Each of these would make the moment without a writable server longer, or end in the old master being opened
-again: the new master is behind, or has transactions of its own; nobody knows the account with which the old
-master is to replicate; a client holds up the closing.
+Each would otherwise prolong the pause or end in a rollback: the candidate lags or has errant transactions,
+or a client's statement blocks setting the master read-only.
 """
 
 from __future__ import annotations
@@ -10,64 +9,86 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from dataclasses import dataclass
 
+from services.execution.blocking_sessions import wait_until_unblocked
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
 from services.execution.fencing import accounts_not_bound
-from services.execution.relay_logs import executed_on
+from services.execution.relay_logs import channel_of, executed_on
+from services.host import round_trips
 from services.mysql.connection import Row
-from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_file, quoted_text
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
 from services.planning.takeover import END_TRANSACTIONS
 
-__all__ = ["NO_ACCOUNT", "Obstacle", "check_takeover", "obstacles", "wait_for_all"]
+__all__ = [
+    "check_takeover",
+    "position_in",
+    "position_of",
+    "position_query",
+    "predict_takeover",
+    "wait_for_all",
+]
 
-NO_ACCOUNT = (
-    "the account that replicas use is not known: let orchestray's account read it on {source} (GRANT SELECT "
-    "ON mysql.slave_master_info), or set ReplicationCredentialsQuery, which MariaDB always needs"
-)
-STATEMENT_SECONDS = 1
-"""A statement that writes, and has run for so long, is expected to run for longer than writes may stop."""
-TRANSACTION_SECONDS = 10
-"""One that is open for so long is more than what a client repeats without noticing."""
-_HELD_UP = ("Waiting for global read lock", "Waiting for commit lock", "Waiting for backup lock")
-"""States of sessions that wait for the closing themselves."""
-_READS = ("select", "show", "(select", "with", "explain", "desc", "do ", "set ")
-_NAMED_AT_MOST = 5
-
-
-@dataclass(frozen=True, slots=True)
-class Obstacle:
-    """A client session that holds up the closing, or would lose much by it."""
-
-    id: int
-    account: str
-    what: str
-
-    def __str__(self) -> str:
-        return f"session {self.id} of {self.account} {self.what}"
+_SHORT, _TOLERABLE = 0.2, 0.7
+"""Lag as a share of ``Timing.switch``: what is aimed for, and what is accepted once it stops shrinking."""
+_STEADY_SECONDS = 2.0
+_SLICE_SECONDS = 0.5
 
 
 async def check_takeover(step: Step, env: Environment) -> None:
-    """``step.instance`` is to take the place of ``step.source``."""
+    """``step.instance`` is to take the place of ``step.source``, which still takes writes."""
     new, old = await env.sessions.on(step.instance), await env.sessions.on(step.source)
-    if await env.replication_account(new) is None:
-        raise StepFailedError(step, NO_ACCOUNT.format(source=step.instance))
-    for finding in await accounts_not_bound(old):
-        await env.journal.note(f"{step.source}: {finding}")
-    if step.by_position:
-        await env.journal.note(
-            f"without GTID it is unknown whether {step.instance} has transactions of its own"
-        )
-    else:
+    if step.stage == 1:
+        for finding in await accounts_not_bound(old):
+            await env.journal.note(f"{step.source}: {finding}")
+    if not step.by_position:
         await _see_nothing_errant(step, env, new, old)
-    await _wait_until_free(step, env, old)
-    if not await wait_for_all(step, new, await position_of(step, old), env.timing.no_progress):
-        late = f"it has not executed what {step.source} had {env.timing.no_progress:g} s ago"
-        raise StepFailedError(step, late)
+    await wait_until_unblocked(step, env, old)
+    await _catch_up(step, env, new, old)
+
+
+async def predict_takeover(step: Step, env: Environment) -> None:
+    """The same for a dry run, without killing connections or waiting for the lag to shrink."""
+    new, old = await env.sessions.on(step.instance), await env.sessions.on(step.source)
+    if not step.by_position:
+        await _see_nothing_errant(step, env, new, old)
+    if step.argument != END_TRANSACTIONS:
+        await wait_until_unblocked(step, env, old)
+
+
+async def _catch_up(step: Step, env: Environment, new: ActingSession, old: ActingSession) -> None:
+    """Chase the master's position until the remaining gap fits into the write pause."""
+    timing, least = env.timing, math.inf
+    began = improved_at = time.monotonic()
+    while True:
+        lag, now = await _time_to_reach(step, env, new, await position_of(step, old)), time.monotonic()
+        if lag < least:
+            least, improved_at = lag, now
+        share = _TOLERABLE if now - improved_at > _STEADY_SECONDS else _SHORT
+        if lag <= share * timing.switch + round_trips.allowance(1, new.key.hostname):
+            return
+        if now - improved_at > max(timing.catch_up, 2 * _STEADY_SECONDS) or now - began > timing.prepare:
+            raise StepFailedError(
+                step,
+                f"it is still {lag:.1f} s behind {step.source} after {now - began:.0f} s, and writes may "
+                f"pause for only {timing.switch:g} s: reduce the load, or set {step.source} read-only first",
+            )
+
+
+async def _time_to_reach(step: Step, env: Environment, new: ActingSession, position: str) -> float:
+    began = time.monotonic()
+    while not await wait_for_all(step, new, position, _SLICE_SECONDS):
+        waited, channel = time.monotonic() - began, await channel_of(new) or {}
+        await env.reconsider(step, waited)
+        if channel.get("Replica_SQL_Running") != "Yes":
+            why = channel.get("Last_SQL_Error") or "no error"
+            raise StepFailedError(step, f"its SQL thread has stopped: {why}")
+        if waited > env.timing.catch_up:
+            late = f"it has not executed what {step.source} had {waited:.0f} s ago"
+            raise StepFailedError(step, f"{late} (ReasonableMaintenanceReplicationLagSeconds)")
+    return time.monotonic() - began
 
 
 async def _see_nothing_errant(step: Step, env: Environment, new: ActingSession, old: ActingSession) -> None:
@@ -114,67 +135,3 @@ def _wait(step: Step, session: ActingSession, place: str, seconds: float) -> str
         return f"SELECT {function}({quoted_file(file)}, {int(position)}, {math.ceil(seconds)}) AS late"
     function = "MASTER_GTID_WAIT" if dialect.mariadb else "WAIT_FOR_EXECUTED_GTID_SET"
     return f"SELECT {function}({quoted_text(place)}, {seconds:g}) AS late"
-
-
-async def _wait_until_free(step: Step, env: Environment, old: ActingSession) -> None:
-    """Until nothing holds up the closing: it is waited for, then ended if that was requested."""
-    deadline, pause = time.monotonic() + env.timing.obstacles, env.timing.poll
-    while found := await obstacles(old):
-        if step.argument == END_TRANSACTIONS:
-            await _end(step, env, old, found)
-        elif time.monotonic() > deadline:
-            raise StepFailedError(
-                step,
-                f"{step.source} could not be closed at once: {listed(found)}; wait for their end, or repeat "
-                f"the request with --{END_TRANSACTIONS} (?{END_TRANSACTIONS}=true) to have them ended",
-            )
-        await asyncio.sleep(pause)
-        pause = min(pause * 1.5, env.timing.poll * 20)
-
-
-async def _end(step: Step, env: Environment, old: ActingSession, found: list[Obstacle]) -> None:
-    for each in found:
-        await env.journal.note(f"{step.source}: ending {each}")
-        try:
-            await old.act(f"KILL {each.id}", step=str(step.number))
-        except StatementError as error:
-            if error.errno != _NO_SUCH_THREAD:
-                raise
-
-
-_NO_SUCH_THREAD = 1094
-
-
-def listed(found: list[Obstacle]) -> str:
-    more = len(found) - _NAMED_AT_MOST
-    return "; ".join(map(str, found[:_NAMED_AT_MOST])) + (f"; and {more} more" if more > 0 else "")
-
-
-async def obstacles(session: ActingSession, *, longer_than: int = STATEMENT_SECONDS) -> list[Obstacle]:
-    """Statements that write and have run for ``longer_than`` seconds, and old transactions that did write."""
-    sessions, transactions = await session.read_all("SHOW PROCESSLIST", _TRANSACTIONS)
-    (ours,) = await session.read("SELECT SUBSTRING_INDEX(USER(), '@', 1) AS user")
-    open_for = {int(row["id"]): int(row["seconds"]) for row in transactions}
-    found = []
-    for row in sessions:
-        if row["User"] in ("system user", "event_scheduler", ours["user"]) or row["Command"] == "Killed":
-            continue
-        if row["State"] in _HELD_UP:
-            continue
-        thread, account, seconds = int(row["Id"]), f"{row['User']}@{row['Host']}", int(row["Time"] or 0)
-        text = str(row["Info"] or "").lstrip().lower()
-        if row["Command"] in ("Query", "Execute") and seconds >= longer_than and not text.startswith(_READS):
-            found.append(Obstacle(thread, account, f"runs a statement for {seconds} s"))
-        elif open_for.get(thread, 0) >= TRANSACTION_SECONDS:
-            found.append(
-                Obstacle(thread, account, f"has a transaction that writes open for {open_for[thread]} s")
-            )
-    return found
-
-
-_TRANSACTIONS = (
-    "SELECT trx_mysql_thread_id AS id, TIMESTAMPDIFF(SECOND, trx_started, "
-    "CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', 'SYSTEM')) AS seconds "
-    "FROM information_schema.innodb_trx WHERE trx_rows_modified > 0"
-)
-"""The server has the beginning in its own time zone, whatever that of the session is."""

@@ -36,6 +36,7 @@ class State(Enum):
     CHECKING_BY_WITNESS = "checking by witness"
     RESTORING_WITNESS = "restoring witness"
     OPERATING = "operating"
+    REPAIRING = "repairing"
     CONFIRMING = "confirming"
     PREPARING = "preparing"
     CHANGING = "changing"
@@ -52,8 +53,8 @@ _BEGINNINGS = {
     State.IDENTIFYING: "its master was down at the first poll: the store gives the cluster an id",
     State.CHECKING_BY_WITNESS: "its master does not answer: a replica's receiver is restarted to test it",
     State.RESTORING_WITNESS: "an interrupted check left a replica's receiver changed: it is put back",
-    State.OPERATING: "an operator requests a change of the topology, or a failure calls for one without a "
-    "promotion: the recovery of a master ends it",
+    State.OPERATING: "an operator requests a change of the topology: a failover ends it early",
+    State.REPAIRING: "a failure calls for a change without a promotion: a failover ends it early",
     **_RECOVERIES,
 }
 
@@ -72,6 +73,7 @@ TRANSITIONS: Mapping[State, Mapping[State, str]] = {
         **_RECOVERIES,
     },
     State.OPERATING: {State.WATCHED: "the operation has ended; a recovery that became due is considered now"},
+    State.REPAIRING: {State.WATCHED: "the repair has ended; a failover that became due is considered now"},
     State.CONFIRMING: {
         State.PREPARING: "the store has registered the recovery",
         State.WATCHED: "refused by the raft members or the store: nothing was done",

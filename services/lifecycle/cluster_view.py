@@ -24,6 +24,8 @@ class ClusterView:
     """Servers that belong to it, or may, and have not been polled since the node learned of them."""
     relatives: tuple[InstanceKey, ...] = ()
     """For a cluster without an id: servers outside it that have transactions of its master."""
+    side_replicas: tuple[Instance, ...] = ()
+    """Of its master: see ``Topology.side_replicas_of``."""
 
     def instance(self, key: InstanceKey) -> Instance | None:
         return next((instance for instance in self.instances if instance.key == key), None)

@@ -11,13 +11,13 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from services import VERSION
-from services.execution.executor import steps_from_json, steps_to_json
+from services.execution.journalled_plan import steps_from_json, steps_to_json
 from services.execution.recovery_record import Decision, RecoveryRecord, StepRun
 from services.inventory.instance_json import instance_from_json, instance_to_json
-from services.planning.candidates import PromotionPolicy
+from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen
 from services.planning.master_recovery import plan_promotion
-from services.planning.plan import Plan, Ranked, Refusal, Step
+from services.planning.plan import Cause, Plan, Ranked, Refusal, RefusalCode, Step
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import JournalEntry
@@ -51,6 +51,8 @@ class RecordedDecision:
     lost: Mapping[InstanceKey, str]
     notes: tuple[str, ...]
     abandoned: str = ""
+    cause: Cause | None = None
+    """Of the refusal. Release 77a7177 recorded only its text."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,9 +69,13 @@ def replay(recorded: RecordedDecision) -> tuple[Plan | Refusal, str]:
     if (candidate, refusal) != (recorded.candidate, recorded.refusal):
         then = recorded.refusal or f"{recorded.candidate} is promoted"
         return decided, f"then: {then}; now: {refusal or f'{candidate} is promoted'}"
-    if steps != recorded.steps:
+    if _without_wording(steps) != _without_wording(recorded.steps):
         return decided, "the steps are others than then"
     return decided, ""
+
+
+def _without_wording(steps: Iterable[Step]) -> list[Step]:
+    return [replace(step, what="", undo="") for step in steps]
 
 
 def _outcome(decided: Plan | Refusal) -> tuple[InstanceKey, str, tuple[Step, ...]]:
@@ -119,6 +125,7 @@ def _decision(decision: Decision) -> dict[str, Any]:
         "plan": json.loads(steps_to_json(steps)),
         "candidate": _pair(candidate),
         "refusal": refusal,
+        "cause": _cause(decision.decided.cause) if isinstance(decision.decided, Refusal) else None,
         "ranking": [
             (*_pair(one.key), one.promotable, one.reasons, one.missing, one.errant)
             for one in decision.decided.ranking
@@ -127,6 +134,10 @@ def _decision(decision: Decision) -> dict[str, Any]:
         "abandoned": decision.decided.abandoned if isinstance(decision.decided, Plan) else "",
         "notes": decision.decided.notes if isinstance(decision.decided, Plan) else [],
     }
+
+
+def _cause(cause: Cause) -> dict[str, Any]:
+    return {"code": cause.code, "text": cause.text, "unreachable": list(map(_pair, cause.unreachable))}
 
 
 def _server(instance: Instance) -> dict[str, Any]:
@@ -189,6 +200,7 @@ def _decision_from(values: Mapping[str, Any]) -> RecordedDecision:
         steps=steps_from_json(json.dumps(values["plan"])),
         candidate=_key(values["candidate"]),
         refusal=values["refusal"],
+        cause=_cause_from(values["cause"]) if values.get("cause") else None,
         ranking=tuple(
             Ranked(
                 key=InstanceKey(host, port),
@@ -203,6 +215,10 @@ def _decision_from(values: Mapping[str, Any]) -> RecordedDecision:
         notes=tuple(values["notes"]),
         abandoned=values.get("abandoned", ""),
     )
+
+
+def _cause_from(values: Mapping[str, Any]) -> Cause:
+    return Cause(RefusalCode(values["code"]), values["text"], tuple(map(_key, values["unreachable"])))
 
 
 def _servers_from(values: Sequence[Mapping[str, Any]]) -> tuple[Instance, ...]:

@@ -14,20 +14,23 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import secrets
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
+from functools import partial
 
 from services.analysis import ReplicationAnalysis
-from services.execution.dead_master import RecoveryResult
 from services.execution.environment import Environment
+from services.execution.results import RecoveryResult
+from services.execution.store_journal import StoreJournal
 from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.hook_stops import while_leading
-from services.mysql.errors import ConnectError, MySQLError
+from services.mysql.errors import MySQLError
+from services.mysql.session import Mandate
 from services.publish.hook_context import HookContext
-from services.publish.hooks import HookKind, HookRunner, Report
-from services.publish.processes import StopReason, never
+from services.publish.hooks import HookKind, HookPolicy, HookRunner, Report
+from services.publish.processes import StopReason
 from services.store.errors import StoreError
 from services.store.journal import OpenRecovery
 from services.store.store import Store
@@ -60,8 +63,8 @@ GRACEFUL_TAKEOVER = "graceful-master-takeover"
 """The command in the facts of a planned takeover; a failure has none."""
 TAKE_MASTER = "take-master"
 """The same where a replica and its source, which is a replica too, have changed places."""
-_STALE_SECONDS = 1.0
-"""If the hooks before a failover take longer, the master is dialled again: it may be back."""
+_LAPSE_SECONDS = 5.0
+"""A store that hangs for a moment interrupts a term, and does not end it."""
 _CATCH_UP_SECONDS = 3600.0
 """Hooks that should have run longer ago than this are not run any more: they would report old news."""
 
@@ -107,6 +110,19 @@ def facts_of(view: ClusterView, finding: ReplicationAnalysis, *, uid: str = "", 
     )
 
 
+def _while_leading(mandate: Mandate, stop_reason: StopReason) -> StopReason:
+    """Also a reason: the term is over. The next one begins the recovery again, with its hooks."""
+    over_since = math.inf
+
+    def reason() -> str:
+        nonlocal over_since
+        now = time.monotonic()
+        over_since = math.inf if mandate.remaining_seconds() > 0 else min(over_since, now)
+        return f"term {mandate.term} is over" if now - over_since > _LAPSE_SECONDS else stop_reason()
+
+    return reason
+
+
 class HooksOfRecovery:
     """The hooks of one recovery. Without ``facts`` it runs none but a fencing that is required."""
 
@@ -115,7 +131,6 @@ class HooksOfRecovery:
         self._facts = facts
         self._env = env
         self._skipped = skipped
-        self._vetoed = False
         self._reported = False
         self.ended = asyncio.Event()
         """Set once the recovery has ended."""
@@ -128,71 +143,24 @@ class HooksOfRecovery:
     def fences(self) -> bool:
         return self._runner.has(HookKind.FENCE) and (not self._skipped or self._runner.fence_required)
 
-    @property
-    def runs_before_failover(self) -> bool:
-        return not self._skipped and self._runner.has(HookKind.PRE_FAILOVER)
+    def runs_any(self, kinds: Sequence[HookKind]) -> bool:
+        return not self._skipped and any(map(self._runner.has, kinds))
 
-    async def before_failover(
-        self, failed: InstanceKey, *, is_dead: bool = True, stop_reason: StopReason = never
+    async def run_before(
+        self, kinds: Sequence[HookKind], successor: InstanceKey, stop_reason: StopReason
     ) -> str:
-        """Why nothing may be done, "" if it may. One that ``is_dead`` is dialled again if this took long."""
-        if not self.runs_before_failover:
-            return ""
-        began = time.monotonic()
-        failures = await self._runner.run(
-            HookKind.PRE_FAILOVER,
-            self._facts,
-            self._env.journal.note,
-            to_the_end=False,
-            stop_reason=while_leading(self._env.mandate, stop_reason),
-        )
-        veto = "; ".join(failures)
-        is_stale = is_dead and time.monotonic() - began > _STALE_SECONDS
-        if not veto and is_stale and await self._answers(failed):
-            veto = f"{failed} answers again"
-        self._vetoed = bool(veto)
-        return veto
-
-    def veto(self) -> None:
-        """The recovery ends before it changed anything: no hooks follow."""
-        self._vetoed = True
-
-    @property
-    def runs_before_takeover(self) -> bool:
-        kinds = (HookKind.PRE_GRACEFUL_TAKEOVER, HookKind.DETECTION, HookKind.PRE_FAILOVER)
-        return any(map(self._runner.has, kinds))
-
-    async def before_takeover(self, successor: InstanceKey, stop_reason: StopReason = never) -> str:
-        """Run those before a planned takeover. Why it may not be made; "" if it may.
-
-        As in orchestrator, only the first event knows the successor.
-        """
-        events = (
-            (HookKind.PRE_GRACEFUL_TAKEOVER, self._succeeded_by(successor)),
-            (HookKind.DETECTION, self._facts),
-            (HookKind.PRE_FAILOVER, self._facts),
-        )
-        for kind, facts in events[0 if self._facts.command == GRACEFUL_TAKEOVER else 1 :]:
+        """Returns the reason for a veto, or "". As in orchestrator, only one kind gets a successor."""
+        for kind in kinds:
             failures = await self._runner.run(
                 kind,
-                facts,
+                self._succeeded_by(successor) if kind is HookKind.PRE_GRACEFUL_TAKEOVER else self._facts,
                 self._env.journal.note,
                 to_the_end=False,
-                stop_reason=while_leading(self._env.mandate, stop_reason),
+                stop_reason=_while_leading(self._env.mandate, stop_reason),
             )
             if failures:
-                self._vetoed = True
                 return "; ".join(failures)
         return ""
-
-    async def _answers(self, key: InstanceKey) -> bool:
-        """A master that is back read-only takes no writes, and is still replaced."""
-        try:
-            return not await (await self._env.sessions.dial(key)).is_read_only()
-        except ConnectError as error:
-            return error.outcome.is_answer
-        except MySQLError:
-            return False
 
     async def fence(self, _failed: InstanceKey, candidate: InstanceKey) -> str:
         """Run FenceProcesses; why they failed, "" if they did not."""
@@ -206,7 +174,7 @@ class HooksOfRecovery:
     async def facts_after(self, result: RecoveryResult) -> HookContext | None:
         """The facts for the hooks after the recovery; None if there are none, or they have been started."""
         kinds = _kinds_after(self._facts, succeeded=result.succeeded)
-        if self._skipped or self._vetoed or self._reported or not any(map(self._runner.has, kinds)):
+        if self._skipped or self._reported or not any(map(self._runner.has, kinds)):
             return None
         self._reported = True
         facts = replace(self._facts, lost_replicas=tuple(map(str, sorted(result.lost))))
@@ -240,34 +208,34 @@ class HooksOfRecovery:
 class RecoveryHooks:
     """The hooks of one coordinator. Belongs to its event loop."""
 
-    def __init__(self, store: Store, runner: HookRunner, event: ReportEvent) -> None:
+    def __init__(self, store: Store, policy: Callable[[str, str], HookPolicy], event: ReportEvent) -> None:
+        """``policy`` takes the name and the alias of a cluster."""
         self._store = store
-        self._runner = runner
+        self._policy = policy
+        self._background: set[asyncio.Task[str]] = set()
         self._event = event
         self._turns: dict[str, asyncio.Lock] = {}
         self._running: dict[str, asyncio.Task[None]] = {}
         self._caught_up_term = 0
 
     def has_detection(self, cluster: Cluster) -> bool:
-        return self._runner.about(cluster.name, cluster.alias).has(HookKind.DETECTION)
+        return HookRunner(partial(self._policy, cluster.name, cluster.alias)).has(HookKind.DETECTION)
 
     def _about(self, facts: HookContext) -> HookRunner:
-        return self._runner.about(facts.failure_cluster, facts.failure_cluster_alias)
+        return HookRunner(
+            partial(self._policy, facts.failure_cluster, facts.failure_cluster_alias), self._background
+        )
 
     def of(self, facts: HookContext, env: Environment, *, skipped: bool) -> HooksOfRecovery:
         return HooksOfRecovery(self._about(facts), facts, env, skipped=skipped)
-
-    def resumed(self, facts_text: str, env: Environment) -> HooksOfRecovery | None:
-        """Of a recovery that another term began; None if it ran none, or had not begun to act."""
-        return self.of(HookContext.from_json(facts_text), env, skipped=False) if facts_text else None
 
     async def run_detection(self, facts: HookContext) -> None:
         """Run those of a detection. Their steps are events and audit entries: a recovery may never follow."""
         key = InstanceKey(facts.failed_host, facts.failed_port)
 
         async def note(message: str) -> None:
-            self._event("hook", message.partition("\n")[0], key, facts.failure_cluster)
-            entry = AuditEntry(at=utc_now(), type="on-failure-detection", instance=key, message=message)
+            self._event("hook", str(message).partition("\n")[0], key, facts.failure_cluster)
+            entry = AuditEntry(at=utc_now(), type="on-failure-detection", instance=key, message=str(message))
             with contextlib.suppress(StoreError):
                 await self._store.audit.add(entry)
 
@@ -312,7 +280,7 @@ class RecoveryHooks:
         with contextlib.suppress(StoreError):  # then they may be run once more
             await self._store.journal.write(self._entry(recovery, facts, term, JournalPhase.DONE))
 
-    async def catch_up(self, term: int, say_of: Callable[[str], Report]) -> None:
+    async def catch_up(self, term: int) -> None:
         """Once a term: run the hooks that an earlier term or process did not. Raises StoreError."""
         if term == self._caught_up_term:
             return
@@ -322,7 +290,8 @@ class RecoveryHooks:
         for found in unfinished:
             if found.recovery.uid not in self._running:
                 is_newest = newest[found.recovery.analysis_entry.cluster_id] is found
-                await self._catch_up_with(found, term, say_of(found.recovery.uid), is_newest=is_newest)
+                note = StoreJournal.of_ended(self._store, found.recovery.uid, term).note
+                await self._catch_up_with(found, term, note, is_newest=is_newest)
 
     async def _catch_up_with(self, found: OpenRecovery, term: int, note: Report, *, is_newest: bool) -> None:
         entry = found.journal[-1]

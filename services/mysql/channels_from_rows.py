@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Sequence
-from dataclasses import fields, replace
-from operator import attrgetter
+from dataclasses import replace
 from typing import Any
 
 from services.mysql.column_values import flag, in_one_line, text
 from services.mysql.connection import Row
 from services.mysql.dialect import modern_columns
-from services.topology.channel import GROUP_CHANNELS, Channel, ChannelTls, ThreadState
+from services.topology.channel import GROUP_CHANNELS, Channel, ChannelTls, ThreadState, channel_fields
 from services.topology.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.topology.instance import Instance
 from services.topology.instance_fields import with_fields
@@ -37,18 +36,8 @@ _FILTERS = (
     "Replicate_Ignore_Domain_Ids",
     "Replicate_Rewrite_DB",  # MariaDB shows it since 10.11
 )
-_RENAMED = frozenset({"name", "user", "tls", "get_source_public_key", "numbers_anonymous"})
-"""Fields of a channel that an instance has under another name."""
-_SAME = tuple(field.name for field in fields(Channel) if field.name not in _RENAMED)
-_same_of = attrgetter(*_SAME)
 _BLANK = Instance(key=NO_KEY)
-_NO_CHANNEL: dict[str, Any] = {
-    name: getattr(_BLANK, name)
-    for name in (
-        *_SAME, "channels", "channel_name", "replication_user", "replication_tls", "replication_lag_seconds",
-        "has_replication_credentials", "replication_get_source_public_key",
-    )
-}  # fmt: skip
+_NO_CHANNEL: dict[str, Any] = {name: getattr(_BLANK, name) for name in channel_fields(Channel())}
 """The values of these fields for a server that has no channel any more."""
 
 
@@ -61,19 +50,7 @@ def apply_replica_status(instance: Instance, rows: Sequence[Row]) -> Instance:
     if row is None:
         return with_fields(instance, {**_NO_CHANNEL, "channels": channels})
     channel = next(one for one, its_row in zip(channels, modern, strict=True) if its_row is row)
-    return with_fields(
-        instance,
-        {
-            "channels": channels,
-            "channel_name": channel.name,
-            "replication_user": channel.user,
-            "replication_lag_seconds": channel.seconds_behind_master,
-            "has_replication_credentials": bool(channel.user),
-            "replication_get_source_public_key": channel.get_source_public_key,
-            "replication_tls": channel.tls,
-            **dict(zip(_SAME, _same_of(channel), strict=True)),
-        },
-    )
+    return with_fields(instance, {"channels": channels, **channel_fields(channel)})
 
 
 def default_channel(rows: Sequence[Row], name: str | None = None) -> Row | None:

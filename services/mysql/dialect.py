@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from functools import cache
 from typing import Any
 
+from services.mysql.channel_options import CHANNEL_OPTIONS
 from services.mysql.literals import is_quotable
 from services.topology.versions import Version
 
@@ -219,59 +220,48 @@ class Dialect:
     def reset_replica_all(self) -> str:
         return self._about(f"RESET {self.replica}", " ALL")
 
-    def change_source_to(
-        self,
-        host_literal: str,
-        port: int,
-        *,
-        auto_position: bool = True,
-        options: Mapping[str, str] | None = None,
-    ) -> str:
-        """Replicate from another source by GTID. Credentials and TLS settings of the channel stay.
-
-        ``options`` are more of them, by name without ``SOURCE_``, each with its literal.
-
-        Without ``auto_position``, for a channel that replicates by GTID already, MySQL requires only the
-        receiver to be stopped, and keeps the relay log. MariaDB requires both threads to be stopped, and
-        always deletes it.
-        """
-        option = self.source_option
-        place = f"{option}HOST={host_literal}, {option}PORT={port:d}"
-        by_gtid = f"{option}USE_GTID=slave_pos" if self.mariadb else f"{option}AUTO_POSITION=1"
-        return self._change(place + (f", {by_gtid}" if auto_position else "") + self._more(options))
-
-    def _more(self, options: Mapping[str, str] | None) -> str:
-        return "".join(f", {self._option(name)}={literal}" for name, literal in (options or {}).items())
+    @property
+    def by_gtid(self) -> dict[str, str]:
+        """The option that makes a channel find its position by GTID."""
+        return {"USE_GTID": "slave_pos"} if self.mariadb else {"AUTO_POSITION": "1"}
 
     def change_options(self, options: Mapping[str, str]) -> str:
-        """Change settings of the channel: names without ``SOURCE_``, with their literals."""
-        return self._change(", ".join(f"{self._option(name)}={literal}" for name, literal in options.items()))
+        """CHANGE for the channel, from names without ``SOURCE_`` and their literals.
+
+        Options that this dialect lacks are omitted. MySQL keeps the relay log if one thread is running.
+        MariaDB requires both threads to be stopped, and always deletes it.
+        """
+        verb, _, to = self.change_source.rpartition(" ")
+        stated = (
+            f"{self._option(name)}={literal}" for name, literal in options.items() if self._accepts(name)
+        )
+        return self._about(verb, f" {to} {', '.join(stated)}")
+
+    def _accepts(self, name: str) -> bool:
+        option = CHANNEL_OPTIONS.get(name)
+        return option is None or self.since >= (option.mariadb if self.mariadb else option.mysql)
 
     def _option(self, name: str) -> str:
-        if name.startswith("RELAY_LOG_"):
+        if name.startswith("RELAY_LOG_") or (name in CHANNEL_OPTIONS and CHANNEL_OPTIONS[name].is_of_applier):
             return name
         return (
             f"GET_{self.source_option}PUBLIC_KEY" if name == "GET_PUBLIC_KEY" else self.source_option + name
         )
 
-    def change_position_to(
-        self,
-        host_literal: str,
-        port: int,
-        file_literal: str,
-        position: int,
-        options: Mapping[str, str] | None = None,
-    ) -> str:
-        """Replicate from a position in another source's binary log, without GTID. ``options`` as above."""
-        option = self.source_option
-        return self._change(
-            f"{option}HOST={host_literal}, {option}PORT={port:d}, "
-            f"{option}LOG_FILE={file_literal}, {option}LOG_POS={position:d}{self._more(options)}"
+    @property
+    def channel_tables(self) -> tuple[tuple[str, ...], ...]:
+        """Queries for the settings that the status omits. Alternatives, because each needs its own grant."""
+        if self.mariadb:
+            return ()
+        newer = ", Tls_ciphersuites, Master_compression_algorithm, Master_zstd_compression_level"
+        columns = f"Channel_name AS CHANNEL_NAME, Heartbeat{newer if self.since >= (8, 0, 19) else ''}"
+        return (
+            (
+                "SELECT * FROM performance_schema.replication_connection_configuration",
+                "SELECT * FROM performance_schema.replication_applier_configuration",
+            ),
+            (f"SELECT {columns} FROM mysql.slave_master_info",),
         )
-
-    def _change(self, options: str) -> str:
-        verb, _, to = self.change_source.rpartition(" ")
-        return self._about(verb, f" {to} {options}")
 
     @property
     def workers(self) -> str:
@@ -422,6 +412,7 @@ DIALECTS: tuple[Dialect, ...] = (
         oracle_gtid=True,
         super_read_only=True,
     ),
+    _old("MySQL 8.0.19", mariadb=False, since=(8, 0, 19)),
     _old("MySQL 8.0", mariadb=False, since=_ROLES_OF_MEMBERS),
     _old("MySQL 5.7", mariadb=False, since=(5, 7)),
     replace(

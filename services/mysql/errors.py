@@ -8,11 +8,23 @@ MySQLError
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 from services.mysql.privileges import MYSQL_READS, required_privilege
 from services.topology.instance import CheckOutcome
 from services.topology.keys import InstanceKey
 
-__all__ = ["ConnectError", "LostError", "MySQLError", "StatementError", "advice_for", "connect_outcome"]
+__all__ = [
+    "ConnectError",
+    "LostError",
+    "MySQLError",
+    "StatementError",
+    "advice_for",
+    "connect_outcome",
+    "secret_statement",
+]
 
 _DENIED = frozenset({1044, 1045, 1130, 1251, 1698, 1862, 3118, 3159, 4151})
 """Login refused: access denied, host not allowed, plugin, expired or locked account, TLS required."""
@@ -31,6 +43,7 @@ _ADVICE = {
     3118: _LOCKED,
     4151: _LOCKED,  # MariaDB's number
     6038: "GRANT TRANSACTION_GTID_TAG ON *.* TO the account of MySQLTopologyUser",
+    1470: "a value, probably the replication password, is longer than the server allows",
     3159: "the server demands TLS: set MySQLTopologyUseMutualTLS or MySQLTopologyUseMixedTLS",
 }
 
@@ -86,3 +99,23 @@ class LostError(MySQLError):
 
 class StatementError(MySQLError):
     """The server answered with an error packet: nothing of this statement took effect."""
+
+
+_QUOTE = re.compile(r"""(?<![A-Za-z])['"`]""")
+_QUOTES_ONLY_NAMES = frozenset({1044, 1142, 1146})
+
+
+@contextmanager
+def secret_statement() -> Iterator[None]:
+    """For statements that may contain a password: errors are cut off where the server starts to quote.
+
+    Masking the password is not enough, because the quotation may be truncated or escaped.
+    """
+    try:
+        yield
+    except StatementError as error:
+        quote = _QUOTE.search(error.text)
+        if quote is None or error.errno in _QUOTES_ONLY_NAMES:
+            raise
+        text = f"{error.text[: quote.start()]}(withheld: it may contain a password) [error {error.errno}]"
+        raise StatementError(error.key, text, error.errno) from None

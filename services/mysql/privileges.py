@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from enum import Enum
 from typing import Any, Final
 
 from services.topology.versions import Version
@@ -19,7 +20,9 @@ __all__ = [
     "MYSQL_PRIVILEGES",
     "MYSQL_READS",
     "SHOW_GRANTS",
+    "Ability",
     "Privilege",
+    "is_granted",
     "missing_privileges",
     "required_privilege",
 ]
@@ -90,32 +93,59 @@ MARIADB_PRIVILEGES: tuple[Privilege, ...] = (
 # Both: reading and setting variables of its own session, GET_LOCK, IS_USED_LOCK and KILL of its own sessions
 # need no privilege. Nothing here is superfluous: tests/integration/test_sandbox_grants.py takes each away.
 
+_ALL = "ALL PRIVILEGES"
 _GLOBAL = re.compile(r"^GRANT (.+) ON \*\.\* TO ", re.DOTALL)
 _ACCOUNT = re.compile(r""" TO ([`'"][^`'"]*[`'"]@[`'"][^`'"]*[`'"])""")
 _ROLE = re.compile(r"^GRANT [`'\"]")
 _REFUSAL = re.compile(r"\(at least one of\) the (.+?) privilege\(s\)")
 
 
-def missing_privileges(version_text: str, grants: Iterable[Mapping[str, Any]]) -> str:
+_ON_DEMAND = (
+    Privilege("BINLOG_ADMIN", "PURGE BINARY LOGS", _ALWAYS),
+    Privilege("BINLOG ADMIN", "PURGE BINARY LOGS", _SPLIT),
+    Privilege("SUPER", "all changes, before MySQL 8.0 and MariaDB 10.5"),
+)
+
+
+class Ability(Enum):
+    """What a step needs. The values name the privilege on MySQL, on MariaDB, and on old versions of both."""
+
+    REPLICATION = "REPLICATION_SLAVE_ADMIN", "REPLICATION SLAVE ADMIN", "SUPER"
+    READ_ONLY = "SYSTEM_VARIABLES_ADMIN", "READ_ONLY ADMIN", "SUPER"
+    SOURCE_VARIABLES = "SYSTEM_VARIABLES_ADMIN", "REPLICATION MASTER ADMIN", "SUPER"
+    REPLICA_VARIABLES = "SYSTEM_VARIABLES_ADMIN", "REPLICATION SLAVE ADMIN", "SUPER"
+    KILL = "CONNECTION_ADMIN", "CONNECTION ADMIN", "SUPER"
+    PURGE = "BINLOG_ADMIN", "BINLOG ADMIN", "SUPER"
+    RELOAD = "RELOAD", "RELOAD", "RELOAD"
+    PROCESS = "PROCESS", "PROCESS", "PROCESS"
+
+
+def is_granted(name: str, grants: Iterable[Mapping[str, Any]]) -> bool:
+    return not _granted([str(value) for row in grants for value in row.values()]).isdisjoint({name, _ALL})
+
+
+def _granted(texts: Iterable[str]) -> set[str]:
+    lists = (found[1] for text in texts if (found := _GLOBAL.match(text)))
+    return {name.strip().upper() for names in lists for name in names.split(",")}
+
+
+def missing_privileges(
+    version_text: str, grants: Iterable[Mapping[str, Any]], abilities: Iterable[Ability] | None = None
+) -> str:
     """The missing privileges, with the statement that grants them: "RELOAD: GRANT RELOAD ON *.* TO `o`@`%`".
-    Empty if none is missing, or if it is not known.
+    Those for ``abilities``, by default for a recovery. Empty if none is missing, or if it is not known.
 
     ``grants`` are the rows of ``SHOW GRANTS``. Nothing is known without any, nor for a server that is too old
     for recoveries. MariaDB shows the hash of the password there, so only the account's name is taken from the
     text.
     """
-    needed = _needed(version_text)
+    needed = _needed(version_text) if abilities is None else _needed_for(version_text, abilities)
     texts = [str(value) for row in grants for value in row.values()]
     account = next((match[1] for text in texts if (match := _ACCOUNT.search(text))), "")
     if not needed or not account:
         return ""
-    granted = {
-        name.strip().upper()
-        for text in texts
-        if (found := _GLOBAL.match(text))
-        for name in found[1].split(",")
-    }
-    if "ALL PRIVILEGES" in granted:
+    granted = _granted(texts)
+    if _ALL in granted:
         return ""
     numbers = Version.parse(version_text).numbers
     missing = ", ".join(
@@ -148,3 +178,9 @@ def _needed(version_text: str) -> tuple[Privilege, ...]:
     if numbers < (8,):
         return ()
     return tuple(each for each in MYSQL_PRIVILEGES if each.since <= numbers)
+
+
+def _needed_for(version_text: str, abilities: Iterable[Ability]) -> tuple[Privilege, ...]:
+    known = {each.name: each for each in (*MYSQL_PRIVILEGES, *MARIADB_PRIVILEGES, *_ON_DEMAND)}
+    column = int("mariadb" in version_text.lower()) if _needed(version_text) else 2
+    return tuple(known[name] for name in sorted({one.value[column] for one in abilities}))

@@ -141,6 +141,19 @@ class ActingSession:
         session._keeper = asyncio.ensure_future(session._keep_alive())
         return session
 
+    @classmethod
+    async def open_for_reading(
+        cls, key: InstanceKey, login: Login, mandate: Mandate, *, timeout: float = 1.0
+    ) -> ActingSession:
+        """Without the locks: it disturbs no running change, and the guard stops every ``act``."""
+        connection = await Connection.open(key, login, timeout=timeout)
+        try:
+            rows = await connection.query(HELLO, timeout=timeout)
+            return cls(connection, PolledServer.on(connection, rows[0][0]), mandate, login)
+        except BaseException:
+            connection.abort()
+            raise
+
     async def second_session(self, *, timeout: float = 1.0) -> ActingSession:
         """A second session, for a statement that may wait. It can change the server while this one holds the
         locks.

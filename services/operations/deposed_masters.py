@@ -11,9 +11,9 @@ from services.config import Settings, settings_for
 from services.execution.deposed import fence_deposed
 from services.execution.fencing import is_fenced
 from services.lifecycle.cluster_view import ClusterView, FreshViews
+from services.lifecycle.errors import ChangeRefusedError
 from services.mysql.session import Mandate
 from services.operations.service import OperationService
-from services.operations.work import OperationRefusedError
 from services.planning.operation import OperationResult
 from services.planning.rejoin import REJOIN
 from services.planning.request import OperationRequest
@@ -57,13 +57,13 @@ class DeposedMasters:
         store: Store,
         settings: Callable[[], Settings],
         observer: _Observer,
-        operator: OperationService,
+        operations: OperationService,
         spawn: Callable[[Coroutine[Any, Any, None]], None],
     ) -> None:
         self._store = store
         self._settings = settings
         self._observer = observer
-        self._operations = operator
+        self._operations = operations
         self._spawn = spawn
         self._fencing: set[InstanceKey] = set()
         self._returns: dict[InstanceKey, _Return] = {}
@@ -111,7 +111,7 @@ class DeposedMasters:
                 known.pause = 1.0
             else:
                 await self._report(view, request, known)
-        except OperationRefusedError as error:
+        except ChangeRefusedError as error:
             if not await self._is_replica(key):
                 await self._say(f"{key} does not rejoin by itself: {error}", key, "", known)
         finally:
@@ -146,7 +146,7 @@ class DeposedMasters:
         self._observer.event("deposed", text, key, cluster)
 
     async def is_about_one(self, request: OperationRequest) -> bool:
-        """Whether ``rejoin`` carries it out, and not the operator alone. Raises StoreError."""
+        """Whether ``rejoin`` carries it out, and not ``OperationService`` alone. Raises StoreError."""
         if request.name not in _OF_ERRANT:
             return request.name == REJOIN
         return any(one.key == request.key for one in await self._store.clusters.deposed_masters())
@@ -155,7 +155,7 @@ class DeposedMasters:
         self, request: OperationRequest, mandate: Mandate, *, dry_run: bool = False
     ) -> OperationResult:
         """Make it a replica of its cluster's master, or what only it has harmless. Raises
-        OperationRefusedError."""
+        ChangeRefusedError."""
         named = await self._to_its_master(request)
 
         async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
@@ -168,10 +168,10 @@ class DeposedMasters:
             deposed = await self._store.clusters.deposed_masters()
             masters = {one.id: one.master_key for one in await self._store.clusters.load()}
         except StoreError as error:
-            raise OperationRefusedError(f"nothing was done: {error}") from None
+            raise ChangeRefusedError(f"nothing was done: {error}") from None
         found = [one for one in deposed if one.key == request.key and one.cluster_id in masters]
         if not found:
-            raise OperationRefusedError(
+            raise ChangeRefusedError(
                 f"{request.key} is not a deposed master: `orchestray -c relocate` moves a replica"
             )
         latest = found[-1]

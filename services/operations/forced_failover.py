@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 
 from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.lifecycle.cluster_view import ClusterView
-from services.operations.work import OperationRefusedError
-from services.planning.candidates import PromotionPolicy
+from services.lifecycle.errors import ChangeRefusedError, TryAgainError
+from services.planning.eligibility import PromotionPolicy
 from services.planning.operation import OperationPlan, OperationResult
 from services.planning.plan import Refusal
 from services.planning.rehearsal import rehearse
 from services.planning.request import FORCED_TAKEOVERS, OperationRequest
-from services.recovery.coordinator import Coordinator, RecoveryRefusedError, TryAgainError
-from services.store.recoveries import RecoveryFilter
-from services.store.store import Store
-from services.store.times import utc_now
+from services.recovery.coordinator import Coordinator
+from services.recovery.recovery_change import RecoveryRequest
 from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
+from services.topology.records import Recovery
 
 __all__ = ["is_failover", "rehearsed", "replace_dead_master"]
 
@@ -32,31 +31,37 @@ def is_failover(request: OperationRequest, master: Instance) -> bool:
 
 
 async def replace_dead_master(
-    request: OperationRequest, view: ClusterView, coordinator: Coordinator, store: Store
+    request: OperationRequest, view: ClusterView, coordinator: Coordinator
 ) -> OperationResult:
-    """Even if others still reach it. Raises OperationRefusedError."""
+    """Even if others still reach it. Raises ChangeRefusedError."""
     finding = next((one for one in view.findings if one.analyzed_instance_key == request.key), None)
     if finding is None:
-        raise OperationRefusedError(f"{request.key} was not polled often enough yet: try again")
+        raise ChangeRefusedError(f"{request.key} was not polled often enough yet: try again")
     imposed = replace(finding, analysis=AnalysisCode.DEAD_MASTER, actionable=True, command_hint=request.name)
-    successor = await _recovered(request, view, imposed, coordinator)
-    (recovery, *_) = await store.recoveries.page(RecoveryFilter(), now=utc_now())
-    plan = OperationPlan(name=request.name, subject=request.key, successor=successor, steps=())
+    recovery = await _recovered(request, view, imposed, coordinator)
+    plan = OperationPlan(name=request.name, subject=request.key, successor=recovery.successor_key, steps=())
     return OperationResult(plan=plan, recovery=recovery)
 
 
 def rehearsed(request: OperationRequest, view: ClusterView, policy: PromotionPolicy) -> OperationResult:
     """What would be done, as far as that is known: a recovery decides once nothing is received any more.
 
-    Raises OperationRefusedError.
+    Raises ChangeRefusedError.
     """
     master = view.instance(request.key)
     if master is None or view.cluster.is_fragment:
-        raise OperationRefusedError(f"cluster {view.cluster.name} is a fragment left by an earlier failover")
+        raise ChangeRefusedError(f"cluster {view.cluster.name} is a fragment left by an earlier failover")
     policy = replace(policy, designated=request.other, forced=request.force)
-    found = rehearse(view.cluster.id, master, view.replicas_of(request.key), policy, view.instances).decided
+    found = rehearse(
+        view.cluster.id,
+        master,
+        view.replicas_of(request.key),
+        policy,
+        view.instances,
+        side_replicas=view.side_replicas,
+    ).decided
     if isinstance(found, Refusal):
-        raise OperationRefusedError(str(found))
+        raise ChangeRefusedError(str(found))
     stages = sorted({step.stage for step in found.steps})
     steps = (
         replace(step, number=number, stage=1 + stages.index(step.stage))
@@ -75,13 +80,9 @@ def rehearsed(request: OperationRequest, view: ClusterView, policy: PromotionPol
 
 async def _recovered(
     request: OperationRequest, view: ClusterView, finding: ReplicationAnalysis, coordinator: Coordinator
-) -> InstanceKey:
-    """The promoted server."""
-    attempts = 0
-    while True:
-        attempts += 1
-        try:
-            return await coordinator.recover_now(view, finding, request.other, accept_loss=request.force)
-        except RecoveryRefusedError as error:
-            if not isinstance(error, TryAgainError) or attempts == _ATTEMPTS:
-                raise OperationRefusedError(str(error)) from None
+) -> Recovery:
+    wanted = RecoveryRequest(designated=request.other, accept_loss=request.force)
+    for _ in range(_ATTEMPTS - 1):
+        with suppress(TryAgainError):
+            return await coordinator.recover(view, finding, wanted)
+    return await coordinator.recover(view, finding, wanted)

@@ -11,8 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
 
-from services.execution.executor import steps_from_json, steps_to_json
-from services.execution.operation_run import OPERATION_KIND
+from services.execution.journalled_plan import OPERATION_KIND, steps_from_json, steps_to_json
 from services.planning.operation import OperationPlan
 from services.planning.plan import Step, StepKind
 from services.store.journal import OpenRecovery

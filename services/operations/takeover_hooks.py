@@ -6,8 +6,7 @@ after it are the ones of a failover, and ``PostGracefulTakeoverProcesses``. Befo
 
 from __future__ import annotations
 
-from services.execution.dead_master import RecoveryResult
-from services.execution.operation_run import OperationOutcome
+from services.execution.results import OperationOutcome, RecoveryResult
 from services.lifecycle.cluster_view import ClusterView
 from services.lifecycle.hooks import TAKE_MASTER
 from services.planning.operation import OperationPlan

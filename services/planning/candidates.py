@@ -5,10 +5,11 @@ What a replica holds is what it retrieved and what it executed, without its erra
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
 
+from services.planning.eligibility import PromotionPolicy, bans_of, replicates_by_gtid
 from services.planning.holdings import (
     Holdings,
     executed_by,
@@ -18,52 +19,11 @@ from services.planning.holdings import (
     numbered_by_others,
 )
 from services.topology.instance import Instance, ThreadState
-from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.keys import InstanceKey
 from services.topology.log_prefix import LogPrefix
 from services.topology.transactions import TransactionSet
-from services.topology.versions import Version
 
-__all__ = ["Candidate", "PromotionPolicy", "Stall", "assess", "is_older", "why_not_follow"]
-
-_FORMATS = {"STATEMENT": 0, "MIXED": 1, "ROW": 2}
-
-
-def _none(_key: InstanceKey) -> bool:
-    return False
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PromotionPolicy:
-    """The settings that promotion depends on, with the same meaning as in orchestrator."""
-
-    ignores: Callable[[InstanceKey], bool] = _none
-    """Whether ``PromotionIgnoreHostnameFilters`` matches a server."""
-    prevent_cross_data_center: bool = False
-    prevent_cross_region: bool = False
-    lag_limit_seconds: int = 0
-    """A replica that lagged so much when the master failed is not promoted
-    (``FailMasterPromotionOnLagMinutes``)."""
-    apply_promotion: bool = True
-    """Open the promoted server and have it forget its source (``ApplyMySQLPromotionAfterMasterFailover``)."""
-    detach_promoted: bool = False
-    """If it keeps its source, detach it from that (``MasterFailoverDetachReplicaMasterHost``)."""
-    designated: InstanceKey = NO_KEY
-    undrainable: frozenset[InstanceKey] = frozenset()
-    """Replicas that were seen not to execute what they retrieved (rule 1)."""
-    drained: frozenset[InstanceKey] = frozenset()
-    """Replicas without GTID that have executed all that is complete in their relay logs."""
-    unfit: Mapping[InstanceKey, str] = field(default_factory=dict)
-    """Replicas that were tried and could not be prepared, and why."""
-    unusable_sources: frozenset[InstanceKey] = frozenset()
-    """Replicas that a candidate failed to replicate from."""
-    delay_limit_seconds: int = 10
-    """A replica delayed by more than this is not waited for (``ReasonableReplicationLagSeconds``)."""
-    lower_version_allowed: bool = False
-    fences: bool = False
-    """There are programs that fence the failed master (``FenceProcesses``)."""
-    fence_required: bool = True
-    forced: bool = False
-    """An operator accepts the loss that a refusal has shown: rules 1, 3 and 10 do not refuse."""
+__all__ = ["Candidate", "Stall", "assess"]
 
 
 class Stall(Enum):
@@ -160,11 +120,12 @@ def assess(
         for key, others in held.items() if errant else ():
             if key != replica.key and not {key, replica.key} <= several:
                 errant = errant - others.executed
-        bans = _bans(failed, replica, policy)
-        if not isinstance(none, LogPrefix) and not _by_gtid(replica):
-            bans.append("does not replicate by GTID")
-        if holdings.unreadable:
-            bans.append(holdings.unreadable)
+        bans = bans_of(failed, replica, policy, str(errant))
+        if not policy.is_takeover:  # a master that is up supplies everything itself
+            if not isinstance(none, LogPrefix) and not replicates_by_gtid(replica):
+                bans.append("does not replicate by GTID")
+            if holdings.unreadable:
+                bans.append(holdings.unreadable)
         if uuids.count(replica.server_uuid) > 1:
             bans.append(f"another endpoint answers with the same server_uuid {replica.server_uuid}")
         candidates.append(
@@ -196,76 +157,8 @@ def _stall(replica: Instance, holdings: Holdings, policy: PromotionPolicy) -> St
     return Stall.DELAYED if replica.sql_delay_seconds > policy.delay_limit_seconds else None
 
 
-def _bans(failed: Instance, replica: Instance, policy: PromotionPolicy) -> list[str]:
-    bans = []
-    is_imposed = policy.forced and policy.designated == replica.key
-    if replica.promotion_rule == "must_not":
-        bans.append("promotion rule must_not")
-    if policy.ignores(replica.key):
-        bans.append("matches PromotionIgnoreHostnameFilters")
-    if replica.sql_delay_seconds > 0 and not is_imposed:
-        bans.append(f"is delayed by {replica.sql_delay_seconds} s")
-    bans += _bans_by_settings(failed, replica, policy)
-    if not replica.log_bin_enabled:
-        bans.append("has no binary log")
-    elif not replica.log_replica_updates_enabled:
-        bans.append("does not log what it replicates (log_replica_updates is OFF)")
-    if replica.key in policy.unfit:
-        bans.append(policy.unfit[replica.key])
-    if replica.has_replication_filters and not is_imposed:
-        bans.append("has replication filters")
-    if replica.numbers_anonymous:
-        bans.append("assigns GTIDs to anonymous transactions (ASSIGN_GTIDS_TO_ANONYMOUS_TRANSACTIONS)")
-    if replica.has_several_sources:
-        bans.append("replicates from several sources: those would go on writing to it")
-    return bans
-
-
-def _bans_by_settings(failed: Instance, replica: Instance, policy: PromotionPolicy) -> list[str]:
-    bans = []
-    if policy.prevent_cross_data_center and replica.data_center != failed.data_center:
-        where = "in another data center" if failed.data_center else "the failed master's is unknown"
-        bans.append(f"PreventCrossDataCenterMasterFailover: {where}")
-    if policy.prevent_cross_region and replica.region != failed.region:
-        where = "in another region" if failed.region else "the failed master's is unknown"
-        bans.append(f"PreventCrossRegionMasterFailover: {where}")
-    lag_seconds = _lag_at_failure(failed, replica)
-    if 0 < policy.lag_limit_seconds <= lag_seconds:
-        bans.append(f"FailMasterPromotionOnLagMinutes: lagged by {lag_seconds} s")
-    return bans
-
-
-def _lag_at_failure(failed: Instance, replica: Instance) -> int:
-    """A lag grows while there is no master: that part of it is not the replica's."""
-    alone_seconds = max(0.0, replica.checked_at - failed.seen_at) if failed.seen_at else 0.0
-    return int((replica.replication_lag_seconds or 0) - alone_seconds)
-
-
-def is_older(replica: Instance, source: Instance) -> bool:
-    """By release series: patch levels do not matter for replication."""
-    if replica.version == source.version:
-        return False
-    return Version.parse(replica.version).numbers[:2] < Version.parse(source.version).numbers[:2]
-
-
-def why_not_follow(replica: Instance, source: Instance, *, any_version: bool = False) -> str:
-    """Why version, binary log format or server id keep ``replica`` from following ``source``; "" if not."""
-    if not any_version and is_older(replica, source):
-        return f"its version {replica.version} is older than {source.version} on {source.key}"
-    ours, theirs = (_FORMATS.get(one.binlog_format, 2) for one in (replica, source))
-    if replica.log_replica_updates_enabled and ours < theirs:
-        return f"its binlog_format is {replica.binlog_format}, and {source.key} uses {source.binlog_format}"
-    return f"it has the same server_id as {source.key}" if replica.server_id == source.server_id else ""
-
-
 def _held(failed: Instance, replica: Instance, none: TransactionSet, policy: PromotionPolicy) -> Holdings:
     holdings = holdings_of(failed, replica, none)
     if replica.key in policy.drained:  # what is left is not a whole transaction
         return replace(holdings, retrieved=holdings.executed)
     return holdings
-
-
-def _by_gtid(replica: Instance) -> bool:
-    if replica.is_mariadb:
-        return replica.using_mariadb_gtid
-    return replica.using_oracle_gtid and replica.gtid_mode == "ON"

@@ -1,7 +1,7 @@
-"""Whether one server can replicate from another, by the settings of both.
+"""Whether one server can replicate from another. Every plan asks ``why_not_follow``.
 
-Not checked: whether the replica reaches the source, credentials, ``binlog_row_image``, ``gtid_mode``, and
-purged logs where no GTID is used.
+``services.execution.preflight`` checks credentials. Not checked: whether the replica reaches the source,
+``binlog_row_image``, and purged logs where no GTID is used.
 """
 
 from __future__ import annotations
@@ -9,10 +9,22 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from services.topology.gtid import GtidSet, GtidSyntaxError
-from services.topology.instance import Instance
+from services.topology.instance import Instance, ThreadState
+from services.topology.mariadb_gtid import MariadbGtidSet
+from services.topology.transactions import TransactionSet
 from services.topology.versions import Version
 
-__all__ = ["ReplicationPolicy", "why_not_replicate", "why_not_replicate_by_gtid"]
+__all__ = [
+    "GtidGap",
+    "ReplicationPolicy",
+    "is_older",
+    "keeps_relay_log",
+    "uses_gtid",
+    "why_not_follow",
+    "why_not_replicate",
+    "why_not_replicate_by_gtid",
+    "why_purged",
+]
 
 _FORMATS = ("STATEMENT", "MIXED", "ROW")
 
@@ -23,11 +35,58 @@ class ReplicationPolicy:
 
     verify_filters: bool = False
     lower_version_allowed: bool = False
-    reasonable_maintenance_lag_seconds: int = 20
+    reasonable_maintenance_lag_seconds: float = 20
+
+
+@dataclass(frozen=True, slots=True)
+class GtidGap:
+    purged: TransactionSet = GtidSet.EMPTY
+    """What the replica needs and the source can no longer send."""
+    errant: TransactionSet = GtidSet.EMPTY
+    """Errant transactions of the source that the replica would receive."""
+
+
+def uses_gtid(replica: Instance) -> bool:
+    """It finds its position in its source by GTID."""
+    return replica.using_oracle_gtid or replica.using_mariadb_gtid
+
+
+def keeps_relay_log(replica: Instance) -> bool:
+    """Over a change of its source. MySQL does while the SQL thread runs; MariaDB has to apply it first."""
+    return replica.applier_state is ThreadState.RUNNING and not (
+        replica.is_mariadb and replica.sql_delay_seconds
+    )
+
+
+def why_not_follow(
+    replica: Instance,
+    source: Instance,
+    policy: ReplicationPolicy,
+    gap: GtidGap | None = None,
+    *,
+    in_place_of: Instance | None = None,
+) -> str:
+    """The first reason why ``replica`` cannot be pointed to ``source``; empty if there is none.
+
+    A failover passes the ``gap`` that will remain after its catch-up; the default is that of the last polls.
+    With ``in_place_of``, the replica must get the same data as from that server.
+    """
+    if reason := why_not_replicate(replica, source, policy):
+        return f"{replica.key} cannot replicate from {source.key}. Reason: {reason}"
+    if in_place_of is not None and not _passes_same_data(replica, in_place_of, source):
+        return f"{source.key} and {in_place_of.key} have different replication filters"
+    if gap is None:
+        if reason := _why_other_gtids(replica, source) if uses_gtid(replica) else "":
+            return reason
+        try:
+            gap = _polled_gap(replica, source)
+        except GtidSyntaxError as error:
+            return _incomparable(replica, source, error)
+    return why_purged(replica, source, gap.purged) or _why_errant(replica, source, gap.errant)
 
 
 def why_not_replicate(replica: Instance, source: Instance, policy: ReplicationPolicy) -> str:
-    """The first reason why ``replica`` cannot replicate from ``source``; empty if there is none."""
+    """The part of ``why_not_follow`` that depends on settings alone, for ``can-replicate-from``."""
     checks = (
         _why_not_logged(replica, source),
         "" if policy.lower_version_allowed else _why_lower_version(replica, source),
@@ -41,17 +100,92 @@ def why_not_replicate(replica: Instance, source: Instance, policy: ReplicationPo
 
 def why_not_replicate_by_gtid(replica: Instance, source: Instance) -> str:
     """Why it cannot find its place in ``source`` by GTID; empty if it can."""
-    if replica.using_mariadb_gtid and source.is_mariadb:
-        return ""
-    if not (replica.using_oracle_gtid and source.supports_oracle_gtid):
-        return f"{replica.key} and {source.key} are not GTID compatible"
     try:
-        lacking = GtidSet.parse(source.gtid_purged) - GtidSet.parse(replica.executed_gtid_set)
+        return _why_other_gtids(replica, source) or why_purged(
+            replica, source, _polled_gap(replica, source).purged
+        )
     except GtidSyntaxError as error:
-        return f"the GTID sets of {replica.key} and {source.key} cannot be compared: {error}"
-    if lacking.is_empty:
+        return _incomparable(replica, source, error)
+
+
+def why_purged(replica: Instance, source: Instance, purged: TransactionSet) -> str:
+    return (
+        f"{source.key} has purged GTID entries not found on {replica.key}: {purged} (error 1236)"
+        if purged
+        else ""
+    )
+
+
+def is_older(replica: Instance, source: Instance) -> bool:
+    """By release series: patch levels do not matter for replication."""
+    if replica.version == source.version:
+        return False
+    return Version.parse(replica.version).numbers[:2] < Version.parse(source.version).numbers[:2]
+
+
+def _incomparable(replica: Instance, source: Instance, error: GtidSyntaxError) -> str:
+    return f"the GTID sets of {replica.key} and {source.key} cannot be compared: {error}"
+
+
+def _why_other_gtids(replica: Instance, source: Instance) -> str:
+    if (replica.using_mariadb_gtid and source.is_mariadb) or (
+        replica.using_oracle_gtid and source.supports_oracle_gtid
+    ):
         return ""
-    return f"{source.key} has purged GTID entries not found on {replica.key}: {lacking}"
+    return f"{replica.key} and {source.key} are not GTID compatible"
+
+
+def _polled_gap(replica: Instance, source: Instance) -> GtidGap:
+    by_gtid = uses_gtid(replica) if replica.is_replica else uses_gtid(source) or not source.is_replica
+    if not by_gtid or not (source.gtid_purged or source.gtid_binlog_start or source.gtid_errant):
+        return GtidGap()
+    retrieved = replica.retrieved_gtid_set or replica.gtid_io_pos if keeps_relay_log(replica) else ""
+    held = ",".join(filter(None, (replica.executed, retrieved)))
+    if source.is_mariadb:
+        return GtidGap(
+            MariadbGtidSet.parse(_beyond(source.gtid_binlog_start, held)) - MariadbGtidSet.parse(held)
+        )
+    has = GtidSet.parse(held)
+    errant = GtidSet.parse(source.gtid_errant if source.key != replica.master_key else "")
+    return GtidGap(GtidSet.parse(source.gtid_purged) - has, errant - has)
+
+
+def _beyond(state: str, held: str) -> str:
+    """MariaDB compares positions by domain: a replica need not know every server id of the past."""
+
+    def gtids(text: str) -> list[list[str]]:
+        return [part.strip().split("-") for part in text.split(",") if part.strip()]
+
+    reached: dict[str, int] = {}
+    for domain, _, number in gtids(held):
+        reached[domain] = max(reached.get(domain, 0), int(number))
+    return ",".join("-".join(gtid) for gtid in gtids(state) if int(gtid[2]) > reached.get(gtid[0], 0))
+
+
+def _why_errant(replica: Instance, source: Instance, errant: TransactionSet) -> str:
+    if not errant:
+        return ""
+    return (
+        f"{source.key} has transactions of its own, which {replica.key} would get: {errant} "
+        "(gtid-errant-inject-empty makes them harmless)"
+    )
+
+
+def _passes_same_data(replica: Instance, previous: Instance, source: Instance) -> bool:
+    """With less data the replica silently misses rows. With more it breaks on tables that it lacks."""
+    is_upstream = source.key == previous.master_key
+    rules, logged = _filters(previous), previous.binlog_filters
+    gets_no_less = is_upstream or (_filters(source) in ("", rules) and source.binlog_filters in ("", logged))
+    gets_no_more = rules in ("", _filters(source), _filters(replica)) and logged in (
+        "",
+        source.binlog_filters,
+    )
+    return gets_no_less and gets_no_more
+
+
+def _filters(one: Instance) -> str:
+    """Filters that were stored without their rules equal no others."""
+    return (one.replication_filters or f"unknown on {one.key}") if one.has_replication_filters else ""
 
 
 def _why_not_logged(replica: Instance, source: Instance) -> str:
@@ -65,12 +199,11 @@ def _why_not_logged(replica: Instance, source: Instance) -> str:
 
 
 def _why_lower_version(replica: Instance, source: Instance) -> str:
-    theirs, ours = (Version.parse(one.version).numbers[:2] for one in (source, replica))
-    if ours >= theirs:
+    if not is_older(replica, source):
         return ""
     return (
         f"instance {replica.key} has version {replica.version}, which is lower than {source.version} on "
-        f"{source.key}"
+        f"{source.key} (LowerReplicaVersionAllowed)"
     )
 
 
@@ -90,7 +223,7 @@ def _why_not_this_format(replica: Instance, source: Instance) -> str:
 
 def _why_filtered(replica: Instance, source: Instance) -> str:
     if source.has_replication_filters and not replica.has_replication_filters:
-        return f"{source.key} has replication filters"
+        return f"{source.key} has replication filters (VerifyReplicationFilters)"
     return ""
 
 

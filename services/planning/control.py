@@ -147,7 +147,6 @@ CONTROLS: Mapping[str, Control] = {
         "Switch semi-sync off on the replica side",
         _anything,
         _replication.semi_sync_replica_off,
-        notes=_replication.note_on_waiting,
     ),
     "enable-gtid": Control(
         "Have a replica replicate by GTID",

@@ -14,7 +14,6 @@ __all__ = [
     "delay",
     "detach",
     "note_on_reset",
-    "note_on_waiting",
     "reattach",
     "reset",
     "restart",
@@ -26,6 +25,7 @@ __all__ = [
     "start",
     "stop",
     "stop_nicely",
+    "threads_to_keep",
     "why_not_delay",
     "why_not_detach",
     "why_not_reattach",
@@ -44,6 +44,14 @@ def running_threads(instance: Instance) -> str:
     states = {"receiver": instance.receiver_state, "applier": instance.applier_state}
     stopped = (ThreadState.STOPPED, ThreadState.NO_THREAD)
     return " ".join(name for name, state in states.items() if state not in stopped)
+
+
+def threads_to_keep(replica: Instance) -> str:
+    """The same for a move. An IO thread that failed on the old source is started on the new one."""
+    receives = replica.receiver_state is not ThreadState.STOPPED or bool(replica.last_io_errno)
+    if replica.applier_state is ThreadState.STOPPED:
+        return "receiver" if receives else "none"
+    return "" if receives else "applier"
 
 
 def start(subject: Subject) -> _Steps:
@@ -184,18 +192,6 @@ def semi_sync_replica_on(subject: Subject) -> _Steps:
 
 def semi_sync_replica_off(subject: Subject) -> _Steps:
     return _switch_replica_side(subject.instance, on=False)
-
-
-def note_on_waiting(subject: Subject) -> tuple[str, ...]:
-    """A master that waits for more acknowledgements than it can get stands still."""
-    instance, source = subject.instance, subject.source
-    if source is None or not (source.semi_sync_master_enabled and instance.semi_sync_replica_status):
-        return ()
-    left, wanted = source.semi_sync_master_clients - 1, source.semi_sync_master_wait_count
-    if left >= wanted:
-        return ()
-    why = f"they need {wanted} acknowledgements, and {left} replicas are left"
-    return (f"commits on {source.key} will wait: {why}",)
 
 
 def _switch_replica_side(instance: Instance, *, on: bool) -> _Steps:

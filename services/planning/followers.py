@@ -5,7 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from services.planning.candidates import Candidate, PromotionPolicy, Stall, is_older, why_not_follow
+from services.planning.candidates import Candidate, Stall
+from services.planning.compatibility import (
+    GtidGap,
+    is_older,
+    keeps_relay_log,
+    why_not_follow,
+    why_purged,
+)
+from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen, acknowledges
 from services.planning.plan import SemiSync
 from services.planning.ranking import Option
@@ -35,6 +43,12 @@ def followers_of(
 ) -> Followers:
     failed, chosen = frozen.failed, option.candidate
     lost = {one.key: frozen.why.get(one.key, "could not be reached") for one in frozen.unreachable}
+    lost |= {
+        one.key: f"it is a multi-source replica that is managed with another source: point its channel "
+        f"{one.channel_name!r} to {chosen.key} by hand"
+        for one in frozen.below
+        if one.master_key == failed.key
+    }
     may_discard = is_guaranteed(failed, policy)
     repointed, left = [], []
     for one in candidates:
@@ -96,18 +110,13 @@ def _why_left(follower: Candidate, option: Option, *, may_discard: bool) -> str:
         return f"it has executed {surplus & follower.executed}, which {chosen.key} lacks: rebuild it"
     if surplus and not may_discard:
         return f"its relay log holds {surplus}, which {chosen.key} lacks; the relay log is kept"
-    # MySQL keeps the relay log while the SQL thread runs. MariaDB has to apply it first.
-    keeps = (
-        follower.drainable
-        if follower.instance.is_mariadb
-        else follower.instance.applier_state is ThreadState.RUNNING
-    )
+    keeps = keeps_relay_log(follower.instance) and (follower.drainable or not follower.instance.is_mariadb)
     purged = chosen.purged - follower.executed
     if keeps and not surplus:
         purged = purged - follower.retrieved
-    if purged:
-        return f"it needs {purged}, which {chosen.key} has purged (error 1236); its relay log is kept"
-    return ""
+    return (
+        f"{why_purged(follower.instance, chosen.instance, purged)}; its relay log is kept" if purged else ""
+    )
 
 
 def _unmapped(follower: Candidate, chosen: Candidate) -> str:
@@ -128,7 +137,8 @@ def _why_broken(follower: Candidate, chosen: Candidate, failed: Instance, policy
     if chosen.instance.has_replication_filters:
         return f"{chosen.key} has replication filters, so their data may differ"
     any_version = policy.lower_version_allowed or not is_older(failed, chosen.instance)
-    return why_not_follow(follower.instance, chosen.instance, any_version=any_version)
+    rules = replace(policy.replication, lower_version_allowed=any_version)
+    return why_not_follow(follower.instance, chosen.instance, rules, GtidGap())
 
 
 def _is_receiving(replica: Instance) -> bool:

@@ -27,7 +27,7 @@ class Frozen:
     why: Mapping[InstanceKey, str] = field(default_factory=dict)
     """Why each of the unreachable ones is left out."""
     below: tuple[Instance, ...] = ()
-    """The other servers of the cluster, as last seen."""
+    """The other servers of the cluster and the master's side replicas, as last seen."""
 
 
 def acknowledges(replica: Instance) -> bool:

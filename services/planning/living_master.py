@@ -16,7 +16,7 @@ def closed_first(freeze: Plan) -> Plan:
         stage=1,
         kind=StepKind.CLOSE_MASTER,
         instance=freeze.failed,
-        what="close it, and see that a replica has all that it has (rule 8)",
+        what="close it, and see that a replica has all that it has",
         undo="open it again",
     )
     after = (replace(step, number=step.number + 1, stage=step.stage + 1) for step in freeze.steps)

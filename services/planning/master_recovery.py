@@ -9,11 +9,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from services.planning.candidates import Candidate, PromotionPolicy, assess
+from services.planning.candidates import Candidate, assess
+from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen, is_spared
 from services.planning.holdings import none_of
 from services.planning.loss import known_loss
-from services.planning.plan import EVEN_IF_STALLED, START_APPLIER, Plan, Refusal, Step, StepKind
+from services.planning.plan import (
+    EVEN_IF_STALLED,
+    START_APPLIER,
+    Cause,
+    Plan,
+    Refusal,
+    RefusalCode,
+    Step,
+    StepKind,
+)
 from services.planning.promotion import promotion_of
 from services.planning.ranking import Option, may_apply, rank
 from services.planning.refusals import (
@@ -42,7 +52,7 @@ def plan_freeze(cluster_id: str, failed: Instance, replicas: Sequence[Instance])
             instance=replica.key,
             required=False,
             may_hang=failed.last_check_outcome.is_unanswered,
-            what="stop the receiver, so that nothing more can be acknowledged (rule 3)",
+            what="stop the receiver, so that nothing more can be acknowledged",
             undo="start the receiver" if replica.receiver_state is not ThreadState.STOPPED else "",
         )
         for number, replica in enumerate(sorted(replicas, key=lambda instance: instance.key), start=1)
@@ -81,7 +91,7 @@ def plan_drain(frozen: Frozen, policy: PromotionPolicy, *, first_step: int) -> P
             instance=replica.key,
             by_position=True,
             required=False,
-            what="execute the last complete transaction of its relay log (rule 1)",
+            what="execute the last complete transaction of its relay log",
         )
         for number, replica in enumerate(able, start=first_step)
     )
@@ -96,7 +106,7 @@ def plan_promotion(frozen: Frozen, policy: PromotionPolicy, *, first_step: int =
     candidates = assess(frozen.failed, frozen.reachable, policy, frozen.unreachable)
     options = rank(frozen.failed, candidates, policy)
     eligible = [option for option in options if not option.bans]
-    doubts: dict[TransactionSet, tuple[str, str] | None] = {}
+    doubts: dict[TransactionSet, Cause | None] = {}
     for option in eligible:  # most options end with the same transactions
         if option.abandoned not in doubts:
             doubts[option.abandoned] = _doubt(frozen, candidates, option)
@@ -114,22 +124,22 @@ def plan_promotion(frozen: Frozen, policy: PromotionPolicy, *, first_step: int =
     else:
         doubt, way = None if policy.forced else _unknown(candidates), way_to_a_candidate(frozen, policy)
     reasons = "; ".join(f"{ranked.key}: {', '.join(ranked.reasons)}" for ranked in ranking)
-    rule, reason = doubt or ("rule 2", f"no replica may be promoted: {reasons or 'none can be reached'}")
-    return Refusal(
-        rule=rule, reason=reason, ranking=ranking, loss=known_loss(frozen.failed, candidates), way=way
+    cause = doubt or Cause(
+        RefusalCode.NO_ELIGIBLE_REPLICA, f"no replica may be promoted: {reasons or 'none can be reached'}"
     )
+    return Refusal(cause=cause, ranking=ranking, loss=known_loss(frozen.failed, candidates), way=way)
 
 
-def _doubt(frozen: Frozen, candidates: Sequence[Candidate], option: Option) -> tuple[str, str] | None:
+def _doubt(frozen: Frozen, candidates: Sequence[Candidate], option: Option) -> Cause | None:
     """The rule that this promotion may violate, and how."""
-    doubts = (
-        ("rule 3", may_still_acknowledge(frozen, candidates, option)),
-        ("rule 1", acknowledged_and_gone(frozen, option)),
-        ("rule 2", abandons_too_much(frozen, candidates, option)),
+    return (
+        _unknown(candidates)
+        or may_still_acknowledge(frozen, candidates, option)
+        or acknowledged_and_gone(frozen, option)
+        or abandons_too_much(frozen, candidates, option)
     )
-    return _unknown(candidates) or next((doubt for doubt in doubts if doubt[1]), None)
 
 
-def _unknown(candidates: Sequence[Candidate]) -> tuple[str, str] | None:
+def _unknown(candidates: Sequence[Candidate]) -> Cause | None:
     unknown = "; ".join(f"{one.key} {one.unknown}" for one in candidates if one.unknown)
-    return ("rule 10", unknown) if unknown else None
+    return Cause(RefusalCode.NOT_COMPARABLE, unknown) if unknown else None

@@ -12,26 +12,22 @@ from dataclasses import replace
 
 from services.planning.compatibility import (
     ReplicationPolicy,
-    why_not_replicate,
+    uses_gtid,
+    why_not_follow,
     why_not_replicate_by_gtid,
 )
 from services.planning.plan import StepKind
-from services.topology.gtid import GtidSet, GtidSyntaxError
+from services.topology.gtid import GtidSyntaxError
 from services.topology.gtid_text import parse_gtids
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.transactions import TransactionSet
 
-__all__ = ["RefusedError", "Servers", "check_co_master", "nobody", "uses_gtid"]
+__all__ = ["RefusedError", "Servers", "check_co_master", "nobody"]
 
 
 def nobody(_key: InstanceKey) -> bool:
     return False
-
-
-def uses_gtid(replica: Instance) -> bool:
-    """It finds its place in its source by GTID."""
-    return replica.using_oracle_gtid or replica.using_mariadb_gtid
 
 
 class RefusedError(Exception):
@@ -114,20 +110,22 @@ class Servers:
             raise RefusedError(f"instance is not a replica: {replica.key}")
         if replica.key == source.key or self._is_below(source.key, replica.key):
             raise RefusedError(f"{source.key} is below {replica.key}, or the same")
-        reason = why_not_replicate(replica, source, self.policy)
-        if reason:
-            raise RefusedError(f"{replica.key} cannot replicate from {source.key}. Reason: {reason}")
-        if by_gtid or uses_gtid(replica):
-            reason = why_not_replicate_by_gtid(replica, source)
-            if reason:
-                raise RefusedError(reason)
+        self.check_can_follow(replica, source)
+        if by_gtid and not uses_gtid(replica):
+            raise RefusedError(why_not_replicate_by_gtid(replica, source))
+        if uses_gtid(replica):
             if source.key != replica.master_key:
-                _check_errant(replica, source)
                 self._check_nothing_is_left_behind(replica, source)
             return StepKind.MOVE
         if source.key == replica.master_key:
             return StepKind.MOVE
         return self._by_position(replica, source)
+
+    def check_can_follow(
+        self, replica: Instance, source: Instance, in_place_of: Instance | None = None
+    ) -> None:
+        if reason := why_not_follow(replica, source, self.policy, in_place_of=in_place_of):
+            raise RefusedError(reason)
 
     def _by_position(self, replica: Instance, source: Instance) -> StepKind:
         if source.master_key == replica.master_key:
@@ -222,23 +220,6 @@ def _check_group(replica: Instance, source: Instance) -> None:
         raise RefusedError(f"{replica.key} and {source.key} are members of the same replication group")
 
 
-def _check_errant(replica: Instance, source: Instance) -> None:
-    """A source passes on its own transactions too: no replica gets them unnoticed."""
-    if not source.gtid_errant:
-        return
-    try:
-        spread = GtidSet.parse(source.gtid_errant) - GtidSet.parse(replica.executed_gtid_set)
-    except GtidSyntaxError as error:
-        raise RefusedError(
-            f"the GTID sets of {replica.key} and {source.key} cannot be compared: {error}"
-        ) from None
-    if spread:
-        raise RefusedError(
-            f"{source.key} has transactions of its own, which {replica.key} would get: {spread} "
-            "(gtid-errant-inject-empty makes them harmless)"
-        )
-
-
 def check_co_master(servers: Servers, replica: Instance, master: Instance) -> None:
     """Whether ``master`` may replicate from its own replica. Raises RefusedError.
 
@@ -259,9 +240,7 @@ def check_co_master(servers: Servers, replica: Instance, master: Instance) -> No
             )
     elif master.is_replica:
         raise RefusedError(f"{master.key} is not a real master: it replicates from {master.master_key}")
-    reason = why_not_replicate(master, replica, servers.policy)
-    if reason:
-        raise RefusedError(f"{master.key} cannot replicate from {replica.key}. Reason: {reason}")
+    servers.check_can_follow(master, replica)
     if master.is_replica and not uses_gtid(replica):
         raise RefusedError(
             f"{replica.key} does not replicate by GTID, and {master.key} replicates from "

@@ -7,18 +7,20 @@ from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
 
-from services.planning.compatibility import ReplicationPolicy
-from services.planning.move_checks import RefusedError, Servers, check_co_master, nobody, uses_gtid
+from services.planning.compatibility import (
+    ReplicationPolicy,
+    uses_gtid,
+)
+from services.planning.control_replication import threads_to_keep
+from services.planning.move_checks import RefusedError, Servers, check_co_master, nobody
 from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.plan import Step, StepKind
 from services.planning.regrouping import fullest
-from services.topology.instance import Instance
+from services.topology.instance import Instance, ThreadState
 from services.topology.keys import NO_KEY, InstanceKey
 
-__all__ = ["MOVES", "MOVING", "MoveRequest", "moved_back", "plan_move", "single_move"]
+__all__ = ["MOVES", "MoveRequest", "plan_move", "single_move"]
 
-MOVING = frozenset({StepKind.MOVE, StepKind.MOVE_BELOW, StepKind.MOVE_UP})
-"""Steps that give a replica another source."""
 _AT_ONCE = 16
 """So many replicas are moved side by side."""
 
@@ -40,6 +42,8 @@ class _Move:
     source: Instance
     kind: StepKind
     required: bool = True
+    starts: bool = False
+    """Both threads run afterwards, even if they were stopped."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,6 +81,7 @@ def _step(number: int, stage: int, move: _Move) -> Step:
         by_position=move.kind is StepKind.FOLLOW and not uses_gtid(source),
         argument="again" if again else str(replica.master_key),
         required=move.required,
+        threads="" if move.starts else threads_to_keep(replica),
         what=f"connect to {source.key} again" if again else f"replicate from {source.key}",
         undo="" if again else f"replicate from {replica.master_key} again",
     )
@@ -87,30 +92,11 @@ def single_move(replica: Instance, source: Instance, kind: StepKind) -> Step:
     return _step(0, 0, _Move(replica, source, kind, required=False))
 
 
-def moved_back(step: Step, before: InstanceKey) -> Step | None:
-    """What undoes a move of a replica that followed ``before``; None for another kind of step."""
-    kinds = {
-        StepKind.MOVE: (StepKind.MOVE, step.source),
-        StepKind.MOVE_BELOW: (StepKind.MOVE_UP, step.source),  # which is its source now
-        StepKind.MOVE_UP: (StepKind.MOVE_BELOW, step.source),  # they are siblings now
-    }
-    if step.kind not in kinds or before == step.source:
-        return None
-    kind, present = kinds[step.kind]
-    return replace(
-        step,
-        kind=kind,
-        source=before,
-        source_name="",
-        argument=str(present),
-        required=False,
-        what=f"replicate from {before} again",
-    )
-
-
 def _one(servers: Servers, replica: InstanceKey, source: InstanceKey, *, by_gtid: bool = False) -> _Moves:
     moved, to = servers.server(replica), servers.server(source)
-    return _Moves(stages=((_Move(moved, to, servers.how(moved, to, by_gtid=by_gtid)),),))
+    # As in orchestrator, a replica that the request names is started, unless only its SQL thread was stopped.
+    starts = moved.receiver_state is ThreadState.STOPPED or bool(moved.last_sql_errno)
+    return _Moves(stages=((_Move(moved, to, servers.how(moved, to, by_gtid=by_gtid), starts=starts),),))
 
 
 def _many(

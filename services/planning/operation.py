@@ -34,6 +34,8 @@ class OperationPlan:
     """Of several servers those for which it cannot be done, with the reasons."""
     notes: tuple[str, ...] = ()
     """What a person should know before confirming it."""
+    warning: str = ""
+    """Why commits will wait afterwards. It is among the notes, and also in the reply to the request."""
 
     @property
     def switch(self) -> Step | None:

@@ -18,8 +18,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from services.planning.compatibility import ReplicationPolicy, why_not_replicate
-from services.planning.move_checks import RefusedError, Servers, uses_gtid
+from services.planning.compatibility import (
+    uses_gtid,
+)
+from services.planning.move_checks import RefusedError, Servers
 from services.planning.moves import single_move
 from services.planning.operation import OperationPlan
 from services.planning.plan import Step, StepKind
@@ -127,24 +129,6 @@ def _check_passes_on(target: Instance, failed: Instance) -> None:
         raise RefusedError(f"replication is stopped or broken on {target.key}")
 
 
-def _check_filters(orphan: Instance, failed: Instance, target: Instance) -> None:
-    """The orphan must get the same data as before, whatever ``VerifyReplicationFilters`` says.
-
-    With less it silently misses rows. With more it breaks on tables that it does not have.
-    """
-    is_upstream = target.key == failed.master_key
-    rules, logged = _filters(failed), failed.binlog_filters
-    gets_no_less = is_upstream or (_filters(target) in ("", rules) and target.binlog_filters in ("", logged))
-    gets_no_more = rules in ("", _filters(target), _filters(orphan)) and logged in ("", target.binlog_filters)
-    if not (gets_no_less and gets_no_more):
-        raise RefusedError(f"{target.key} and {failed.key} have different replication filters")
-
-
-def _filters(one: Instance) -> str:
-    """Filters that were stored without their rules equal no others."""
-    return (one.replication_filters or f"unknown on {one.key}") if one.has_replication_filters else ""
-
-
 def _preference(sibling: Instance, failed: Instance, servers: Servers) -> tuple[object, ...]:
     return (
         sibling.promotion_rule not in _CANDIDATES,
@@ -223,11 +207,10 @@ class _Round:
         if reason is not None:
             raise RefusedError(f"it could not follow {target.key}: {reason}")
         _check_passes_on(target, self.failed)
-        _check_filters(orphan, self.failed, target)
+        self.servers.check_can_follow(orphan, target, in_place_of=self.failed)
         if uses_gtid(orphan) or self.failed.is_last_check_valid:
-            step = single_move(orphan, target, self.servers.how(orphan, target))
-            return step if orphan.applier_state is ThreadState.RUNNING else replace(step, threads="receiver")
-        return _by_position(orphan, self.failed, target, self.servers.policy)
+            return single_move(orphan, target, self.servers.how(orphan, target))
+        return _by_position(orphan, self.failed, target)
 
     def first_of(self, orphans: Sequence[Instance], targets: Sequence[Instance]) -> Step | None:
         """Move the one that has most, if all others can follow it then."""
@@ -245,15 +228,12 @@ class _Round:
         return None
 
 
-def _by_position(orphan: Instance, failed: Instance, target: Instance, policy: ReplicationPolicy) -> Step:
+def _by_position(orphan: Instance, failed: Instance, target: Instance) -> Step:
     """To the source of the dead server, at the place that corresponds to all that the orphan has executed.
 
     That is known exactly if the dead server wrote nothing between its last two polls and had executed all
     that it had received, and if the orphan has executed its binary log to the end at that time.
     """
-    reason = why_not_replicate(orphan, target, policy)
-    if reason:
-        raise RefusedError(f"{orphan.key} cannot replicate from {target.key}. Reason: {reason}")
     if target.key != failed.master_key:
         raise RefusedError(f"{orphan.key} does not use GTID: its place in {target.key} is unknown")
     stood_still = (

@@ -2,23 +2,32 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from enum import Enum
+from itertools import count, groupby
+from typing import Any
 
+from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
 
 __all__ = [
     "DISCARD_SURPLUS",
     "EVEN_IF_STALLED",
+    "FOLLOWING",
+    "MOVING",
     "NOT_REPEATED",
     "START_APPLIER",
+    "Cause",
     "Plan",
     "Ranked",
     "Refusal",
+    "RefusalCode",
     "SemiSync",
     "Step",
     "StepKind",
+    "StepList",
+    "stages_of",
     "turning_point",
 ]
 
@@ -70,6 +79,12 @@ class StepKind(str, Enum):
     FLUSH_LOGS = "flush-logs"
     PURGE_LOGS = "purge-logs"
     KILL_QUERY = "kill-query"
+    # of rollbacks: each restores one aspect of the state that was journalled before the change
+    RESTORE_WRITES = "restore-writes"
+    RESTORE_SEMI_SYNC_SOURCE = "restore-semi-sync-source"
+    RESTORE_SEMI_SYNC_REPLICA = "restore-semi-sync-replica"
+    RESTORE_SOURCE = "restore-source"
+    RESTORE_THREADS = "restore-threads"
 
 
 START_APPLIER = "start-applier"
@@ -79,6 +94,10 @@ EVEN_IF_STALLED = "even-if-stalled"
 DISCARD_SURPLUS = "discard-surplus"
 """Argument of REPOINT by GTID: its relay log ends with transactions that were never acknowledged."""
 
+MOVING = frozenset({StepKind.MOVE, StepKind.MOVE_BELOW, StepKind.MOVE_UP})
+"""Steps that give a working replica another source."""
+FOLLOWING = frozenset({StepKind.FOLLOW, StepKind.REJOIN})
+"""Steps that create a replication channel."""
 NOT_REPEATED = frozenset({StepKind.KILL_QUERY})
 """Steps that are left out after an interruption: they would affect something else by then."""
 
@@ -91,6 +110,15 @@ class SemiSync:
     wait_count: int
     timeout_ms: int
     wait_no_replica: bool = True
+
+    @classmethod
+    def of(cls, server: Instance) -> SemiSync:
+        return cls(
+            wait_point=server.semi_sync_master_wait_point,
+            wait_count=server.semi_sync_master_wait_count,
+            timeout_ms=server.semi_sync_master_timeout_ms,
+            wait_no_replica=server.semi_sync_master_wait_no_replica,
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -117,7 +145,8 @@ class Step:
     """What a kind of step needs beside a server, as text: a number of seconds, the name of a file.
     REPOINT to a ``place``: where in its present source's binary log the replica must stand, if it matters."""
     threads: str = ""
-    """Of a channel that is changed: the threads that run afterwards, as "receiver applier"."""
+    """Of a channel that is changed: the threads that run afterwards, as "receiver applier", or "none".
+    For a new source, "" means both."""
     may_hang: bool = False
     """STOP_RECEIVER: the source does not answer, so the receiver may hang in its connect."""
     required: bool = True
@@ -125,9 +154,36 @@ class Step:
     what: str = ""  # in words, for the audit
     undo: str = ""  # in words, what an abort does about it
 
+    def starts(self, thread: str) -> bool:
+        """Of a step that sets a new source: whether the "receiver" or the "applier" runs afterwards."""
+        return not self.threads or thread in self.threads
+
     @property
     def title(self) -> str:
         return f"{self.kind.value} {self.instance}"
+
+
+class StepList:
+    """Numbers the steps of a plan as they are added."""
+
+    def __init__(self, first_step: int = 1, *, first_stage: int = 1) -> None:
+        self.made: list[Step] = []
+        self.stages = count(first_stage)
+        self._numbers = count(first_step)
+
+    def add(self, stage: int, kind: StepKind, instance: InstanceKey, what: str, **more: Any) -> None:
+        self.made.append(
+            Step(number=next(self._numbers), stage=stage, kind=kind, instance=instance, what=what, **more)
+        )
+
+    def add_stage(self, steps: Sequence[Step]) -> None:
+        """An empty stage gets no number."""
+        stage = next(self.stages) if steps else 0
+        self.made += [replace(step, number=next(self._numbers), stage=stage) for step in steps]
+
+
+def stages_of(steps: Iterable[Step]) -> list[list[Step]]:
+    return [list(stage) for _, stage in groupby(steps, key=lambda step: step.stage)]
 
 
 def turning_point(steps: Sequence[Step]) -> Step:
@@ -167,17 +223,54 @@ class Plan:
     """Why the new master will not be able to commit; also in ``notes``."""
 
 
+class RefusalCode(str, Enum):
+    """Why no replica is promoted. The values are stored in the records of recoveries."""
+
+    ACKNOWLEDGED_WRITES_MISSING = "acknowledged-writes-missing"
+    NO_ELIGIBLE_REPLICA = "no-eligible-replica"
+    BACKLOG_UNAVAILABLE = "backlog-unavailable"
+    MAY_LOSE_ACKNOWLEDGED_WRITES = "may-lose-acknowledged-writes"
+    TOPOLOGY_CHANGED = "topology-changed"
+    NOT_COMPARABLE = "not-comparable"
+
+
+_RULE_NUMBERS = {
+    RefusalCode.ACKNOWLEDGED_WRITES_MISSING: 1,
+    RefusalCode.NO_ELIGIBLE_REPLICA: 2,
+    RefusalCode.BACKLOG_UNAVAILABLE: 2,
+    RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES: 3,
+    RefusalCode.TOPOLOGY_CHANGED: 6,
+    RefusalCode.NOT_COMPARABLE: 10,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    code: RefusalCode
+    text: str
+    unreachable: tuple[InstanceKey, ...] = ()
+    """Replicas that may hold acknowledged writes."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Refusal:
     """Nothing is done (rule 10): why, and what a forced promotion would lose."""
 
-    rule: str
-    reason: str
+    cause: Cause
     ranking: tuple[Ranked, ...] = ()
     loss: str = ""
     """A lower bound in words: what the failed master was last seen to have and no replica has."""
     way: str = ""
     """How an operator can have a replica promoted all the same, if that is possible."""
+
+    @property
+    def rule(self) -> str:
+        """As numbered in docs/recovery.md."""
+        return f"rule {_RULE_NUMBERS[self.cause.code]}"
+
+    @property
+    def reason(self) -> str:
+        return self.cause.text
 
     def __str__(self) -> str:
         return "; ".join(filter(None, (f"refused ({self.rule}): {self.reason}", self.loss, self.way)))

@@ -3,13 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import count
 
-from services.planning.candidates import Candidate, PromotionPolicy, Stall
+from services.planning.candidates import Candidate, Stall
+from services.planning.eligibility import PromotionPolicy
 from services.planning.followers import Followers, followers_of, is_guaranteed
 from services.planning.frozen import Frozen, acknowledges, was_never_seen
 from services.planning.hanging_writes import hanging_writes
-from services.planning.plan import DISCARD_SURPLUS, START_APPLIER, Plan, Ranked, SemiSync, Step, StepKind
+from services.planning.plan import (
+    DISCARD_SURPLUS,
+    START_APPLIER,
+    Plan,
+    Ranked,
+    SemiSync,
+    StepKind,
+    StepList,
+)
 from services.planning.ranking import Option
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
@@ -27,7 +35,7 @@ def promotion_of(
     first_step: int,
     policy: PromotionPolicy,
 ) -> Plan:
-    steps, chosen = _Steps(first_step), option.candidate
+    steps, chosen = StepList(first_step, first_stage=2), option.candidate
     key, failed = chosen.key, frozen.failed.key
     followers = followers_of(frozen, candidates, option, policy)
     _catch_up(steps, option, failed)
@@ -35,7 +43,7 @@ def promotion_of(
     dialled: dict[str, object] = {"gtid_set": str(option.has), "undo": "open it again"}
     if chosen.by_position:
         dialled |= {"gtid_set": "", "by_position": True}
-    what = "dial it once more, fence it if it answers (rule 12)"
+    what = "dial it once more, fence it if it answers"
     steps.add(stage, StepKind.DIAL_OLD_MASTER, failed, what, **dialled)
     _enable_semi_sync(steps, stage, key, followers, required=not policy.forced)
     _run_fences(steps, key, failed, dialled, policy)
@@ -61,21 +69,8 @@ def promotion_of(
     )
 
 
-class _Steps:
-    """The steps of a promotion, numbered as they are added."""
-
-    def __init__(self, first_step: int) -> None:
-        self.made: list[Step] = []
-        self.stages = count(2)
-        self._numbers = count(first_step)
-
-    def add(self, stage: int, kind: StepKind, instance: InstanceKey, what: str, **more: object) -> None:
-        step = Step(number=next(self._numbers), stage=stage, kind=kind, instance=instance, what=what, **more)  # type: ignore[arg-type]
-        self.made.append(step)
-
-
 def _run_fences(
-    steps: _Steps,
+    steps: StepList,
     key: InstanceKey,
     failed: InstanceKey,
     dialled: Mapping[str, object],
@@ -87,22 +82,22 @@ def _run_fences(
     steps.add(
         next(steps.stages), StepKind.FENCE, failed, what, source=key, required=policy.fence_required
     )  # fmt: skip
-    what = "dial it again: fencing may have taken long, or done nothing (rule 12)"
+    what = "dial it again: fencing may have taken long, or done nothing"
     steps.add(next(steps.stages), StepKind.DIAL_OLD_MASTER, failed, what, **dialled)
 
 
-def _turn(steps: _Steps, key: InstanceKey, failed: InstanceKey, policy: PromotionPolicy) -> int:
+def _turn(steps: StepList, key: InstanceKey, failed: InstanceKey, policy: PromotionPolicy) -> int:
     """From here on the recovery is completed. Returns the stage in which others may follow (rule 9)."""
     stage = next(steps.stages)
     if policy.apply_promotion:
         steps.add(stage, StepKind.OPEN, key, "open for writes")
         stage = next(steps.stages)
-    steps.add(stage, StepKind.DEPOSE, failed, "remember it as deposed (rule 12)", source=key)
+    steps.add(stage, StepKind.DEPOSE, failed, "remember it as deposed", source=key)
     # If nothing is opened, the deposal is what makes the other one the master.
     return stage if policy.apply_promotion else next(steps.stages)
 
 
-def _finish(steps: _Steps, key: InstanceKey, failed: InstanceKey, policy: PromotionPolicy) -> None:
+def _finish(steps: StepList, key: InstanceKey, failed: InstanceKey, policy: PromotionPolicy) -> None:
     stages = steps.stages
     if policy.apply_promotion:
         # Last, because it writes a lot, and only a restart of the server would read what is forgotten here.
@@ -114,22 +109,22 @@ def _finish(steps: _Steps, key: InstanceKey, failed: InstanceKey, policy: Promot
         steps.add(next(stages), StepKind.DETACH, key, what, source=failed, required=False)
 
 
-def _catch_up(steps: _Steps, option: Option, failed: InstanceKey) -> None:
+def _catch_up(steps: StepList, option: Option, failed: InstanceKey) -> None:
     chosen, key, stage = option.candidate, option.candidate.key, next(steps.stages)
     is_held_back = not chosen.drainable or chosen.instance.sql_delay_seconds > 0
     if chosen.undrained and not option.applies:
         what = f"stop its SQL thread; {chosen.undrained} in its relay log will not be applied"
         steps.add(stage, StepKind.ABORT_APPLIER, key, what, undo="start it, if it was running")
     elif chosen.undrained or (is_held_back and option.holders):
-        what = f"execute the {chosen.undrained.count} transactions that it retrieved (rule 1)"
+        what = f"execute the {chosen.undrained.count} transactions that it retrieved"
         argument = START_APPLIER if is_held_back else ""
         steps.add(stage, StepKind.DRAIN, key, what, gtid_set=str(chosen.retrieved), argument=argument)
     for holder in option.holders:
         if holder.undrained and holder.drainable:
-            what = "execute all that it retrieved, so that the candidate can have it (rules 1, 2)"
+            what = "execute all that it retrieved, so that the candidate can have it"
             steps.add(stage, StepKind.DRAIN, holder.key, what, gtid_set=str(holder.retrieved))
     for holder in option.holders:
-        what = f"replicate from {holder.key} until it has all that this one holds (rule 2)"
+        what = f"replicate from {holder.key} until it has all that this one holds"
         steps.add(
             next(steps.stages), StepKind.COVER, key, what, source=holder.key, gtid_set=str(holder.gives),
             undo=f"point back to {failed}", source_name=holder.instance.unresolved_hostname,
@@ -137,14 +132,14 @@ def _catch_up(steps: _Steps, option: Option, failed: InstanceKey) -> None:
 
 
 def _enable_semi_sync(
-    steps: _Steps, stage: int, key: InstanceKey, followers: Followers, *, required: bool
+    steps: StepList, stage: int, key: InstanceKey, followers: Followers, *, required: bool
 ) -> None:
     semi_sync = followers.semi_sync
     if semi_sync is None:
         return
     what = (
         f"semi-sync as on the failed master: {semi_sync.wait_point}, wait count {semi_sync.wait_count}, "
-        f"time-out {semi_sync.timeout_ms} ms (rule 11)"
+        f"time-out {semi_sync.timeout_ms} ms"
     )
     steps.add(
         stage,
@@ -162,18 +157,18 @@ def _enable_semi_sync(
         if one.master_key == key and not one.semi_sync_replica_status
     ]
     for replica in own:
-        what = "enable semi-sync, so that the new master can commit (rule 11)"
+        what = "enable semi-sync, so that the new master can commit"
         steps.add(stage, StepKind.SEMI_SYNC_REPLICA, replica, what, argument="1", required=False)
     stage = next(steps.stages) if own else stage
     for replica in own:
         steps.add(stage, StepKind.RESTART_RECEIVER, replica, "restart its IO thread", required=False)
 
 
-def _repoint(steps: _Steps, stage: int, option: Option, followers: Followers, place: str) -> None:
+def _repoint(steps: StepList, stage: int, option: Option, followers: Followers, place: str) -> None:
     chosen, acknowledging = option.candidate, {one.key for one in followers.acknowledging}
     for one in followers.repointed:
         steps.add(
-            stage, StepKind.REPOINT, one.key, f"replicate from {chosen.key} (rule 9)", source=chosen.key,
+            stage, StepKind.REPOINT, one.key, f"replicate from {chosen.key}", source=chosen.key,
             gtid_set="" if place else str(one.holds), required=False, place=place,
             semi_sync_replica=one.key in acknowledging, source_name=chosen.instance.unresolved_hostname,
             threads="receiver" if one.instance.applier_state is ThreadState.STOPPED else "",

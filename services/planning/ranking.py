@@ -1,4 +1,4 @@
-"""Ranks the replicas of a failed master by what promoting each would achieve (rule 2 of docs/recovery.md).
+"""Ranks the replicas of a master by what promoting each would achieve (rule 2 of docs/recovery.md).
 
 Promotion rules have the same meaning as in orchestrator: a replica with ``must`` or ``prefer`` goes before
 one without, even from another data centre, and if it first has to get from others what it lacks.
@@ -12,7 +12,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from services.planning.candidates import Candidate, PromotionPolicy, Stall, is_older, why_not_follow
+from services.planning.candidates import Candidate, Stall
+from services.planning.compatibility import (
+    GtidGap,
+    is_older,
+    why_not_follow,
+)
+from services.planning.eligibility import PromotionPolicy, rule_order
 from services.planning.holdings import none_of
 from services.planning.plan import Ranked
 from services.topology.instance import Instance
@@ -20,8 +26,6 @@ from services.topology.transactions import TransactionSet
 from services.topology.versions import Version
 
 __all__ = ["Option", "may_apply", "rank"]
-
-_RULES = ("must", "prefer", "neutral", "prefer_not", "must_not")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,7 +75,7 @@ class Option:
 def rank(failed: Instance, candidates: Sequence[Candidate], policy: PromotionPolicy) -> list[Option]:
     """An option for each candidate, the best first."""
     union = none_of(failed, [candidate.instance for candidate in candidates])
-    for candidate in candidates:
+    for candidate in () if policy.is_takeover else candidates:  # a master that is up supplies everything
         union = union | candidate.holds
     options = (_option(candidate, candidates, union, policy) for candidate in candidates)
     return sorted(options, key=lambda option: _preference(failed, option, candidates, policy))
@@ -134,13 +138,13 @@ def _preference(
         not candidate.drainable,
         bool(others) and not followers and not candidate.by_position,
         _is_set_aside(instance),
-        _RULES.index(instance.promotion_rule) if instance.promotion_rule in _RULES else 2,
+        rule_order(instance),
         bool(option.missing),
         bool(candidate.errant),
         -sum(other.executed >= candidate.purged for other in followers),
         instance.data_center != failed.data_center,
         instance.physical_environment != failed.physical_environment,
-        candidate.undrained.count,
+        instance.replication_lag_seconds or 0 if policy.is_takeover else candidate.undrained.count,
         Version.parse(instance.version).numbers,
         instance.key,
     )
@@ -185,9 +189,5 @@ def _holders_for(
 def _can_replicate(
     source: Candidate, replica: Candidate, executed: TransactionSet, policy: PromotionPolicy
 ) -> bool:
-    """A source that has purged more than ``executed`` from its binary logs refuses with error 1236."""
-    return (
-        source.can_serve
-        and not why_not_follow(replica.instance, source.instance, any_version=policy.lower_version_allowed)
-        and executed >= source.purged
-    )
+    gap = GtidGap(source.purged - executed)  # errant transactions only lower a rank
+    return source.can_serve and not why_not_follow(replica.instance, source.instance, policy.replication, gap)

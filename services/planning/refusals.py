@@ -6,10 +6,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from services.planning.acknowledgers import after_replica_poll, clients_of, includes
-from services.planning.candidates import Candidate, PromotionPolicy, Stall, assess
+from services.planning.candidates import Candidate, Stall, assess
+from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen, acknowledges, was_never_seen
 from services.planning.holdings import executed_by
-from services.planning.plan import Refusal
+from services.planning.plan import Cause, Refusal, RefusalCode
 from services.planning.ranking import Option, rank
 from services.topology.departure import DepartureCause
 from services.topology.gtid import GtidSet
@@ -36,35 +37,36 @@ def refusal_of_any(frozen: Frozen) -> Refusal | None:
     known = [one for one in (frozen.failed, *frozen.reachable) if one.version != "Unknown"]
     if len({one.is_mariadb for one in known}) > 1:
         reason = "MySQL and MariaDB servers replicate from each other: what they hold cannot be compared"
-        return Refusal(rule="rule 10", reason=reason)
+        return Refusal(cause=Cause(RefusalCode.NOT_COMPARABLE, reason))
     for replica in frozen.reachable:
         if replica.master_key != frozen.failed.key:
             now = f"replicates from {replica.master_key}" if replica.is_replica else "is no replica any more"
             reason = f"{replica.key} {now}: the cluster was changed meanwhile; poll it again"
-            return Refusal(rule="rule 6", reason=reason)
+            return Refusal(cause=Cause(RefusalCode.TOPOLOGY_CHANGED, reason))
     mariadb = [replica for replica in frozen.reachable if replica.is_mariadb]
     if mariadb and not any(replica.using_mariadb_gtid for replica in mariadb):
         reason = "no replica uses MariaDB's GTID: set MASTER_USE_GTID=slave_pos on them"
-        return Refusal(rule="rule 10", reason=reason)
+        return Refusal(cause=Cause(RefusalCode.NOT_COMPARABLE, reason))
     return None
 
 
-def acknowledged_and_gone(frozen: Frozen, option: Option) -> str:
+def acknowledged_and_gone(frozen: Frozen, option: Option) -> Cause | None:
     """Transactions that a lossless master was seen to have committed, and that the candidate cannot get.
 
     Only MySQL's GTIDs show what is committed: positions and MariaDB's state include pending commits.
     """
     failed = frozen.failed
     if not isinstance(option.has, GtidSet) or lossless_settings(failed):
-        return ""
+        return None
     left = executed_by(failed, like=option.has) - option.has
     if not left:
-        return ""
+        return None
     where = "can hand it over" if left & option.abandoned else "has it any more"
-    return f"a replica had acknowledged {left} to {failed.key}, and no reachable replica {where}"
+    text = f"a replica had acknowledged {left} to {failed.key}, and no reachable replica {where}"
+    return Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text)
 
 
-def abandons_too_much(frozen: Frozen, candidates: Sequence[Candidate], option: Option) -> str:
+def abandons_too_much(frozen: Frozen, candidates: Sequence[Candidate], option: Option) -> Cause | None:
     """Without a lossless guarantee a failover may lose the last commits, but not a reachable backlog."""
     abandoned = option.abandoned
     if isinstance(abandoned, LogPrefix):
@@ -74,16 +76,17 @@ def abandons_too_much(frozen: Frozen, candidates: Sequence[Candidate], option: O
     holders = [one for one in candidates if one.holds & abandoned]
     may_be_lossless = was_never_seen(frozen.failed) and any(acknowledges(one.instance) for one in holders)
     if not lossless_settings(frozen.failed) or (is_slight and not may_be_lossless):
-        return ""
-    return "; ".join(_cannot_hand_over(one, option) for one in holders)
+        return None
+    text = "; ".join(_cannot_hand_over(one, option) for one in holders)
+    return Cause(RefusalCode.BACKLOG_UNAVAILABLE, text) if holders else None
 
 
-def may_still_acknowledge(frozen: Frozen, candidates: Sequence[Candidate], option: Option) -> str:
+def may_still_acknowledge(frozen: Frozen, candidates: Sequence[Candidate], option: Option) -> Cause | None:
     """Rule 3: with wait count k, fewer than k replicas may have acknowledged what the candidate lacks."""
     if was_never_seen(frozen.failed):
         return _unknown_to_acknowledge(frozen)
     if not has_lossless_settings(frozen.failed):
-        return ""
+        return None
     failed = _with_latest_departures(frozen)
     clients = clients_of(failed, (*frozen.reachable, *frozen.unreachable))
     uncovered = [one for one in failed.departures if not includes(option.has, one.bound)]
@@ -99,7 +102,7 @@ def may_still_acknowledge(frozen: Frozen, candidates: Sequence[Candidate], optio
     }
     wait_count = max(1, failed.semi_sync_master_wait_count)
     if len({*unstopped, *doubts}) + clients.unknown < wait_count:
-        return ""
+        return None
     reasons = list(doubts.values())
     if unstopped:
         names = ", ".join(map(str, unstopped))
@@ -109,7 +112,8 @@ def may_still_acknowledge(frozen: Frozen, candidates: Sequence[Candidate], optio
         reasons.append(
             f"the master reported {count} semi-sync replicas, {clients.unknown} of them not discovered"
         )
-    return f"{'; '.join(reasons)} (lossless semi-sync, wait count {wait_count})"
+    text = f"{'; '.join(reasons)} (lossless semi-sync, wait count {wait_count})"
+    return Cause(RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, text, tuple(unstopped))
 
 
 _DEPARTED = {
@@ -184,12 +188,13 @@ def way_to_a_candidate(frozen: Frozen, policy: PromotionPolicy) -> str:
     )
 
 
-def _unknown_to_acknowledge(frozen: Frozen) -> str:
+def _unknown_to_acknowledge(frozen: Frozen) -> Cause | None:
     """For a master whose settings are unknown: it may have been lossless if its replicas use semi-sync."""
     unstopped = [str(replica.key) for replica in frozen.unreachable if not replica.is_downtimed]
     if not unstopped or not any(map(acknowledges, (*frozen.reachable, *frozen.unreachable))):
-        return ""
-    return (
+        return None
+    return Cause(
+        RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES,
         f"{frozen.failed.key} was already down at the first poll and may have used lossless semi-sync, and "
-        f"{', '.join(unstopped)} may hold transactions that no reachable replica has: start them"
+        f"{', '.join(unstopped)} may hold transactions that no reachable replica has: start them",
     )

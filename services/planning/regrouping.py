@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from services.planning.candidates import PromotionPolicy, Stall, assess
+from services.planning.candidates import Stall, assess
+from services.planning.eligibility import PromotionPolicy
 from services.planning.move_checks import RefusedError
 from services.planning.ranking import rank
 from services.topology.instance import Instance

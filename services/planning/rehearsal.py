@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from services.planning.candidates import PromotionPolicy
 from services.planning.caveats import caveats
+from services.planning.eligibility import PromotionPolicy, for_co_master
 from services.planning.frozen import Frozen, indirect_replicas
 from services.planning.loss import Loss, loss_of
 from services.planning.master_recovery import plan_drain, plan_freeze, plan_promotion
@@ -35,15 +35,17 @@ def rehearse(
     replicas: Sequence[Instance],
     policy: PromotionPolicy,
     cluster: Sequence[Instance] = (),
+    *,
+    side_replicas: Sequence[Instance] = (),
 ) -> Rehearsal:
     """The plan or the refusal on what is known now, with each replica ranked and the reasons."""
-    seen = caught_up(master, replicas)
+    seen, policy = caught_up(master, replicas), for_co_master(master, replicas, policy)
     frozen = Frozen(
         cluster_id=cluster_id,
         failed=master,
         reachable=tuple(one for one in seen if one.is_last_check_valid),
         unreachable=tuple(one for one in seen if not one.is_last_check_valid),
-        below=indirect_replicas(master, cluster),
+        below=(*indirect_replicas(master, cluster), *side_replicas),
     )
     steps = plan_freeze(cluster_id, master, seen).steps
     drain = plan_drain(frozen, policy, first_step=len(steps) + 1)

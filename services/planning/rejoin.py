@@ -7,12 +7,15 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from services.planning.compatibility import why_not_replicate
+from services.planning.compatibility import (
+    uses_gtid,
+    why_not_follow,
+)
 from services.planning.control_subject import step
-from services.planning.move_checks import RefusedError, Servers, uses_gtid
+from services.planning.move_checks import RefusedError, Servers
 from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.plan import StepKind
-from services.topology.gtid import GtidSet, GtidSyntaxError
+from services.topology.gtid import GtidSyntaxError
 from services.topology.gtid_text import parse_gtids
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
@@ -80,7 +83,7 @@ def _model(old: Instance, new: Instance, servers: Servers, *, queries_account: b
 def _check(old: Instance, new: Instance, servers: Servers, had: str) -> None:
     if old.is_replica and old.receiver_state is not ThreadState.STOPPED:
         raise RefusedError(f"{old.key} replicates from {old.master_key}")
-    if new.read_only or new.is_replica:
+    if new.read_only or (new.is_replica and not new.is_co_master):
         raise RefusedError(f"{new.key} is not a master that takes writes")
     reason = why_not_comparable(old, new)
     if reason:
@@ -93,9 +96,5 @@ def _check(old: Instance, new: Instance, servers: Servers, had: str) -> None:
     reason = forgotten(before, ours, theirs)
     if reason:
         raise RefusedError(f"{old.key}: {reason}; clone it from {new.key}, or tell it by its GTID settings")
-    reason = why_not_replicate(old, new, servers.policy)
-    if reason:
-        raise RefusedError(f"{old.key} cannot replicate from {new.key}. Reason: {reason}")
-    purged = GtidSet.parse(new.gtid_purged) - GtidSet.parse(old.executed_gtid_set)
-    if purged:
-        raise RefusedError(f"{new.key} has purged what {old.key} needs: {purged}; clone {old.key} from it")
+    if reason := why_not_follow(old, new, servers.policy):
+        raise RefusedError(f"{reason}; fix that, or clone {old.key} from {new.key}")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from services.planning.control import CONTROLS, plan_control
@@ -11,11 +11,19 @@ from services.planning.move_checks import Servers
 from services.planning.moves import MOVES, MoveRequest, plan_move
 from services.planning.operation import PLAN_CHANGED, OperationPlan, OperationRefusal
 from services.planning.rejoin import REJOIN, plan_rejoin
+from services.planning.review import reviewed
 from services.planning.takeover import TakeoverPolicy, plan_takeover
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
 
-__all__ = ["FORCED_TAKEOVERS", "TAKEOVERS", "OperationPolicy", "OperationRequest", "plan_operation"]
+__all__ = [
+    "FORCED_TAKEOVERS",
+    "OPERATION_NAMES",
+    "TAKEOVERS",
+    "OperationPolicy",
+    "OperationRequest",
+    "plan_operation",
+]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,6 +54,9 @@ class OperationPolicy:
     takeover: TakeoverPolicy = field(default_factory=TakeoverPolicy)
     control: ControlPolicy = field(default_factory=ControlPolicy)
 
+    def servers(self, instances: Iterable[Instance]) -> Servers:
+        return Servers(instances, self.takeover.replication, self.takeover.promotion.ignores)
+
 
 Planner = Callable[
     [OperationRequest, Instance, tuple[Instance, ...], OperationPolicy], OperationPlan | OperationRefusal
@@ -55,6 +66,10 @@ Planner = Callable[
 def _takeover(
     request: OperationRequest, master: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
 ) -> OperationPlan | OperationRefusal:
+    if master.key in policy.control.deposed:
+        return OperationRefusal(
+            f"{master.key} is a deposed master: a takeover would create a second writable server"
+        )
     return plan_takeover(
         master, instances, policy.takeover, request.other, name=request.name, argument=request.argument
     )
@@ -78,7 +93,7 @@ def _move(
     request: OperationRequest, _instance: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
 ) -> OperationPlan | OperationRefusal:
     move = MoveRequest(request.name, request.key, request.other, request.argument)
-    return plan_move(move, instances, policy.takeover.replication, policy.takeover.ignores)
+    return plan_move(move, instances, policy.takeover.replication, policy.takeover.promotion.ignores)
 
 
 def _rejoin(
@@ -104,6 +119,7 @@ _PLANNERS: Mapping[str, Planner] = {
     **dict.fromkeys(MOVES, _move),
     REJOIN: _rejoin,
 }
+OPERATION_NAMES = frozenset(_PLANNERS)
 
 
 def plan_operation(
@@ -115,6 +131,10 @@ def plan_operation(
         return OperationRefusal(f"Cannot read instance: {request.key}")
     planner = _PLANNERS[request.name]
     plan = planner(request, instance, instances, policy)
+    if isinstance(plan, OperationPlan):
+        plan = reviewed(
+            plan, instances, policy.control.deposed, may_block=planner is _control or request.force
+        )
     if not isinstance(plan, OperationPlan):
         return plan
     if request.plan and plan.id != request.plan:

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from services.planning.control_replication import semi_sync_replica_off, semi_sync_replica_on
 from services.planning.control_subject import Subject, step
+from services.planning.eligibility import rule_order
 from services.planning.move_checks import Servers
 from services.planning.operation import OperationPlan
 from services.planning.orphans import NO_ROUNDS, Rounds
@@ -19,8 +20,6 @@ from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 
 __all__ = ["plan_semi_sync"]
-
-_RULES = ("must", "prefer", "neutral", "prefer_not", "must_not")
 
 
 def plan_semi_sync(
@@ -56,8 +55,7 @@ def plan_semi_sync(
 
 
 def _preference(replica: Instance) -> tuple[object, ...]:
-    rule = replica.promotion_rule
-    return -replica.semi_sync_priority, _RULES.index(rule) if rule in _RULES else 2, replica.key
+    return -replica.semi_sync_priority, rule_order(replica), replica.key
 
 
 def _in_stages(

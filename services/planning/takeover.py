@@ -1,51 +1,43 @@
-"""Plans for a planned takeover: the master lives, and another server takes its place.
+"""Plans a takeover: a replica takes the place of a master that is up.
 
-All that can be checked or prepared is done while the master takes writes, ``CHECK_TAKEOVER`` last. What is
-left for the moment in which no server does is one step, ``SWITCH``: close the old master, wait until the new
-one has executed the same, open it. Everything before can be put back; everything after can be repeated.
+All that can be checked or prepared is done while the master takes writes. The write pause is one step,
+``SWITCH``: set the old master read-only, wait for the new one to catch up, make it writable. Other steps of
+its stage run within the pause. Everything before it can be rolled back; everything after can be repeated.
 
-A forced takeover leaves replicas behind that could not follow, and ends sessions that hold up the closing.
+A forced takeover leaves behind replicas that cannot follow, and kills connections that block the switch.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from itertools import count
 
-from services.planning.compatibility import (
-    ReplicationPolicy,
-    why_not_replicate,
-    why_not_replicate_by_gtid,
-)
+from services.planning.acknowledgements import first_shortage, is_acknowledging
+from services.planning.candidates import assess
+from services.planning.compatibility import ReplicationPolicy, why_not_follow
+from services.planning.control_replication import threads_to_keep
+from services.planning.control_subject import step
+from services.planning.eligibility import PromotionPolicy, replicates_by_gtid
 from services.planning.operation import OperationPlan, OperationRefusal
-from services.planning.plan import SemiSync, Step, StepKind
+from services.planning.plan import SemiSync, Step, StepKind, StepList
+from services.planning.ranking import rank
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.semi_sync_names import NEW_NAMES
-from services.topology.versions import Version
 
 __all__ = ["ACCEPT_LOSS", "END_TRANSACTIONS", "TakeoverPolicy", "plan_takeover"]
 
 END_TRANSACTIONS = "end-transactions"
-"""As the argument of a request and of CHECK_TAKEOVER: end sessions that hold up the closing."""
+"""As the argument of a request and of CHECK_TAKEOVER: kill connections that block the switch."""
 ACCEPT_LOSS = "accept-loss"
-"""A parameter of forced takeovers: what a dead master's recovery would be refused for may be lost."""
-
-_RULES = ("must", "prefer", "neutral", "prefer_not", "must_not")
-
-
-def _nobody(_key: InstanceKey) -> bool:
-    return False
+"""A parameter of forced takeovers: fail over even if transactions are lost."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TakeoverPolicy:
     """The settings that a takeover depends on."""
 
+    promotion: PromotionPolicy = field(default_factory=PromotionPolicy)
     replication: ReplicationPolicy = field(default_factory=ReplicationPolicy)
-    ignores: Callable[[InstanceKey], bool] = _nobody
-    """Whether ``PromotionIgnoreHostnameFilters`` has a server."""
     queries_account: bool = True
     """There is a ``ReplicationCredentialsQuery``."""
     may_choose: bool = False
@@ -62,131 +54,50 @@ def plan_takeover(
     name: str = "graceful-master-takeover",
     argument: str = "",
 ) -> OperationPlan | OperationRefusal:
-    """Have a direct replica of ``master`` take its place, or say why that cannot be done.
+    """For the best direct replica of ``master`` with which it is possible, or the reason against the best.
 
-    ``instances`` are all servers of the cluster, polled just now. ``argument`` is "" or END_TRANSACTIONS.
+    ``instances`` are the cluster's servers and side replicas. ``argument`` is "" or END_TRANSACTIONS.
     """
     replicas = [one for one in instances if one.master_key == master.key and one.key != master.key]
-    chosen = _chosen(master, replicas, policy, designated)
-    if isinstance(chosen, OperationRefusal):
-        return chosen
-    siblings = [one for one in replicas if one.key != chosen.key and not one.is_downtimed]
-    left = {one.key: why for one in siblings if (why := _why_not_sibling(chosen, one, policy))}
-    followers = [one for one in siblings if one.key not in left]
-    reason = _why_not_master(master, chosen, policy)
-    if left and not policy.forced:
-        reason = reason or next(iter(left.values()))
-    reason = reason or _why_writes_would_hang(master, chosen, followers)
-    if reason:
+    members = [one for one in replicas if not _is_side_replica(one, master)]
+    if reason := _why_no_choice(master, members, policy, designated) or _why_not_master(master, policy):
         return OperationRefusal(reason)
-    made = _plan(name, master, chosen, followers, END_TRANSACTIONS if policy.forced else argument)
-    return replace(made, notes=tuple(left.values()))
+    promotion = replace(policy.promotion, is_takeover=True)
+    ranked = rank(master, assess(master, members, promotion), promotion)
+    options = [one for one in ranked if designated in (NO_KEY, one.candidate.key)]
+    refusal = None
+    for chosen in (one.candidate.instance for one in options if not one.bans):
+        made = _plan_for(master, chosen, instances, policy, END_TRANSACTIONS if policy.forced else argument)
+        if isinstance(made, OperationPlan):
+            return replace(made, name=name)
+        refusal = refusal or made
+    bans = "; ".join(f"{one.candidate.key} cannot be promoted: {', '.join(one.bans)}" for one in options)
+    return refusal or OperationRefusal(
+        bans if designated != NO_KEY else f"no replica can take the place of {master.key}: {bans}"
+    )
 
 
-def _chosen(
+def _is_side_replica(replica: Instance, master: Instance) -> bool:
+    return replica.has_several_sources and replica.cluster_name != master.cluster_name
+
+
+def _why_no_choice(
     master: Instance, replicas: Sequence[Instance], policy: TakeoverPolicy, designated: InstanceKey
-) -> Instance | OperationRefusal:
-    if not replicas:
-        return OperationRefusal(f"{master.key} has no replica that could take its place")
+) -> str:
+    keys = [one.key for one in replicas]
+    if not keys:
+        return f"{master.key} has no replica that could take its place"
     if designated != NO_KEY:
-        found = next((one for one in replicas if one.key == designated), None)
-        if found is None:
-            return OperationRefusal(f"{designated} is not a direct replica of {master.key}")
-        reason = _why_not(master, found, policy)
-        return OperationRefusal(f"{designated} {reason}") if reason else found
-    if len(replicas) > 1 and not policy.may_choose:
-        names = ", ".join(str(one.key) for one in replicas)
-        reason = f"{master.key} has {len(replicas)} replicas: name the one to promote ({names})"
-        return OperationRefusal(reason)
-    reasons = {one.key: _why_not(master, one, policy) for one in replicas}
-    fit = [one for one in replicas if not reasons[one.key]]
-    if not fit:
-        said = "; ".join(f"{key} {reason}" for key, reason in reasons.items())
-        return OperationRefusal(f"no replica can take the place of {master.key}: {said}")
-    return min(fit, key=lambda one: _preference(master, one, replicas, policy))
-
-
-def _preference(
-    master: Instance, replica: Instance, replicas: Sequence[Instance], policy: TakeoverPolicy
-) -> tuple[object, ...]:
-    stranded = sum(
-        bool(why_not_replicate(other, replica, policy.replication))
-        for other in replicas
-        if other is not replica and not other.is_downtimed
-    )
-    return (
-        stranded,
-        _RULES.index(replica.promotion_rule) if replica.promotion_rule in _RULES else 2,
-        replica.data_center != master.data_center,
-        replica.physical_environment != master.physical_environment,
-        Version.parse(replica.version).numbers,
-        replica.replication_lag_seconds or 0,
-        replica.key,
-    )
-
-
-def _why_not(master: Instance, replica: Instance, policy: TakeoverPolicy) -> str:
-    """Why this replica cannot take the master's place; "" if it can."""
-    checks = (
-        (replica.promotion_rule == "must_not", "has the promotion rule must_not"),
-        (policy.ignores(replica.key), "matches PromotionIgnoreHostnameFilters"),
-        (replica.is_downtimed, "is downtimed"),
-        (not replica.is_last_check_valid, f"does not answer: {replica.last_check_error or 'not polled yet'}"),
-        (replica.has_several_sources, "replicates from several sources: those would go on writing to it"),
-        (replica.has_replication_filters, "has replication filters"),
-        (replica.sql_delay_seconds > 0, f"is delayed by {replica.sql_delay_seconds} s"),
-        (not replica.log_bin_enabled, "has no binary log"),
-        (not replica.log_replica_updates_enabled, "does not log what it replicates (log_replica_updates)"),
-        (not replica.read_only, "is writable: make it read-only first"),
-        (replica.receiver_state is not ThreadState.RUNNING, _stopped(replica)),
-        (replica.applier_state is not ThreadState.RUNNING, _stopped(replica)),
-    )
-    reason = next((text for holds, text in checks if holds), "")
-    return reason or _why_lags(replica, policy) or _why_errant(master, replica)
-
-
-def _stopped(replica: Instance) -> str:
-    why = replica.last_io_error or replica.last_sql_error
-    return f"does not replicate: {why}" if why else "does not replicate: start its replication first"
-
-
-def _why_lags(replica: Instance, policy: TakeoverPolicy) -> str:
-    lag, most = replica.replication_lag_seconds, policy.replication.reasonable_maintenance_lag_seconds
-    if lag is None:
-        return "does not tell its replication lag"
-    return (
-        f"lags by {lag} s, more than ReasonableMaintenanceReplicationLagSeconds ({most} s)"
-        if lag > most
-        else ""
-    )
-
-
-def _why_errant(master: Instance, replica: Instance) -> str:
-    if replica.gtid_errant:
-        return (
-            f"has transactions of its own, which all others would get: {replica.gtid_errant} "
-            "(gtid-errant-inject-empty, or rebuild it)"
-        )
-    if _by_gtid(replica) and not master.is_mariadb and master.is_replica:
-        return why_not_replicate_by_gtid(master, replica)
+        return "" if designated in keys else f"{designated} is not a direct replica of {master.key}"
+    if len(keys) > 1 and not policy.may_choose:
+        return f"{master.key} has {len(keys)} replicas: name the one to promote ({', '.join(map(str, keys))})"
     return ""
 
 
-def _by_gtid(replica: Instance) -> bool:
-    return replica.using_mariadb_gtid or (replica.using_oracle_gtid and replica.gtid_mode == "ON")
-
-
-def _why_not_master(master: Instance, chosen: Instance, policy: TakeoverPolicy) -> str:
+def _why_not_master(master: Instance, policy: TakeoverPolicy) -> str:
     if not master.is_last_check_valid:
         return f"{master.key} does not answer: a dead master is replaced by recover"
-    if master.read_only:
-        return f"{master.key} is read-only: it is not taking writes that could be handed over"
-    if master.is_replica and master.master_key != chosen.key:
-        return (
-            f"{master.key} replicates from {master.master_key}: of co-masters, only the other one can take "
-            "over"
-        )
-    if master.is_mariadb and not policy.queries_account:
+    if master.is_mariadb and not master.is_replica and not policy.queries_account:
         return (
             f"{master.key} could not replicate from its successor, because MariaDB keeps the account for "
             "that in no table: set ReplicationCredentialsQuery"
@@ -194,100 +105,185 @@ def _why_not_master(master: Instance, chosen: Instance, policy: TakeoverPolicy) 
     return ""
 
 
-def _why_not_sibling(chosen: Instance, sibling: Instance, policy: TakeoverPolicy) -> str:
-    reason = why_not_replicate(sibling, chosen, policy.replication)
-    if not reason and not sibling.is_last_check_valid:
-        reason = f"it does not answer: {sibling.last_check_error}"
-    if not reason:
-        return ""
-    return (
-        f"{sibling.key} could not follow {chosen.key}: {reason}; downtime it to leave it behind "
-        f"(`orchestray -c begin-downtime -i {sibling.key} -R REASON`)"
+def _plan_for(
+    master: Instance, chosen: Instance, instances: Sequence[Instance], policy: TakeoverPolicy, argument: str
+) -> OperationPlan | OperationRefusal:
+    siblings = [
+        one for one in instances if one.master_key == master.key and one.key not in (master.key, chosen.key)
+    ]
+    left = {}
+    for one in siblings:
+        if why := "" if one.is_downtimed else _why_not_sibling(one, chosen, policy):
+            if not policy.forced and not _is_side_replica(one, master):
+                return OperationRefusal(
+                    f"{one.key} could not follow {chosen.key}: {why}; downtime it to leave it behind "
+                    f"(`orchestray -c begin-downtime -i {one.key} -r takeover`)"
+                )
+            left[one.key] = f"it stays a replica of {master.key}: {why}"
+    if why := why_not_follow(master, chosen, policy.replication) if not master.is_replica else "":
+        left[master.key] = f"it stays read-only and does not become a replica: {why}"
+    followers = [one for one in siblings if not one.is_downtimed and one.key not in left]
+    steps = _Takeover(master, chosen, followers, instances, old_follows=master.key not in left).steps(
+        argument
+    )
+    if shortage := first_shortage(steps, instances):
+        return OperationRefusal("; ".join((str(shortage), *(f"{key}: {why}" for key, why in left.items()))))
+    downtimed = (
+        f"{one.key} is downtimed, and stays a replica of {master.key}" for one in siblings if one.is_downtimed
+    )
+    unchecked = [f"without GTID it is unknown whether {chosen.key} has transactions of its own"]
+    return OperationPlan(
+        name="",
+        subject=master.key,
+        successor=chosen.key,
+        steps=steps,
+        left_out=tuple(left.items()),
+        notes=(
+            *(f"{key}: {why}" for key, why in left.items()),
+            *downtimed,
+            *([] if replicates_by_gtid(chosen) else unchecked),
+        ),
     )
 
 
-def _needed(master: Instance, chosen: Instance, siblings: Sequence[Instance]) -> list[Instance]:
-    """Those whose acknowledgements the master awaits until the switch, beside those of the new one."""
-    if not master.semi_sync_master_enabled:
-        return []
-    able = [one for one in siblings if one.semi_sync_replica_enabled and _by_gtid(one) and _by_gtid(chosen)]
-    return able[: max(0, master.semi_sync_master_wait_count - 1)]
+def _why_not_sibling(sibling: Instance, chosen: Instance, policy: TakeoverPolicy) -> str:
+    if not sibling.is_last_check_valid:
+        return f"it does not answer: {sibling.last_check_error}"
+    if not _moves_by_gtid(sibling, chosen) and (not sibling.replication_running or sibling.sql_delay_seconds):
+        return "it is stopped or delayed, and without GTID both must reach the same position"
+    return why_not_follow(sibling, chosen, policy.replication)
 
 
-def _why_writes_would_hang(master: Instance, chosen: Instance, siblings: Sequence[Instance]) -> str:
-    """Without GTID replicas can be moved only before the switch, while the master still waits for them."""
-    wanted = master.semi_sync_master_wait_count - 1
-    acknowledging = sum(one.semi_sync_replica_enabled for one in siblings)
-    if not master.semi_sync_master_enabled or not len(_needed(master, chosen, siblings)) < wanted:
-        return ""
-    if acknowledging < wanted:  # it hangs already, or never waits
-        return ""
-    return (
-        f"{master.key} waits for {wanted + 1} acknowledgements, and without GTID its other replicas have to "
-        f"leave it before writes stop: set {NEW_NAMES.wait_count} to 1 there until the takeover is done"
-    )
+def _moves_by_gtid(sibling: Instance, chosen: Instance) -> bool:
+    return replicates_by_gtid(sibling) and replicates_by_gtid(chosen)
 
 
-def _plan(
-    name: str, master: Instance, chosen: Instance, siblings: Sequence[Instance], argument: str
-) -> OperationPlan:
-    numbers, stages, made = count(1), count(1), list[Step]()
+class _Takeover:
+    """Orders the steps so that each master has its acknowledging replicas while it is writable."""
 
-    def add(stage: int, kind: StepKind, instance: InstanceKey, what: str, **more: object) -> None:
-        made.append(
-            Step(number=next(numbers), stage=stage, kind=kind, instance=instance, what=what, **more)  # type: ignore[arg-type]
+    def __init__(
+        self,
+        old: Instance,
+        new: Instance,
+        followers: Sequence[Instance],
+        cluster: Sequence[Instance],
+        *,
+        old_follows: bool,
+    ) -> None:
+        self._old, self._new, self._followers, self._cluster = old, new, followers, cluster
+        self._needs_channel = old_follows and not old.is_replica
+        self._awaited = max(1, old.semi_sync_master_wait_count) if old.semi_sync_master_enabled else 0
+        self._by_position = not replicates_by_gtid(new)
+
+    def steps(self, argument: str) -> tuple[Step, ...]:
+        old, new, made = self._old, self._new, StepList()
+        before, during, after = self._schedule()
+        check = self._of_both(
+            StepKind.CHECK_TAKEOVER,
+            f"catch up with {old.key}, and wait for long writes there",
+            argument=argument,
+        )
+        made.add_stage([check])  # also first, so that no replica is moved below a lagging candidate
+        for one in self._co_master_steps():
+            made.add_stage([one])
+        for one in before:
+            if one.kind is StepKind.MOVE_BELOW:  # which stops the SQL thread of the candidate too
+                made.add_stage([one])
+        made.add_stage([one for one in before if one.kind is not StepKind.MOVE_BELOW])
+        made.add_stage([check])
+        switch = self._of_both(
+            StepKind.SWITCH,
+            f"set {old.key} read-only, wait for {new.key} to catch up, make it writable",
+            semi_sync=SemiSync.of(old) if self._awaited else None,
+            undo="" if old.read_only else f"make {old.key} writable again",
+        )
+        made.add_stage([switch, *during])
+        for stage in self._clean_up(after):
+            made.add_stage([replace(one, required=False, undo="") for one in stage])
+        made.add_stage([step(new, StepKind.VERIFY, "check that it is writable")])
+        return tuple(made.made)
+
+    def _schedule(self) -> tuple[list[Step], list[Step], list[Step]]:
+        """The servers that are pointed to the new master before, during and after the switch."""
+        old, staying = self._old, self._staying()
+        early = [one for one in self._followers if one not in staying]
+        before, during, after = [self._move(one) for one in early], list[Step](), list[Step]()
+        short = self._awaited - sum(map(self._will_acknowledge, early))
+        short -= sum(is_acknowledging(one) for one in self._cluster if one.master_key == self._new.key)
+        short -= bool(self._co_master_steps())
+        if self._needs_channel:
+            # Following early proves that it works before writes stop. On MariaDB, privileged clients can
+            # write despite read_only, so its final position is compared first.
+            is_early = self._by_position or not old.is_mariadb
+            (before if is_early else during if short > 0 else after).append(self._follow())
+            short -= old.semi_sync_available
+        for one in staying:
+            (during if short > 0 or not _moves_by_gtid(one, self._new) else after).append(self._move(one))
+            short -= 1
+        return before, during, after
+
+    def _staying(self) -> list[Instance]:
+        """The followers that the old master needs until the switch. Without GTID, one at most."""
+        able = [one for one in self._followers if is_acknowledging(one)]
+        direct = sum(is_acknowledging(one) for one in self._cluster if one.master_key == self._old.key)
+        by_gtid = sorted((one for one in able if _moves_by_gtid(one, self._new)), key=threads_to_keep)
+        by_position = [one for one in able if not _moves_by_gtid(one, self._new)]
+        return [*by_gtid, *by_position[:1]][: max(0, self._awaited - (direct - len(able)))]
+
+    def _will_acknowledge(self, follower: Instance) -> bool:
+        is_certain = follower.receiver_state is ThreadState.RUNNING and not _is_side_replica(
+            follower, self._old
+        )
+        return is_certain and follower.semi_sync_replica_enabled
+
+    def _co_master_steps(self) -> list[Step]:
+        """A co-master already replicates from its successor, but perhaps without semi-sync."""
+        old = self._old
+        is_able = old.semi_sync_available and old.receiver_state is ThreadState.RUNNING
+        if not self._awaited or not is_able or old.semi_sync_replica_status:
+            return []
+        what = f"enable replica-side semi-sync, to acknowledge for {self._new.key}"
+        return [
+            step(old, StepKind.SEMI_SYNC_REPLICA, what, argument="1", undo="disable it again"),
+            step(old, StepKind.RESTART_RECEIVER, "restart its IO thread"),
+        ]
+
+    def _clean_up(self, after: Sequence[Step]) -> list[list[Step]]:
+        old, new = self._old, self._new
+        moves = [one for one in after if one.kind is not StepKind.FOLLOW]
+        follow = [one for one in after if one.kind is StepKind.FOLLOW]
+        off = step(old, StepKind.SEMI_SYNC_SOURCE_OFF, "disable source-side semi-sync")
+        forget = (
+            [] if old.is_replica else [step(new, StepKind.FORGET_SOURCE, f"forget {old.key} as its source")]
+        )
+        if follow:
+            return [[*moves, off], follow, forget]
+        # Together: the thread for acknowledgements sleeps for a second unless a replica disconnects.
+        return [[*moves, off, *forget]]
+
+    def _of_both(self, kind: StepKind, what: str, **more: object) -> Step:
+        return step(self._new, kind, what, source=self._old.key, by_position=self._by_position, **more)
+
+    def _move(self, follower: Instance) -> Step:
+        return step(
+            follower,
+            StepKind.MOVE if _moves_by_gtid(follower, self._new) else StepKind.MOVE_BELOW,
+            f"replicate from {self._new.key}",
+            source=self._new.key,
+            source_name=self._new.unresolved_hostname,
+            threads=threads_to_keep(follower),
+            required=not _is_side_replica(follower, self._old),
+            undo=f"replicate from {self._old.key} again",
         )
 
-    semi_sync, by_position = _semi_sync(master), not _by_gtid(chosen)
-    source = {"source": chosen.key, "source_name": chosen.unresolved_hostname}
-    follow = {"semi_sync_replica": semi_sync is not None, "by_position": by_position, **source}
-    needed = _needed(master, chosen, siblings)
-    stage = next(stages)
-    for sibling in siblings:
-        if by_position or not _by_gtid(sibling):
-            # Both stop for a moment: so one after another, and before the new master is one.
-            add(stage, StepKind.MOVE_BELOW, sibling.key, f"replicate from {chosen.key}", **source)
-            stage = next(stages)
-        elif sibling not in needed:
-            add(stage, StepKind.MOVE, sibling.key, f"replicate from {chosen.key}", **source)
-    # Both replicate from each other until the switch: so it is known to work before writes stop, and the new
-    # master has an acknowledging replica from the first moment. MariaDB could not do that by GTID.
-    follows_before = by_position or not master.is_mariadb
-    if follows_before and not master.is_replica:
-        what = f"replicate from {chosen.key}, with the account that this one uses"
-        add(stage, StepKind.FOLLOW, master.key, what, undo=f"forget {chosen.key} as its source", **follow)
-    what = f"see that it has what {master.key} has, and that no client holds up the closing of {master.key}"
-    both = {"source": master.key, "by_position": by_position}
-    add(next(stages), StepKind.CHECK_TAKEOVER, chosen.key, what, argument=argument, **both)
-    what = f"close {master.key}, wait until all that it has is executed here, open this one"
-    undo = f"open {master.key} again"
-    add(next(stages), StepKind.SWITCH, chosen.key, what, semi_sync=semi_sync, undo=undo, **both)
-    off = StepKind.SEMI_SYNC_SOURCE_OFF, master.key, "wait for no acknowledgements any more"
-    stage = next(stages)
-    for sibling in needed:
-        what = f"replicate from {chosen.key}; until now the old master needed it"
-        add(stage, StepKind.MOVE, sibling.key, what, required=False, **source)
-    if not follows_before and not master.is_replica:
-        add(stage, *off, required=False)
-        what = f"replicate from {chosen.key}, with the account that this one used"
-        add(next(stages), StepKind.FOLLOW, master.key, what, required=False, **follow)
-        stage = next(stages)
-    if follows_before or master.is_replica:
-        # Together with the next step: MySQL's thread for acknowledgements, which has to end, sleeps for a
-        # second if no replica sends something or disconnects.
-        add(stage, *off, required=False)
-    if not master.is_replica:  # else they are co-masters, and stay so
-        add(stage, StepKind.FORGET_SOURCE, chosen.key, f"forget {master.key} as its source", required=False)
-    add(next(stages), StepKind.VERIFY, chosen.key, "see that it is writable")
-    return OperationPlan(name=name, subject=master.key, successor=chosen.key, steps=tuple(made))
-
-
-def _semi_sync(master: Instance) -> SemiSync | None:
-    if not master.semi_sync_master_enabled:
-        return None
-    return SemiSync(
-        wait_point=master.semi_sync_master_wait_point,
-        wait_count=master.semi_sync_master_wait_count,
-        timeout_ms=master.semi_sync_master_timeout_ms,
-        wait_no_replica=master.semi_sync_master_wait_no_replica,
-    )
+    def _follow(self) -> Step:
+        return step(
+            self._old,
+            StepKind.FOLLOW,
+            f"replicate from {self._new.key}, with a copy of its channel",
+            source=self._new.key,
+            source_name=self._new.unresolved_hostname,
+            by_position=self._by_position,
+            semi_sync_replica=bool(self._awaited) and self._old.semi_sync_available,
+            undo=f"forget {self._new.key} as its source",
+        )

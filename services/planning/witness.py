@@ -14,13 +14,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from services.planning.eligibility import rule_order
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.merging import LOSSLESS_TIMEOUT_MS
 
 __all__ = ["Witness", "choose_witnesses"]
-
-_RULES = ("must", "prefer", "neutral", "prefer_not", "must_not")
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,5 +68,4 @@ def _needs_connected_replicas(master: Instance) -> bool:
 
 def _lateness(replica: Instance) -> tuple[int, InstanceKey]:
     """How late it would be promoted."""
-    rule = replica.promotion_rule
-    return _RULES.index(rule) if rule in _RULES else _RULES.index("neutral"), replica.key
+    return rule_order(replica), replica.key

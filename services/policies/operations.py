@@ -2,26 +2,25 @@
 
 from __future__ import annotations
 
-from functools import partial
-
-from services.config import Settings, endpoint_matches
+from services.config import EffectiveSettings
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.control_subject import ControlPolicy
 from services.planning.request import FORCED_TAKEOVERS, OperationPolicy
 from services.planning.takeover import TakeoverPolicy
+from services.policies.recovery import promotion_policy
 from services.topology.keys import InstanceKey
 
 __all__ = ["operation_policy", "replication_policy"]
 
 
 def operation_policy(
-    settings: Settings, name: str, deposed: frozenset[InstanceKey] = frozenset()
+    settings: EffectiveSettings, name: str, deposed: frozenset[InstanceKey] = frozenset()
 ) -> OperationPolicy:
     """``name`` is the operation's: some choose a server where others want it named. ``deposed`` are the
     former masters that another server has replaced."""
     takeover = TakeoverPolicy(
         replication=replication_policy(settings),
-        ignores=partial(endpoint_matches, settings.PromotionIgnoreHostnameFilters),
+        promotion=promotion_policy(settings),
         queries_account=bool(settings.ReplicationCredentialsQuery),
         may_choose=name.endswith("-auto") or name == "force-master-failover",
         forced=name in FORCED_TAKEOVERS,
@@ -30,7 +29,7 @@ def operation_policy(
     return OperationPolicy(takeover=takeover, control=control)
 
 
-def replication_policy(settings: Settings) -> ReplicationPolicy:
+def replication_policy(settings: EffectiveSettings) -> ReplicationPolicy:
     return ReplicationPolicy(
         verify_filters=settings.VerifyReplicationFilters,
         lower_version_allowed=settings.LowerReplicaVersionAllowed,

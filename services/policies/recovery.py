@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 from functools import partial
 
-from services.config import KEYS, Settings, endpoint_matches
+from services.config import KEYS, EffectiveSettings, endpoint_matches
 from services.execution.environment import Timing
 from services.host import round_trips
-from services.planning.candidates import PromotionPolicy
+from services.planning.eligibility import PromotionPolicy
 from services.publish.hooks import HookKind, HookPolicy
 
 __all__ = ["hook_policy", "promotion_policy", "timing"]
@@ -16,7 +16,7 @@ __all__ = ["hook_policy", "promotion_policy", "timing"]
 _SECRETS = tuple(name for name, entry in KEYS.items() if entry.is_secret)
 
 
-def promotion_policy(settings: Settings) -> PromotionPolicy:
+def promotion_policy(settings: EffectiveSettings) -> PromotionPolicy:
     return PromotionPolicy(
         ignores=partial(endpoint_matches, settings.PromotionIgnoreHostnameFilters),
         prevent_cross_data_center=settings.PreventCrossDataCenterMasterFailover,
@@ -26,12 +26,14 @@ def promotion_policy(settings: Settings) -> PromotionPolicy:
         lag_limit_seconds=60 * settings.FailMasterPromotionOnLagMinutes,
         delay_limit_seconds=settings.ReasonableReplicationLagSeconds,
         lower_version_allowed=settings.LowerReplicaVersionAllowed,
+        must_promote_co_master=settings.CoMasterRecoveryMustPromoteOtherCoMaster,
+        takeover_lag_seconds=settings.ReasonableMaintenanceReplicationLagSeconds,
         apply_promotion=settings.ApplyMySQLPromotionAfterMasterFailover,
         detach_promoted=settings.MasterFailoverDetachReplicaMasterHost,
     )
 
 
-def hook_policy(settings: Settings) -> HookPolicy:
+def hook_policy(settings: EffectiveSettings) -> HookPolicy:
     values = (getattr(settings, name).reveal() for name in _SECRETS)
     return HookPolicy(
         commands={kind: getattr(settings, kind.value) for kind in HookKind},
@@ -46,11 +48,13 @@ def hook_policy(settings: Settings) -> HookPolicy:
     )
 
 
-def timing(settings: Settings) -> Timing:
+def timing(settings: EffectiveSettings) -> Timing:
     return Timing(
         dial=settings.InstanceHeartbeatMilliseconds / 1000,
         switch=Timing().switch + round_trips.allowance(2),
         connect_replica=Timing().connect_replica + round_trips.allowance(2 * round_trips.LOGIN),
+        connect_in_switch=Timing().connect_in_switch + round_trips.allowance(2 * round_trips.LOGIN),
+        catch_up=float(settings.ReasonableMaintenanceReplicationLagSeconds),
         no_progress=float(settings.ReasonableReplicationLagSeconds),
         drain_within=(
             float(settings.InstanceBulkOperationsWaitTimeoutSeconds)

@@ -15,7 +15,6 @@ import os
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
-from functools import partial
 
 import structlog
 
@@ -23,6 +22,7 @@ from services.publish.hook_context import HookContext
 from services.publish.own_limit import own_limit_seconds
 from services.publish.processes import Limits, StopReason, never, run_shell_text
 from services.publish.shell_text import UnsafeValueError, shell_text
+from services.topology.notes import Note, NoteCode
 
 __all__ = ["HookKind", "HookPolicy", "HookRunner", "Report"]
 
@@ -98,20 +98,11 @@ class HookRunner:
     """Belongs to one event loop. ``policy`` is called for each event."""
 
     def __init__(
-        self, policy: Callable[[], HookPolicy], of_cluster: Callable[[str, str], HookPolicy] | None = None
+        self, policy: Callable[[], HookPolicy], background: set[asyncio.Task[str]] | None = None
     ) -> None:
-        """``of_cluster`` takes the name and the alias of a cluster that may have other hooks."""
+        """Runners that share ``background`` share the limit on commands that are not waited for."""
         self._policy = policy
-        self._of_cluster = of_cluster
-        self._asynchronous: set[asyncio.Task[str]] = set()
-
-    def about(self, name: str, alias: str) -> HookRunner:
-        """With the hooks of this cluster."""
-        if self._of_cluster is None:
-            return self
-        runner = HookRunner(partial(self._of_cluster, name, alias))
-        runner._asynchronous = self._asynchronous
-        return runner
+        self._asynchronous = set() if background is None else background
 
     def has(self, kind: HookKind) -> bool:
         """Whether there is a command for this event."""
@@ -143,7 +134,7 @@ class HookRunner:
         commands = [command for command in event.policy.commands.get(kind, ()) if _runnable(command)]
         failures: list[str] = []
         for number, command in enumerate(commands, 1):
-            title = f"{kind.value} {number} of {len(commands)}"
+            title = _Title(f"{kind.value} {number}", len(commands))
             failure = await self._run_one(event, title, command.strip())
             if failure:
                 failures.append(f"{title}: {failure}")
@@ -151,7 +142,7 @@ class HookRunner:
                     break
         return tuple(failures)
 
-    async def _run_one(self, event: _Event, title: str, command: str) -> str:
+    async def _run_one(self, event: _Event, title: _Title, command: str) -> str:
         """The reason if it failed; "" if not, or if it is not waited for."""
         policy, report = event.policy, event.report
         waits = not command.endswith("&")
@@ -181,6 +172,15 @@ def _runnable(command: str) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
+class _Title:
+    name: str
+    commands: int
+
+    def __str__(self) -> str:
+        return f"{self.name} of {self.commands}"
+
+
+@dataclass(frozen=True, slots=True)
 class _Event:
     """What the commands of one event share."""
 
@@ -204,7 +204,7 @@ class _Event:
         }
         return cls(kind, policy, servers, tuple(servers.values()), report, stop_reason)
 
-    async def run(self, title: str, text: str, seconds: float, *, stop_reason: StopReason = never) -> str:
+    async def run(self, title: _Title, text: str, seconds: float, *, stop_reason: StopReason = never) -> str:
         policy = self.policy
         limits = Limits(seconds, policy.output_bytes, stop_reason)
         environment = policy.environment(self.variables)
@@ -212,6 +212,15 @@ class _Event:
         output = policy.masked(ended.output)
         line = f"{title} ended in {ended.seconds:.3f} s: {ended.failure or 'exit code 0'}"
         if ended.failure:
-            _log.warning("hook failed", hook=title, reason=ended.failure, output=output)
-        await self.report(f"{line}; output: {output}" if output else line)
+            _log.warning("hook failed", hook=str(title), reason=ended.failure, output=output)
+        note = Note.of(
+            NoteCode.HOOK_ENDED,
+            f"{line}; output: {output}" if output else line,
+            name=title.name,
+            exit_code=ended.exit_code,
+            seconds=ended.seconds,
+            failure=ended.failure,
+            output=output,
+        )
+        await self.report(note)
         return ended.failure

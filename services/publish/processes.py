@@ -52,6 +52,8 @@ class ScriptResult:
     failure: str
     output: str
     seconds: float
+    exit_code: int | None = None
+    """None if it was not started, or was killed."""
 
 
 class _LimitedOutput:
@@ -132,22 +134,25 @@ async def run_shell_text(
         output = _Output(kept)
         try:
             command = (interpreter, str(script), *arguments)
-            failure = await _run(command, environment, limits, output)
+            failure, code = await _run(command, environment, limits, output)
         finally:
             output.close()
     except asyncio.TimeoutError:
         failure = f"cannot be started: its temporary file was not written within {_WRITE_SECONDS:g} s"
+        code = None
     except OSError as error:
         failure = f"cannot be started: {error.filename or interpreter}: {error.strerror}"
+        code = None
     finally:
         if script is not None:
             script.unlink(missing_ok=True)
-    return ScriptResult(failure=failure, output=kept.text(), seconds=time.monotonic() - began)
+    return ScriptResult(failure=failure, output=kept.text(), seconds=time.monotonic() - began, exit_code=code)
 
 
 async def _run(
     command: Sequence[str], environment: Mapping[str, str], limits: Limits, output: _Output
-) -> str:
+) -> tuple[str, int | None]:
+    """The failure, and the exit code."""
     # A child inherits the blocked signals, and Ray blocks SIGINT in the thread of an actor's event loop.
     # Unblocking it changes nothing here: Python handles signals in the main thread, whichever thread receives
     # them.
@@ -165,14 +170,14 @@ async def _run(
         reason = await _why_too_long(process, limits)
         if reason:
             await _end_group(process)
-            return f"was ended, because {reason}"
+            return f"was ended, because {reason}", None
         code = await process.wait()
     except asyncio.CancelledError:
         await _kill_group(process)
         raise
     if code < 0:
-        return f"was ended by signal {-code}"
-    return f"exit code {code}" if code else ""
+        return f"was ended by signal {-code}", None
+    return f"exit code {code}" if code else "", code
 
 
 async def _why_too_long(process: asyncio.subprocess.Process, limits: Limits) -> str:

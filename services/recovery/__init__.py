@@ -1,6 +1,5 @@
-"""Decides when a failure is recovered, and leads the recovery.
+"""Decides when a failure is recovered, and supplies failovers and repairs to ``services.lifecycle``.
 
-``coordinator`` is the entrance, ``cluster_states`` has what is being done about each cluster. Which server is
-promoted is decided in ``services.planning``; how servers are changed is known to ``services.execution``
-alone.
+``coordinator`` is the entry point. ``services.planning`` decides which server is promoted, and only
+``services.execution`` knows how servers are changed.
 """

@@ -14,7 +14,6 @@ from services.analysis.supposed_death import finding_if_dead
 from services.config import Settings, hold_down_milliseconds, settings_for
 from services.lifecycle.reasons import WhyNot, blocked_by, switched_off
 from services.planning.ahead_replicas import seen_ahead
-from services.planning.co_master import for_co_master
 from services.planning.plan import Plan
 from services.planning.rehearsal import Rehearsal, rehearse
 from services.policies.analysis import analysis_policy
@@ -34,17 +33,8 @@ __all__ = [
     "Outlook",
     "Supposed",
     "hindrances",
-    "reasons_against",
     "suppose_death",
 ]
-
-_NOT_ACTED_UPON = "not acted upon: "
-
-
-def reasons_against(finding: ReplicationAnalysis) -> tuple[str, ...]:
-    """Why nothing is done about it."""
-    prefix = _NOT_ACTED_UPON
-    return tuple(one.removeprefix(prefix) for one in finding.reasons if one.startswith(prefix))
 
 
 class Effect(str, Enum):
@@ -120,12 +110,10 @@ def suppose_death(cluster: Cluster, topology: Topology, settings: Settings) -> S
         return Supposed(cluster=cluster, master=None, finding=None, rehearsal=None, lasting=nothing)
     replicas = topology.replicas_of(master.key)
     finding = finding_if_dead(master.key, topology, analysis_policy(settings))
-    policy = promotion_policy(settings)
-    if finding is not None and finding.recovery is RecoveryKind.DEAD_CO_MASTER:
-        must = settings.CoMasterRecoveryMustPromoteOtherCoMaster
-        policy = for_co_master(master, replicas, policy, must=must)
+    policy, members = promotion_policy(settings), topology.instances_of(cluster)
+    side = topology.side_replicas_of(master.key)
     rehearsal = (
-        rehearse(cluster.id, master, replicas, policy, topology.instances_of(cluster)) if replicas else None
+        rehearse(cluster.id, master, replicas, policy, members, side_replicas=side) if replicas else None
     )
     return Supposed(
         cluster=cluster,
@@ -193,7 +181,7 @@ def _lasting(
         text = f"{finding.analysis.value} is reported, not recovered"
         yield Hindrance(Effect.PREVENTS, WhyNot("kind", text))
     else:
-        for reason in () if cluster.is_fragment else reasons_against(finding):
+        for reason in () if cluster.is_fragment else finding.obstacles:
             yield Hindrance(Effect.PREVENTS, WhyNot("evidence", reason))
     yield from _delays(cluster, master, replicas, settings)
     for server in replicas:

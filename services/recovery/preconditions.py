@@ -13,11 +13,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
-from services.config import Settings, cluster_matches, hold_down_milliseconds, settings_for
+from services.config import EffectiveSettings, Settings, cluster_matches, hold_down_milliseconds, settings_for
 from services.lifecycle.cluster_view import ClusterView
 from services.lifecycle.reasons import NOT_READ, WhyNot
 from services.planning.ahead_replicas import seen_ahead
-from services.planning.co_master import for_co_master
 from services.planning.plan import Refusal
 from services.planning.rehearsal import rehearse
 from services.policies.recovery import promotion_policy
@@ -201,9 +200,6 @@ class Preconditions:
         if master is None:
             return ""
         policy = promotion_policy(self._of(view.cluster))
-        if master.is_co_master:
-            must = self._of(view.cluster).CoMasterRecoveryMustPromoteOtherCoMaster
-            policy = for_co_master(master, view.replicas_of(master.key), policy, must=must)
         planned = rehearse(view.cluster.id, master, view.replicas_of(master.key), policy)
         return str(planned.decided) if isinstance(planned.decided, Refusal) else ""
 
@@ -236,7 +232,7 @@ class Preconditions:
             return left
         return None if _polled_since(view, key, due) else 0.0
 
-    def _of(self, cluster: Cluster) -> Settings:
+    def _of(self, cluster: Cluster) -> EffectiveSettings:
         return settings_for(self._settings(), cluster.name, cluster.alias)
 
     def _hold_down_ms(self, view: ClusterView) -> int:

@@ -13,7 +13,7 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from services.config import Settings
+from services.config import Settings, settings_for
 from services.execution.environment import Sessions
 from services.host import round_trips
 from services.lifecycle.cluster_view import ClusterView
@@ -56,24 +56,28 @@ class ReadySessions:
         elif master.key not in self._done:
             self._done.add(master.key)
             self._drop(view.cluster.id)
-            ready = self._opened(view.replicas_of(master.key), mandate)
+            ready = self._opened(view, view.replicas_of(master.key), mandate)
             self._ready[view.cluster.id] = ready
             seconds = _KEPT_SECONDS + round_trips.allowance(round_trips.LOGIN)
             asyncio.get_running_loop().call_later(seconds, self._expire, view.cluster.id, ready)
 
     def take(
-        self, cluster_id: str, replicas: tuple[Instance, ...], mandate: Mandate
+        self, view: ClusterView, replicas: tuple[Instance, ...], mandate: Mandate
     ) -> tuple[Sessions, asyncio.Future[None]]:
         """Sessions on these replicas for a recovery, which closes them; and what to wait for."""
-        ready = self._ready.pop(cluster_id, None)
+        ready = self._ready.pop(view.cluster.id, None)
         if ready is not None and (ready.term, ready.keys) != (mandate.term, _keys(replicas)):
             self._close(ready)
             ready = None
-        ready = ready or self._opened(replicas, mandate)
+        ready = ready or self._opened(view, replicas, mandate)
         return ready.sessions, ready.opening
 
-    def _opened(self, replicas: tuple[Instance, ...], mandate: Mandate) -> _Ready:
-        sessions = Sessions(login(self._settings()), mandate, timing(self._settings()))
+    def _opened(self, view: ClusterView, replicas: tuple[Instance, ...], mandate: Mandate) -> _Ready:
+        sessions = Sessions(
+            login(self._settings()),
+            mandate,
+            timing(settings_for(self._settings(), view.cluster.name, view.cluster.alias)),
+        )
         opening = asyncio.ensure_future(sessions.prepare(replicas))
         return _Ready(sessions, opening, mandate.term, _keys(replicas))
 

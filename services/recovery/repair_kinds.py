@@ -3,21 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
-from services.config import Settings
+from services.config import EffectiveSettings
 from services.lifecycle.cluster_view import ClusterView
 from services.planning.control_subject import ControlPolicy
 from services.planning.move_checks import Servers
 from services.planning.operation import OperationPlan
-from services.planning.orphans import Rounds, plan_for_co_master, plan_for_group_member, plan_for_intermediate
+from services.planning.orphans import (
+    NO_ROUNDS,
+    Rounds,
+    plan_for_co_master,
+    plan_for_group_member,
+    plan_for_intermediate,
+)
 from services.planning.read_only_master import plan_opening
+from services.planning.review import reviewed
 from services.planning.semi_sync_repair import plan_semi_sync
+from services.policies.operations import operation_policy
 from services.topology.keys import InstanceKey
 
-__all__ = ["REPAIRS", "REPAIR_TYPES", "Repair", "replaces_master"]
+__all__ = ["REPAIRS", "REPAIR_TYPES", "Repair", "plan_repair", "replaces_master"]
 
 Planner = Callable[[InstanceKey, Servers, Rounds], OperationPlan]
 
@@ -26,7 +34,7 @@ Planner = Callable[[InstanceKey, Servers, Rounds], OperationPlan]
 class Repair:
     type: str
     """As the store has it, beside ``MASTER_RECOVERY``."""
-    planner: Callable[[Settings, frozenset[InstanceKey]], Planner]
+    planner: Callable[[EffectiveSettings, frozenset[InstanceKey]], Planner]
     """For these settings and deposed masters."""
     moves_replicas: bool = False
     """One that was moved is a success, and the others are lost."""
@@ -38,15 +46,15 @@ class Repair:
     RecoveryPeriodBlockSeconds."""
 
 
-def _always(planner: Planner) -> Callable[[Settings, frozenset[InstanceKey]], Planner]:
+def _always(planner: Planner) -> Callable[[EffectiveSettings, frozenset[InstanceKey]], Planner]:
     return lambda _settings, _deposed: planner
 
 
-def _semi_sync(settings: Settings, _deposed: frozenset[InstanceKey]) -> Planner:
+def _semi_sync(settings: EffectiveSettings, _deposed: frozenset[InstanceKey]) -> Planner:
     return partial(plan_semi_sync, exact=settings.EnforceExactSemiSyncReplicas)
 
 
-def _opening(settings: Settings, deposed: frozenset[InstanceKey]) -> Planner:
+def _opening(settings: EffectiveSettings, deposed: frozenset[InstanceKey]) -> Planner:
     policy = ControlPolicy(use_super_read_only=settings.UseSuperReadOnly, deposed=deposed)
     return lambda master, servers, _before: plan_opening(master, servers, policy)
 
@@ -74,6 +82,27 @@ REPAIRS: Mapping[RecoveryKind, Repair] = {
     RecoveryKind.EXACT_SEMI_SYNC: _SEMI_SYNC,
 }
 REPAIR_TYPES = {repair.type: repair for repair in REPAIRS.values()}
+
+
+def plan_repair(
+    finding: ReplicationAnalysis,
+    settings: EffectiveSettings,
+    deposed: frozenset[InstanceKey],
+    view: ClusterView,
+    before: Rounds = NO_ROUNDS,
+) -> OperationPlan:
+    """The next round."""
+    key, servers = finding.analyzed_instance_key, operation_policy(settings, "").servers(view.instances)
+    plan = REPAIRS[finding.recovery].planner(settings, deposed)(key, servers, before)
+    # A master that waits for its replicas is no worse than a read-only one.
+    checked = reviewed(
+        plan, view.instances, deposed, may_block=finding.recovery is RecoveryKind.SET_WRITEABLE
+    )
+    return (
+        checked
+        if isinstance(checked, OperationPlan)
+        else replace(plan, steps=(), left_out=((key, checked.reason),))
+    )
 
 
 def replaces_master(view: ClusterView, finding: ReplicationAnalysis) -> bool:

@@ -10,8 +10,9 @@ import asyncio
 from collections.abc import Callable, Collection, Sequence
 
 from services.config import Settings
-from services.lifecycle.cluster_locks import ClusterHeldError, ClusterLocks
+from services.lifecycle.cluster_locks import ClusterLocks
 from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.errors import ClusterHeldError
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError
 from services.mysql.server_identity import resolved_name
@@ -30,11 +31,9 @@ _LOOKUP_SECONDS = 1.0
 class StaleDumpThreads:
     """Belongs to the leader's event loop."""
 
-    def __init__(
-        self, settings: Callable[[], Settings], operations: ClusterLocks, event: ReportEvent
-    ) -> None:
+    def __init__(self, settings: Callable[[], Settings], locks: ClusterLocks, event: ReportEvent) -> None:
         self._settings = settings
-        self._operations = operations
+        self._locks = locks
         self._event = event
         self._handled: dict[InstanceKey, float] = {}  # by replica: when it was last seen before the kill
         self._tasks: dict[str, asyncio.Task[None]] = {}
@@ -54,7 +53,7 @@ class StaleDumpThreads:
         others = [one for one in view.replicas_of(master) if one not in absent]
         hosts, other_hosts = await asyncio.gather(_hosts_of(absent), _hosts_of(others))
         try:
-            with self._operations.hold(view.cluster.id, f"the check of the connection of {names}"):
+            with self._locks.hold(view.cluster.id, f"the check of the connection of {names}"):
                 self._handled |= {one.key: one.seen_at for one in absent}
                 session = await ActingSession.open(master, login(self._settings()), mandate)
                 try:

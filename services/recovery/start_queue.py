@@ -16,7 +16,7 @@ from enum import IntEnum
 from itertools import count
 
 from services.analysis import ReplicationAnalysis
-from services.config import Settings, settings_for
+from services.config import EffectiveSettings
 from services.lifecycle.cluster_view import ClusterView
 from services.planning.plan import Plan
 from services.planning.rehearsal import rehearse
@@ -39,12 +39,12 @@ class Urgency(IntEnum):
     """The master works: replicas of a dead server get another source, and the like."""
 
 
-def urgency_of(view: ClusterView, finding: ReplicationAnalysis, settings: Settings) -> Urgency:
+def urgency_of(view: ClusterView, finding: ReplicationAnalysis, settings: EffectiveSettings) -> Urgency:
     """Of a failed master, by what was polled last."""
     failed = view.instance(finding.analyzed_instance_key)
     if failed is None:
         return Urgency.NO_MASTER
-    policy = promotion_policy(settings_for(settings, view.cluster.name, view.cluster.alias))
+    policy = promotion_policy(settings)
     planned = rehearse(view.cluster.id, failed, view.replicas_of(failed.key), policy)
     return Urgency.SAFE_SUCCESSOR if isinstance(planned.decided, Plan) else Urgency.NO_MASTER
 

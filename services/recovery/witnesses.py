@@ -17,6 +17,7 @@ from weakref import WeakValueDictionary
 import structlog
 
 from services.config import Settings
+from services.execution.environment import Timing
 from services.execution.witness_receiver import (
     Found,
     Report,
@@ -30,7 +31,6 @@ from services.mysql.errors import MySQLError
 from services.mysql.session import ActingSession, Mandate, MandateOverError
 from services.planning.witness import Witness
 from services.policies.polling import login
-from services.policies.recovery import timing
 from services.store.errors import StoreError
 from services.store.store import Store
 from services.topology.instance import Instance, ThreadState
@@ -114,7 +114,7 @@ class Witnesses:
     @contextlib.asynccontextmanager
     async def _session(self, key: InstanceKey) -> AsyncIterator[ActingSession]:
         settings, mandate = self._settings(), self._current_mandate()
-        session = await ActingSession.open(key, login(settings), mandate, timeout=timing(settings).statement)
+        session = await ActingSession.open(key, login(settings), mandate, timeout=Timing().statement)
         try:
             yield session
         finally:

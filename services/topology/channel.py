@@ -5,14 +5,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from enum import Enum
+from operator import attrgetter
 
 from services.topology.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.topology.fast_pickle import fast_pickle
 from services.topology.keys import NO_KEY, InstanceKey
 
-__all__ = ["GROUP_CHANNELS", "NO_TLS", "Channel", "ChannelTls", "ThreadState"]
+__all__ = ["GROUP_CHANNELS", "NO_TLS", "Channel", "ChannelTls", "ThreadState", "channel_fields"]
 
 GROUP_CHANNELS = "group_replication_"
 """How the channels of Group Replication begin."""
@@ -82,3 +83,22 @@ class Channel:
     allow_tls: bool = False
     get_source_public_key: bool | None = None
     tls: ChannelTls = NO_TLS
+
+
+_RENAMED = frozenset({"name", "user", "tls", "get_source_public_key", "numbers_anonymous"})
+"""Fields of a channel that an instance has under another name."""
+_SAME = tuple(field.name for field in fields(Channel) if field.name not in _RENAMED)
+_same_of = attrgetter(*_SAME)
+
+
+def channel_fields(channel: Channel) -> dict[str, object]:
+    """The single fields of an `Instance` that shows this channel."""
+    return {
+        "channel_name": channel.name,
+        "replication_user": channel.user,
+        "replication_lag_seconds": channel.seconds_behind_master,
+        "has_replication_credentials": bool(channel.user),
+        "replication_get_source_public_key": channel.get_source_public_key,
+        "replication_tls": channel.tls,
+        **dict(zip(_SAME, _same_of(channel), strict=True)),
+    }

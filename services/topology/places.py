@@ -17,6 +17,7 @@ from services.topology.aliases import ClusterClaim, claims, suggestions
 from services.topology.ancestry import TreePlace, ancestry_of, errant_transactions, is_unread, trees
 from services.topology.cluster import Cluster, ClusterIdentity
 from services.topology.duplicate_names import without_duplicates
+from services.topology.gtid import GtidSet
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.instance_fields import with_fields
 from services.topology.keys import NO_KEY, InstanceKey
@@ -244,7 +245,10 @@ def errant_of(instance: Instance, place: Place, known: Mapping[InstanceKey, Inst
     if place.source is None:
         return ""
     executed = known[place.source].executed_gtid_set
-    return errant_transactions(instance.executed_gtid_set, executed, place.ancestors, place.source_uuid)
+    errant = errant_transactions(instance.executed_gtid_set, executed, place.ancestors, place.source_uuid)
+    if errant and instance.has_several_sources:  # the others may have come from any of its sources
+        return str(GtidSet.parse(errant).only([instance.server_uuid]))
+    return errant
 
 
 def next_change(instance: Instance, policy: TreePolicy, now: float) -> float | None:

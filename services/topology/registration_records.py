@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from services.topology.audit_messages import DowntimeBegun
 from services.topology.keys import InstanceKey
 
 __all__ = [
@@ -44,7 +45,7 @@ class Downtime:
     @property
     def summary(self) -> str:
         """For the audit, when it begins."""
-        return f"owner: {self.owner}, reason: {self.reason}, until {self.ends_at}"
+        return DowntimeBegun(self.owner, self.reason, self.ends_at).encode()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,8 +7,10 @@ from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import Any
 
+from services.topology.channel import channel_fields
 from services.topology.cluster import Cluster
 from services.topology.instance import Instance
+from services.topology.instance_fields import with_fields
 from services.topology.keys import InstanceKey
 
 __all__ = ["Topology", "TopologyChanges"]
@@ -49,7 +51,7 @@ class Topology:
     _index: _Index = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
-        index = _Index({}, {}, {}, {})
+        index = _Index({}, {}, {}, {}, set())
         index.add(self.instances.values(), self.clusters)
         object.__setattr__(self, "_index", index)
 
@@ -73,6 +75,15 @@ class Topology:
         if not key.names_a_server:
             return ()
         return tuple(map(self.instances.__getitem__, self._index.replicas.get(key, ())))
+
+    def side_replicas_of(self, key: InstanceKey) -> tuple[Instance, ...]:
+        """Multi-source replicas shown below another source, with the fields of their channel to ``key``."""
+        return tuple(
+            with_fields(one, channel_fields(channel))
+            for one in map(self.instances.__getitem__, sorted(self._index.multi_source))
+            for channel in one.source_channels
+            if channel.master_key == key != one.master_key
+        )
 
     def instances_of(self, cluster: Cluster) -> tuple[Instance, ...]:
         """The instances of a cluster, sorted by key."""
@@ -107,12 +118,15 @@ class _Index:
     """By source."""
     names: _Keys
     """By other name: the instances that have it."""
+    multi_source: set[InstanceKey]
 
     def add(self, instances: Iterable[Instance], clusters: Iterable[Cluster]) -> None:
         """Complete an index that no snapshot has yet."""
         for instance in instances:
             if instance.master_key.hostname:
                 _put(self.replicas, instance.master_key, instance.key)
+            if len(instance.channels) > 1:
+                self.multi_source.add(instance.key)
             for name in instance.also_known_as:
                 _put(self.names, name, instance.key)
         for cluster in clusters:
@@ -125,6 +139,7 @@ class _Index:
             for key, instance in changes.instances.items()
             if (before := known.get(key)) is None
             or before.master_key != instance.master_key
+            or len(before.channels) != len(instance.channels)
             or before.also_known_as != instance.also_known_as
         ]
         has_other_clusters = bool(changes.clusters or changes.ended or changes.gone)
@@ -135,9 +150,11 @@ class _Index:
             dict(self.cluster_of) if has_other_clusters else self.cluster_of,
             dict(self.replicas),
             dict(self.names),
+            set(self.multi_source),
         )
         for key in (*(one.key for one in linked if one.key in known), *changes.gone):
             before = known[key]
+            index.multi_source.discard(key)
             if before.master_key.hostname:
                 _take(index.replicas, before.master_key, key)
             for name in before.also_known_as:

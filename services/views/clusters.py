@@ -5,32 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from services.analysis import AnalysisCode, RecoveryKind, ReplicationAnalysis
+from services.analysis import RecoveryKind, ReplicationAnalysis
+from services.analysis.severity import Severity
 from services.planning.request import TAKEOVERS
-from services.recovery.outlook import reasons_against
 from services.store.times import shifted
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.records import NOT_MASTER_RECOVERY, OPERATION, Recovery
 from services.topology.tree import Cluster
-from services.views.refusals import refusal_in_words
+from services.views.refusals import in_short
 from services.views.servers import Context, ServerStatus, lag_of
 from services.views.succession import Succession
 from services.views.words import Names, clock, many
 
 __all__ = ["ClusterFacts", "State", "state_of", "worst_lag"]
-
-_DEAD = frozenset(
-    {
-        AnalysisCode.DEAD_MASTER,
-        AnalysisCode.DEAD_MASTER_AND_REPLICAS,
-        AnalysisCode.DEAD_MASTER_AND_SOME_REPLICAS,
-        AnalysisCode.DEAD_MASTER_WITHOUT_REPLICAS,
-        AnalysisCode.DEAD_CO_MASTER,
-        AnalysisCode.DEAD_CO_MASTER_AND_SOME_REPLICAS,
-    }
-)
-
 
 _GATHERING_SECONDS = 5.0
 
@@ -84,7 +72,7 @@ def _states(facts: ClusterFacts) -> Iterator[State]:
         yield State("Degraded", "warn", 3, _with_rest(wrong))
     yield from _recovered(facts)
     if wrong:
-        is_late = facts.succession.is_able and " behind" in wrong[0].sentence
+        is_late = facts.succession.is_able and wrong[0].is_lag
         yield State("Lagging" if is_late else "Degraded", "warn", 5 if is_late else 3, _with_rest(wrong))
 
 
@@ -115,16 +103,17 @@ def _running(facts: ClusterFacts) -> Iterator[State]:
 
 def _without_master(facts: ClusterFacts) -> Iterator[State]:
     finding = facts.finding
-    if finding is None or finding.analysis not in _DEAD or (facts.master and facts.master.is_downtimed):
+    if (
+        finding is None
+        or finding.severity < Severity.CRITICAL
+        or (facts.master and facts.master.is_downtimed)
+    ):
         return
     tried = next((one for one in facts.recoveries if not one.is_running and not one.is_successful), None)
     if tried is not None and tried.analysis_entry.analyzed_instance_key == finding.analyzed_instance_key:
-        errors = [error for error in tried.all_errors if error]
-        why = (
-            f"Nobody was promoted: {refusal_in_words(errors[0], facts.name)}."
-            if errors
-            else "Nobody was promoted."
-        )
+        error = in_short(next(filter(None, tried.all_errors), ""), facts.name)
+        reason = error if facts.succession.is_able else facts.succession.reason
+        why = f"Nobody was promoted: {reason}." if reason else "Nobody was promoted."
         yield State("No master", "down", 0, why, tried.uid)
         return
     dead = facts.statuses.get(finding.analyzed_instance_key)
@@ -133,9 +122,9 @@ def _without_master(facts: ClusterFacts) -> Iterator[State]:
         yield State("Recovering", "run", 1, f"{text} Its recovery begins.".strip())
         return
     text = dead.sentence if dead is not None else f"{facts.name(finding.analyzed_instance_key)} is dead."
-    why = next(iter(reasons_against(finding)), facts.succession.reason)
+    why = next(iter(finding.obstacles), facts.succession.reason)
     if why:
-        text += f" Nobody takes over: {refusal_in_words(why, facts.name)}."
+        text += f" Nobody takes over: {in_short(why, facts.name)}."
     yield State("No master", "down", 0, text)
 
 
@@ -145,7 +134,7 @@ def _is_about_to_begin(facts: ClusterFacts, finding: ReplicationAnalysis) -> boo
         return False
     seen = facts.master.last_seen_timestamp if facts.master is not None else ""
     is_new = bool(seen and facts.about.now) and shifted(seen, _GATHERING_SECONDS) > facts.about.now
-    return is_new or not reasons_against(finding)
+    return is_new or not finding.obstacles
 
 
 def _in_downtime(facts: ClusterFacts) -> Iterator[State]:

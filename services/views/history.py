@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from services.analysis import LIVING_MASTER_PROBLEMS, PROBLEMS
 from services.store.history import HISTORY_PAGE, HistoryFilter, HistoryRow
+from services.topology.audit_messages import DowntimeBegun
 from services.topology.keys import InstanceKey
 from services.topology.records import AuditEntry, FailureDetection, Recovery
 from services.topology.tree import Topology
@@ -32,8 +32,6 @@ _SENTENCES = {
     "enable-recoveries": "Automatic recovery was switched on: {message}",
     "set-cluster-alias": "A cluster has another alias: {message}",
 }
-_DOWNTIME = re.compile(r"owner: (.*?), reason: (.*), until (\S+?)(?:, by .*)?", re.DOTALL)
-"""As `Downtime.summary` has it."""
 _DESCRIPTIONS = {one.code.value: one.description for one in reversed((*PROBLEMS, *LIVING_MASTER_PROBLEMS))}
 
 
@@ -121,10 +119,10 @@ def _entry(row: HistoryRow, topology: Topology, name: Names) -> HistoryEntry:
 def _audited(entry: AuditEntry, name: Names) -> str:
     message = entry.message.strip().removesuffix(".")
     server = name(entry.instance) if entry.instance.names_a_server else ""
-    found = _DOWNTIME.fullmatch(message) if entry.type == "begin-downtime" else None
+    found = DowntimeBegun.decode(message) if entry.type == "begin-downtime" else None
     if found:
-        why = f": {found[2]}" if found[2] else ""
-        return f"{server} is in downtime until {clock(found[3], entry.at)}{why} ({found[1]})."
+        why = f": {found.reason}" if found.reason else ""
+        return f"{server} is in downtime until {clock(found.ends_at, entry.at)}{why} ({found.owner})."
     if entry.type in _SENTENCES:
         return _SENTENCES[entry.type].format(name=server, message=message) + "."
     if entry.type in _NODES:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -11,12 +10,12 @@ from datetime import datetime, timezone
 from services.measuring.poll_minutes import PollMinute
 from services.node.interface import Node
 from services.node.status import ActingNode, NodeIdentity, NodeStatus
+from services.topology.audit_messages import TermBegun
 from services.topology.records import AuditEntry
 from services.views.words import listed, many
 
 __all__ = ["Nodes", "nodes_of", "shown_names", "terms_of"]
 
-_ACTS = re.compile(r"(.+) acts with term (\d+)")
 _MINUTE = 60
 
 
@@ -67,8 +66,8 @@ def terms_of(entries: Iterable[object]) -> tuple[Term, ...]:
     """``entries`` are those of the audit about terms, the newest first."""
     found = []
     for entry in entries:
-        if isinstance(entry, AuditEntry) and (acts := _ACTS.fullmatch(entry.message)):
-            found.append(Term(int(acts[2]), acts[1], entry.at))
+        if isinstance(entry, AuditEntry) and (begun := TermBegun.decode(entry.message)):
+            found.append(Term(begun.term, begun.node, entry.at))
     return tuple(reversed(found))
 
 

@@ -12,7 +12,7 @@ from services.analysis import ReplicationAnalysis
 from services.measuring.past import Past
 from services.node.interface import Node
 from services.planning.request import TAKEOVERS
-from services.recovery.outlook import Holding, Outlook, hindrances, reasons_against
+from services.recovery.outlook import Holding, Outlook, hindrances
 from services.recovery.outlooks import Outlooks
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
@@ -104,7 +104,7 @@ def _holding(node: Node, stored: Holding) -> Holding:
         stored,
         acting=node.acting().node,
         enabled=node.global_recoveries_enabled,
-        not_acted_upon={one.analyzed_instance_key: reasons_against(one) for one in node.analysis},
+        not_acted_upon={one.analyzed_instance_key: one.obstacles for one in node.analysis},
     )
 
 

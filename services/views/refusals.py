@@ -1,29 +1,26 @@
-"""Why nobody is promoted, in the words of the page. Planning has the details, and the audit keeps them."""
+"""Why no replica is promoted, in the words of the page. The audit keeps the details."""
 
 from __future__ import annotations
 
-import re
+from collections.abc import Sequence
 
+from services.planning.plan import Cause, Ranked, RefusalCode
 from services.views.words import Names
 
 __all__ = ["in_short", "refusal_in_words"]
 
-_HOLDING = re.compile(r"(.+?) may hold or still acknowledge transactions .*", re.DOTALL)
-_BANNED = re.compile(r"no replica may be promoted: (\S+:\d+): ([^,;]+).*", re.DOTALL)
 
-
-def in_short(reason: str, most: int = 240) -> str:
-    """The first part of a reason that planning gives, without the details behind it."""
-    text = reason.partition("; ")[0].strip().removesuffix(".")
-    if text.startswith("refused (") and "): " in text:
-        text = text.partition("): ")[2]
+def in_short(text: str, name: Names, most: int = 240) -> str:
+    """With short server names, and without a full stop."""
+    text = name.within(text).strip().removesuffix(".")
     return text if len(text) <= most else text[: most - 1] + "…"
 
 
-def refusal_in_words(reason: str, name: Names) -> str:
-    text = in_short(reason, 1000)
-    if found := _HOLDING.fullmatch(text):
-        text = f"{found[1]} cannot be reached and may hold writes that clients were told are safe"
-    elif found := _BANNED.fullmatch(text):
-        text = f"{found[1]} may not be promoted: {found[2]}"
-    return in_short(name.within(text))
+def refusal_in_words(cause: Cause, ranking: Sequence[Ranked], name: Names) -> str:
+    text = cause.text
+    if cause.unreachable:
+        servers = ", ".join(map(name, cause.unreachable))
+        text = f"{servers} cannot be reached and may hold writes that clients were told are safe"
+    elif cause.code is RefusalCode.NO_ELIGIBLE_REPLICA and ranking:
+        text = f"{name(ranking[0].key)} may not be promoted: {ranking[0].reasons[0]}"
+    return in_short(text, name)

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from services.analysis import AnalysisCode, ReplicationAnalysis
+from services.analysis.severity import Severity
 from services.topology.channel import Channel, ThreadState
 from services.topology.gtid import GtidSet, GtidSyntaxError
 from services.topology.instance import CheckOutcome, Instance
@@ -23,6 +24,7 @@ class ServerStatus:
     sentence: str = ""
     stops: bool = False
     """It does not answer or does not replicate: more than a lag."""
+    is_lag: bool = False
     is_consequence: bool = False
     """Of what is wrong with others, which say it better."""
 
@@ -42,16 +44,15 @@ class Context:
 
 
 _FINE = ServerStatus("ok")
-_PASSING = frozenset({AnalysisCode.NO_PROBLEM, AnalysisCode.LOCKED_SEMI_SYNC_MASTER_HYPOTHESIS})
-"""The second is being watched: it passes in a moment, or becomes a problem of another name."""
 _SERIOUS = tuple(
     {
+        AnalysisCode.COMMITS_BLOCKED: "Cannot commit: too few semi-sync replicas",
         AnalysisCode.WRITABLE_REPLICA: "Takes writes, and is a replica",
         AnalysisCode.MISSING_PRIVILEGES: "A recovery can fail here: a grant is missing",
         AnalysisCode.NO_WRITEABLE_MASTER: "Is the master, and read-only",
     }.items()
 )
-"""Structure findings that are worth a line of their own."""
+"""The structure findings with the severity of a warning."""
 
 
 def status_of(server: Instance, about: Context, *, is_old_master: bool = False) -> ServerStatus:
@@ -145,14 +146,14 @@ def _replication(server: Instance, name: str, about: Context) -> Iterator[Server
     if lag is not None and lag > about.reasonable_lag_seconds:
         queued = queued_transactions(server)
         brief = f"{many(queued, 'transaction')} to execute" if queued else f"{span(lag)} behind"
-        yield ServerStatus("warn", brief, f"{name} is {span(lag)} behind.")
+        yield ServerStatus("warn", brief, f"{name} is {span(lag)} behind.", is_lag=True)
 
 
 def _findings(server: Instance, name: str, about: Context) -> Iterator[ServerStatus]:
     finding = about.findings.get(server.key)
     if finding is None:
         return
-    if finding.analysis not in _PASSING:
+    if finding.severity >= Severity.ERROR:
         text = f"{name}: {finding.description[:1].lower()}{finding.description[1:]}."
         yield ServerStatus("warn", finding.description, text, stops=True, is_consequence=True)
     for code, brief in _SERIOUS:

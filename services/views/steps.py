@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from services.planning.plan import Step, StepKind
-from services.views.words import Names, told
+from services.views.words import Names, capital
 
 __all__ = ["in_brief"]
 
@@ -31,5 +31,5 @@ _TEXTS = {
 def in_brief(step: Step, name: Names) -> str:
     text = _TEXTS.get(step.kind)
     if text is None or ("{source}" in text and not step.source.names_a_server):
-        return told(step.what)
+        return capital(step.what)
     return text.format(source=name(step.source))

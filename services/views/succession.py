@@ -62,7 +62,9 @@ def succession_of(outlook: Outlook, topology: Topology, name: Names, now: str) -
         return Succession(outcome="none", reason=reason, is_able=False)
     if isinstance(rehearsal.decided, Refusal):
         return Succession(
-            outcome="none", reason=refusal_in_words(rehearsal.decided.reason, name), is_able=False
+            outcome="none",
+            reason=refusal_in_words(rehearsal.decided.cause, rehearsal.decided.ranking, name),
+            is_able=False,
         )
     blocked = next((one for one in outlook.hindrances if one.why.kind == "blocked" and one.until), None)
     if blocked is not None:
@@ -71,12 +73,11 @@ def succession_of(outlook: Outlook, topology: Topology, name: Names, now: str) -
         return Succession(outcome="none", name=f"Nobody until {until}", reason=reason)
     if outlook.prevented_by:
         why = outlook.prevented_by[0]
-        return Succession(
-            outcome="none", reason=_PREVENTED.get(why.kind, name.within(in_short(why.text, 160)))
-        )
+        return Succession(outcome="none", reason=_PREVENTED.get(why.kind, in_short(why.text, name, 160)))
     assert isinstance(rehearsal.decided, Plan)
     loss = rehearsal.loss
-    if not loss.unprotected and not loss.at_least:
+    is_safe = not loss.unprotected and not loss.at_least
+    if is_safe:
         text = "nothing lost"
     elif loss.at_least >= _AT_LEAST:
         text = f"{many(loss.at_least, 'transaction')} lost, or more"
@@ -86,7 +87,7 @@ def succession_of(outlook: Outlook, topology: Topology, name: Names, now: str) -
         text = "last writes lost"
     key = rehearsal.decided.candidate
     return Succession(
-        outcome="safe" if text == "nothing lost" else "loss",
+        outcome="safe" if is_safe else "loss",
         key=key,
         name=name(key),
         seconds=until_open_ms(rehearsal.steps, topology.instances) / 1000,

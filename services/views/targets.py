@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from services.config import Settings
+from services.config import Settings, settings_for
 from services.planning.move_checks import RefusedError, Servers
 from services.planning.operation import OperationRefusal
 from services.planning.takeover import plan_takeover
@@ -36,15 +36,16 @@ async def targets_of(
     server: Instance, line: ClusterLine, settings: Settings, name: Names, *, replicas: bool
 ) -> tuple[Target, ...]:
     """Of the server, or of its ``replicas``. All other servers of its cluster, the possible ones first."""
-    policy = operation_policy(settings, "graceful-master-takeover").takeover
-    servers = Servers(line.servers, policy.replication, policy.ignores)
+    of_cluster = settings_for(settings, line.cluster.name, line.cluster.alias)
+    policy = operation_policy(of_cluster, "graceful-master-takeover")
+    servers = policy.servers(line.servers)
     moved = servers.replicas_of(server.key)[:_REPLICAS_TRIED] if replicas else (server,)
     running = "" if line.state.rank != 1 else "A recovery runs in this cluster: wait for its end"
 
     def takes_over() -> str:
         """Why it cannot."""
         assert line.master is not None
-        found = plan_takeover(line.master, line.servers, policy, server.key)
+        found = plan_takeover(line.master, line.servers, policy.takeover, server.key)
         return found.reason if isinstance(found, OperationRefusal) else ""
 
     found, began = list[Target](), time.monotonic()

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from services.execution.executor import steps_from_json
-from services.execution.journalled_plan import PLAN_KIND
-from services.execution.operation_run import OPERATION_KIND
+from services.execution.journalled_plan import OPERATION_KIND, PLAN_KIND, steps_from_json
 from services.lifecycle.explanation import Explained, RecordedDecision
+from services.lifecycle.facts import Fact, facts_in
 from services.operations.progress import REQUEST_KIND
 from services.planning.loss import loss_of
 from services.planning.plan import Step, StepKind
 from services.planning.request import TAKEOVERS
 from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.notes import NoteCode
 from services.topology.records import (
     NOT_MASTER_RECOVERY,
     OPERATION,
@@ -31,7 +30,7 @@ from services.views.outcomes import (
     sentence_of,
     state_of,
 )
-from services.views.refusals import refusal_in_words
+from services.views.refusals import in_short, refusal_in_words
 from services.views.steps import in_brief
 from services.views.words import Names, capital, listed, many
 
@@ -44,18 +43,18 @@ _PHASES = {
     StepKind.SWITCH: "Open",
     StepKind.VERIFY: "Verify",
     **dict.fromkeys(
+        (StepKind.RESTORE_WRITES, StepKind.RESTORE_SEMI_SYNC_SOURCE, StepKind.RESTORE_SEMI_SYNC_REPLICA,
+         StepKind.RESTORE_SOURCE, StepKind.RESTORE_THREADS),
+        "Roll back",
+    ),
+    **dict.fromkeys(
         (StepKind.REPOINT, StepKind.DETACH, StepKind.MOVE, StepKind.MOVE_BELOW, StepKind.MOVE_UP,
          StepKind.FOLLOW, StepKind.REJOIN),
         "Re-point",
     ),
 }  # fmt: skip
 _PREPARES = "Prepare"
-_AFTER = re.compile(r" \[\+([\d.]+) s\]")
-"""When a line was written, in seconds since the begin."""
-_HOOK = re.compile(r"(\w+ \d+) of \d+ ended in ([\d.]+) s: (.*?)(?:; output: (.*))?", re.DOTALL)
-_EXIT_CODE = re.compile(r"exit code (\d+)")
 _OUTPUT_CHARS = 2000
-_RANKING = ("candidate ", "no server is promoted: ")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -129,20 +128,19 @@ def timeline_of(
     messages: Iterable[RecoveryStep],
     name: Names,
 ) -> Timeline:
-    lines = tuple(_lines(messages))
+    facts = facts_in(recovery, journal, messages)
     decision = explained.decisions[-1] if explained.decisions else None
     steps = tuple(_recorded(explained, name)) or tuple(_journalled(recovery, journal, name))
-    ranking = next((at for at, text in lines if text.startswith(_RANKING)), None)
+    ranking = next((_milliseconds(one.after) for one in facts if one.code == NoteCode.RANKED), None)
     if ranking is not None:
         steps = _with_ranking(steps, ranking, decision, name)
     state, tone = state_of(recovery)
-    errors = [error for error in recovery.all_errors if error]
     before, after = _trees(recovery, decision, name)
     return Timeline(
         state=state,
         tone=tone,
         sentence=sentence_of(recovery, name),
-        reason=capital(refusal_in_words(errors[0], name)) + "." if errors and state == "refused" else "",
+        reason=_reason(recovery, decision, name) if state == "refused" else "",
         is_planned=is_planned(recovery),
         node=recovery.processing_node_hostname,
         term=recovery.term,
@@ -151,8 +149,8 @@ def timeline_of(
         no_writes_ms=_no_writes_ms(recovery, steps),
         lost=_lost(recovery, decision),
         steps=steps,
-        evidence=tuple(_evidence(recovery, lines, name)),
-        hooks=tuple(_hooks(lines)),
+        evidence=tuple(_evidence(one, name) for one in facts if one.code == NoteCode.EVIDENCE),
+        hooks=tuple(_hook_run(one) for one in facts if one.code == NoteCode.HOOK_ENDED),
         before=before,
         after=after,
         acknowledgement=acknowledgement_of(recovery),
@@ -161,14 +159,15 @@ def timeline_of(
     )
 
 
-def _lines(messages: Iterable[RecoveryStep]) -> Iterator[tuple[int, str]]:
-    """Milliseconds since the begin, and the text."""
-    after = 0
-    for message in messages:
-        first, newline, rest = message.message.partition("\n")
-        found = _AFTER.search(first)
-        after = round(float(found[1]) * 1000) if found else after
-        yield after, _AFTER.sub("", first) + newline + rest
+def _milliseconds(seconds: float) -> int:
+    return round(seconds * 1000)
+
+
+def _reason(recovery: Recovery, decision: RecordedDecision | None, name: Names) -> str:
+    if decision is not None and decision.cause is not None:
+        return capital(refusal_in_words(decision.cause, decision.ranking, name)) + "."
+    error = next(filter(None, recovery.all_errors), "")
+    return capital(in_short(error, name)) + "." if error else ""
 
 
 def _recorded(explained: Explained, name: Names) -> Iterator[TimelineStep]:
@@ -252,20 +251,14 @@ def _lost(recovery: Recovery, decision: RecordedDecision | None) -> str:
     return "Not known" if decision.policy.forced or loss.unprotected or not loss.is_known else "Nothing"
 
 
-def _evidence(recovery: Recovery, lines: Sequence[tuple[int, str]], name: Names) -> Iterator[Evidence]:
-    prefix = f"{recovery.analysis_entry.analysis}: "
-    for at, text in lines:
-        if text.startswith(prefix):
-            yield Evidence(at, capital(name.within(text.removeprefix(prefix))))
+def _evidence(fact: Fact, name: Names) -> Evidence:
+    return Evidence(_milliseconds(fact.after), capital(name.within(fact.fields["text"])))
 
 
-def _hooks(lines: Sequence[tuple[int, str]]) -> Iterator[HookRun]:
-    for _, text in lines:
-        found = _HOOK.fullmatch(text)
-        if found:
-            code = _EXIT_CODE.search(found[3])
-            output = (found[4] or "" if code else f"{found[3]}; {found[4] or ''}")[:_OUTPUT_CHARS]
-            yield HookRun(found[1], int(code[1]) if code else None, round(float(found[2]) * 1000), output)
+def _hook_run(fact: Fact) -> HookRun:
+    ended = fact.fields
+    output = ended["output"] if ended["exit_code"] is not None else f"{ended['failure']}; {ended['output']}"
+    return HookRun(ended["name"], ended["exit_code"], _milliseconds(ended["seconds"]), output[:_OUTPUT_CHARS])
 
 
 def _trees(

@@ -10,9 +10,8 @@ from ipaddress import ip_address
 
 from services.topology.keys import InstanceKey
 
-__all__ = ["Names", "capital", "clock", "listed", "many", "span", "told"]
+__all__ = ["Names", "capital", "clock", "listed", "many", "span"]
 
-_RULE = re.compile(r" \(rule \d+\)")
 _SERVER = re.compile(r"([\w.-]+):(\d{1,5})\b")
 _MINUTE, _HOUR, _DAY = 60, 3600, 86_400
 
@@ -47,11 +46,6 @@ def clock(at: str, now: str = "", *, seconds: bool = False) -> str:
     date, _, time = at.removesuffix("Z").replace(" ", "T").partition("T")
     short = time if seconds else time[:5]
     return short if not now or now.startswith(date) else f"{short} on {date}"
-
-
-def told(text: str) -> str:
-    """What a step or a reason says, as a sentence begins, without the numbers of rules in it."""
-    return capital(_RULE.sub("", text))
 
 
 def capital(text: str) -> str:

@@ -11,6 +11,7 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.node import Node, Watched, watching
+from tests.recovery_world import World
 from tests.servers import short_directory
 
 MakeNode = Callable[..., Node]
@@ -46,3 +47,19 @@ def make_node() -> Iterator[MakeNode]:
             return node
 
         yield make
+
+
+@pytest.fixture(
+    params=[pytest.param("make_topology", marks=pytest.mark.long), "make_mariadb_topology"],
+    ids=["mysql", "mariadb"],
+)
+def make_cluster(request):
+    """Gives a `World` with its table. MySQL takes longer to start, and runs only among the long tests."""
+    make = request.getfixturevalue(request.param)
+
+    def made(**spec):
+        world = World(make(**{"replicas": 2, **spec}))
+        world.create_table()
+        return world
+
+    return made

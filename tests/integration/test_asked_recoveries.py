@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.errors import ChangeRefusedError, TryAgainError
 from services.operations.forced_failover import is_failover, replace_dead_master
 from services.planning.plan import StepKind
 from services.planning.request import OperationRequest
-from services.recovery.coordinator import RecoveryRefusedError, TryAgainError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from services.store.clusters import ClusterRecord
@@ -87,7 +87,7 @@ async def test_a_candidate_that_was_asked_for_is_not_dropped(world: World, node:
     go.set()
     ended = await asyncio.gather(*asked, return_exceptions=True)
     (promoted,) = (one for one in ended if isinstance(one, InstanceKey))
-    (refused,) = (one for one in ended if isinstance(one, RecoveryRefusedError))
+    (refused,) = (one for one in ended if isinstance(one, ChangeRefusedError))
     assert world.writable() == [world.server(promoted)]
     assert str(refused).startswith(f"{promoted} was promoted, not ")
 
@@ -95,7 +95,7 @@ async def test_a_candidate_that_was_asked_for_is_not_dropped(world: World, node:
 async def force(node: Node, view: ClusterView) -> InstanceKey:
     request = OperationRequest(name="force-master-failover", key=node.order.failed, force=True)
     assert is_failover(request, view.instance(request.key))
-    return (await replace_dead_master(request, view, node.coordinator, node.store)).plan.successor
+    return (await replace_dead_master(request, view, node.coordinator)).plan.successor
 
 
 async def test_force_does_not_queue_behind_a_recovery_that_waits_for_an_applier(
@@ -131,7 +131,7 @@ async def test_force_replaces_a_candidate_that_hung_while_it_was_made_writable(
     await asyncio.wait_for(come.wait(), 20)
     hung.pause()
     go.set()
-    with pytest.raises(RecoveryRefusedError, match="interrupted"):
+    with pytest.raises(ChangeRefusedError, match="interrupted"):
         await first
     assert await force(node, view) == other.key
 
@@ -180,7 +180,7 @@ async def test_what_was_never_begun_is_not_said_to_be_interrupted(
         raise StoreFullError("no room")
 
     monkeypatch.setattr(node.store.recoveries, "begin", full)
-    with pytest.raises(RecoveryRefusedError, match=r"^the recovery was not started: no room$"):
+    with pytest.raises(ChangeRefusedError, match=r"^the recovery was not started: no room$"):
         await node.recover(view)
     assert world.writable() == []
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from services.operations.service import OperationRefusedError
+from services.lifecycle.errors import ChangeRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
@@ -78,7 +78,7 @@ async def test_a_replica_that_cannot_execute_what_it_received_goes_on_receiving(
     conflict(replica, 1)
     write(master, 1)
     wait_until(lambda: channel(replica)["Last_SQL_Errno"])
-    with pytest.raises(OperationRefusedError, match="its applier stopped with"):
+    with pytest.raises(ChangeRefusedError, match="its applier stopped with"):
         await operate("stop-replica-nice", replica)
     assert channel(replica)["Replica_IO_Running"] in ("Yes", "Connecting")
 
@@ -87,7 +87,7 @@ async def test_a_replica_is_detached_attached_and_reset(operate: Operated) -> No
     master, replica, _ = operate.servers
     await operate("detach-replica", replica)
     assert channel(replica)["Source_Host"] == f"//{master.host}"
-    with pytest.raises(OperationRefusedError, match="already detached"):
+    with pytest.raises(ChangeRefusedError, match="already detached"):
         await operate("detach-replica-master-host", replica)
     write(master, 1)
     await operate("reattach-replica", replica)
@@ -121,11 +121,11 @@ async def test_binary_logs_are_flushed_and_purged_when_nobody_needs_them(operate
     await operate("flush-binary-logs", master)
     latest = master.query("SHOW BINARY LOG STATUS")[0]["File"]
     wait_until(lambda: channel(second)["Source_Log_File"] == latest)
-    with pytest.raises(OperationRefusedError, match=f"its replica {first.key} has only applied up to"):
+    with pytest.raises(ChangeRefusedError, match=f"its replica {first.key} has only applied up to"):
         await operate("purge-binary-logs", master, argument="latest")
     first.execute("START REPLICA")
     wait_until(lambda: channel(first)["Relay_Source_Log_File"] == latest)
-    with pytest.raises(OperationRefusedError, match=r"GRANT BINLOG_ADMIN ON \*\.\*"):
+    with pytest.raises(ChangeRefusedError, match=r"GRANT BINLOG_ADMIN ON \*\.\*"):
         await operate("purge-binary-logs", master, argument="latest")
     account = operate.node.topology.accounts.orchestray.user
     master.execute("SET SESSION sql_log_bin = 0", f"GRANT BINLOG_ADMIN ON *.* TO '{account}'@'%'")
@@ -144,7 +144,7 @@ async def test_a_statement_is_killed_and_its_session_stays(operate: Operated) ->
         await operate("kill-query", master, argument=str(session.thread_id()))
         await asyncio.wait_for(running, 5)
         cursor.execute("SELECT 1")
-    with pytest.raises(OperationRefusedError, match="Unknown thread id"):
+    with pytest.raises(ChangeRefusedError, match="Unknown thread id"):
         await operate("kill-query", master, argument="99999999")
 
 
@@ -222,7 +222,7 @@ async def test_errant_transactions_get_empty_ones_on_the_master(operate: Operate
     """Tagged ones too."""
     master, replica, _ = operate.servers
     _errant(replica, 40)
-    with pytest.raises(OperationRefusedError, match=r"GRANT TRANSACTION_GTID_TAG ON \*\.\*"):
+    with pytest.raises(ChangeRefusedError, match=r"GRANT TRANSACTION_GTID_TAG ON \*\.\*"):
         await operate("gtid-errant-inject-empty", replica)
     account = operate.node.topology.accounts.orchestray.user
     master.execute("SET SESSION sql_log_bin = 0", f"GRANT TRANSACTION_GTID_TAG ON *.* TO '{account}'@'%'")
@@ -234,7 +234,7 @@ async def test_errant_transactions_get_empty_ones_on_the_master(operate: Operate
         )
     for server in operate.servers:
         wait_until(lambda server=server: executed(server) == executed(master))
-    with pytest.raises(OperationRefusedError, match="no errant transactions"):
+    with pytest.raises(ChangeRefusedError, match="no errant transactions"):
         await operate("gtid-errant-inject-empty", replica)
 
 
@@ -276,6 +276,6 @@ async def test_a_deposed_master_is_not_opened(operate: Operated) -> None:
     await operate.node.store.clusters.promote(
         CLUSTER, expected=old.key, master=new.key, at=utc_now(), term=1, deposed=deposed
     )
-    with pytest.raises(OperationRefusedError, match=f"/api/end-deposal/{old.host}/{old.port}"):
+    with pytest.raises(ChangeRefusedError, match=f"/api/end-deposal/{old.host}/{old.port}"):
         await operate("set-writeable", old)
     assert old.variable("read_only") == "1"

@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from services.execution.operation_run import OperationOutcome, OperationRun
+from services.execution.operation_run import OperationRun
+from services.execution.results import OperationOutcome
 from services.mysql.connection import Row
 from services.mysql.session import ActingSession
 from services.sandbox.binaries import Mysqld

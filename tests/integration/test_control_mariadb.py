@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from services.lifecycle.errors import ChangeRefusedError
 from services.mysql.dialect import modern_columns
-from services.operations.service import OperationRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
@@ -139,7 +139,7 @@ async def test_binary_logs_and_semi_sync(operate: Operated) -> None:
 
 async def test_single_transactions_cannot_be_told_apart(operate: Operated) -> None:
     for name in ("gtid-errant-reset-master", "gtid-errant-inject-empty"):
-        with pytest.raises(OperationRefusedError, match="MariaDB has positions, not sets"):
+        with pytest.raises(ChangeRefusedError, match="MariaDB has positions, not sets"):
             await operate(name, operate.servers[1])
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from services.operations.service import OperationRefusedError
+from services.lifecycle.errors import ChangeRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.integration.test_control import channel, conflict, rows, write
@@ -63,7 +63,7 @@ async def test_exactly_the_transaction_that_failed_is_skipped(operate: Operated)
 
 async def test_what_needs_gtid_is_refused(operate: Operated) -> None:
     replica = operate.servers[1]
-    with pytest.raises(OperationRefusedError, match="gtid_mode is OFF"):
+    with pytest.raises(ChangeRefusedError, match="gtid_mode is OFF"):
         await operate("enable-gtid", replica)
-    with pytest.raises(OperationRefusedError, match="gtid is not supported"):
+    with pytest.raises(ChangeRefusedError, match="gtid is not supported"):
         await operate("gtid-errant-reset-master", replica)

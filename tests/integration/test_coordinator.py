@@ -17,9 +17,10 @@ from services.analysis import AnalysisCode
 from services.election.lease_election import LeaseElection
 from services.execution.deposed import fence_deposed
 from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.errors import ChangeRefusedError
 from services.mysql.connection import Connection
 from services.planning.plan import StepKind
-from services.recovery.coordinator import Coordinator, RecoveryRefusedError
+from services.recovery.coordinator import Coordinator
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from services.store.clusters import ClusterRecord
@@ -219,7 +220,7 @@ async def test_rule_7_of_two_that_begin_at_once_one_recovers(world: World, nodes
     first = asyncio.ensure_future(nodes[0].recover(view))
     await asyncio.wait_for(come.wait(), 20)
     before = world.state()
-    with pytest.raises(RecoveryRefusedError, match=f"cluster {world.master.key} has a running recovery"):
+    with pytest.raises(ChangeRefusedError, match=f"cluster {world.master.key} has a running recovery"):
         await nodes[1].recover(view)
     assert world.state() == before
     assert await asyncio.to_thread(_other_process, nodes[0].order) == "ClusterBusyError"
@@ -350,7 +351,7 @@ async def test_rule_6_a_newer_term_in_the_store_cancels(world: World, nodes: lis
     assert leadership is not None
     assert leadership.term == 2
     go.set()
-    with pytest.raises(RecoveryRefusedError, match="term 1 is over"):
+    with pytest.raises(ChangeRefusedError, match="term 1 is over"):
         await recovering
     assert world.writable() == []
     other.mandate.term = 2
@@ -398,7 +399,7 @@ async def test_a_new_term_waits_before_it_promotes_if_any_server_neither_answers
     view = replace(view, instances=(*others, replace(one, last_check_outcome=outcome)))
     coordinator.elected()
     began = time.monotonic()
-    await coordinator._runner.settle(view)
+    await coordinator.runner.settle(view)
     waited = time.monotonic() - began
     definite = {CheckOutcome.OK, CheckOutcome.REFUSED, CheckOutcome.DENIED, CheckOutcome.REJECTED}
     assert (waited < 0.6) is (outcome in definite | {CheckOutcome.FAILED})
@@ -411,10 +412,10 @@ async def test_a_term_that_begins_before_an_earlier_one_has_run_out_waits_longer
     one, *others = view.instances
     coordinator.elected(earlier_for=1.8)
     began = time.monotonic()
-    await coordinator._runner.settle(view)
+    await coordinator.runner.settle(view)
     assert time.monotonic() - began < 0.6
     hung = replace(one, last_check_outcome=CheckOutcome.STALLED)
-    await coordinator._runner.settle(replace(view, instances=(*others, hung)))
+    await coordinator.runner.settle(replace(view, instances=(*others, hung)))
     assert time.monotonic() - began > 1.7
 
 
@@ -427,7 +428,7 @@ async def test_rule_3_a_refusal_is_remembered_and_blocks_nothing(world: World, n
     world.master.kill()
     gone.kill()
     before = state_of(other)
-    with pytest.raises(RecoveryRefusedError, match=r"refused \(rule 3\)"):
+    with pytest.raises(ChangeRefusedError, match=r"refused \(rule 3\)"):
         await node.recover()
     assert state_of(other) == before
     (recovery,) = await node.recoveries()
@@ -512,7 +513,7 @@ async def test_a_living_master_is_not_recovered(world: World, nodes: list[Node])
     view = await view_of(node.order.seen, node.order.failed, node.order.login)
     (finding,) = (one for one in view.findings if one.analyzed_instance_key == node.order.failed)
     assert not finding.actionable
-    with pytest.raises(RecoveryRefusedError, match="is not acted upon"):
+    with pytest.raises(ChangeRefusedError, match="is not acted upon"):
         await node.coordinator.recover_now(view, finding)
     assert world.writable() == [world.master]
 
@@ -522,7 +523,7 @@ async def test_who_does_not_lead_recovers_nothing(world: World, nodes: list[Node
     world.master.kill()
     view = await node.view()
     node.mandate = None  # type: ignore[assignment]
-    with pytest.raises(RecoveryRefusedError, match="does not lead"):
+    with pytest.raises(ChangeRefusedError, match="does not lead"):
         await node.recover(view)
     node.coordinator.consider(view)
     assert not node.coordinator.busy_clusters

@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 from services.host.ports import free_port
-from services.recovery.coordinator import Coordinator, RecoveryRefusedError
+from services.lifecycle.errors import ChangeRefusedError
+from services.recovery.coordinator import Coordinator
 from services.sandbox.binaries import Mysqld, cache_directory, find_mariadbd
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
@@ -158,7 +159,7 @@ async def test_a_transaction_that_was_not_written_whole_was_never_acknowledged(s
 async def test_logs_that_cannot_be_read_end_the_recovery_or_are_passed_over(scene: Scene) -> None:
     world, nowhere = scene.world, "/no/such/directory"
     before = world.state()
-    with pytest.raises(RecoveryRefusedError, match="PreFailoverProcesses 1 of 1: exit code 1"):
+    with pytest.raises(ChangeRefusedError, match="PreFailoverProcesses 1 of 1: exit code 1"):
         await scene.recover(scene.hook(nowhere))
     assert world.state() == before
     promoted = await scene.recover(scene.hook(nowhere, "--if-readable"))

@@ -12,7 +12,7 @@ from pathlib import Path
 import pymysql
 import pytest
 
-from services.operations.work import OperationRefusedError
+from services.lifecycle.errors import ChangeRefusedError
 from services.planning.request import OperationRequest
 from services.sandbox.server import MySQLServer
 from tests.conftest import MakeTopology
@@ -41,7 +41,7 @@ async def _make_harmless(name: str, node: LiveNode, old: MySQLServer) -> None:
     shown = await node.deposed.rejoin(request, node.mandate, dry_run=True)
     assert "stays in the data" in shown.plan.notes[0]
     assert old.variable("gtid_executed") == before
-    with pytest.raises(OperationRefusedError, match="has 1 transactions"):
+    with pytest.raises(ChangeRefusedError, match="has 1 transactions"):
         await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.mandate)
     await node.deposed.rejoin(request, node.mandate)
 

@@ -14,8 +14,9 @@ import pytest
 from services.analysis import AnalysisPolicy, analyze
 from services.config import settings_for_demo
 from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.errors import ChangeRefusedError
 from services.planning.plan import StepKind
-from services.recovery.coordinator import Coordinator, RecoveryRefusedError
+from services.recovery.coordinator import Coordinator
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from services.store.clusters import ClusterRecord
@@ -323,7 +324,7 @@ async def test_a_server_in_another_data_centre_is_not_promoted_and_the_key_is_na
     )
     before = state_of(far)
     world.master.kill()
-    with pytest.raises(RecoveryRefusedError, match="PreventCrossDataCenterMasterFailover"):
+    with pytest.raises(ChangeRefusedError, match="PreventCrossDataCenterMasterFailover"):
         await node.recover()
     assert state_of(far) == before
     node.configure(PreventCrossDataCenterMasterFailover=True)

@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from services.recovery.coordinator import RecoveryRefusedError
+from services.lifecycle.errors import ChangeRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from services.store.clusters import ClusterRecord
@@ -213,7 +213,7 @@ async def test_a_pre_failover_hook_that_fails_leaves_everything_as_it_was(world:
     world.master.kill()
     view = await h.node.view()
     before = world.state()
-    with pytest.raises(RecoveryRefusedError, match="PreFailoverProcesses 1 of 2: exit code 1"):
+    with pytest.raises(ChangeRefusedError, match="PreFailoverProcesses 1 of 2: exit code 1"):
         await h.node.recover(view)
     assert world.state() == before
     assert h.lines() == []
@@ -244,7 +244,7 @@ async def test_a_pre_failover_hook_that_hangs_is_ended_and_aborts(world: World, 
     world.master.kill()
     view = await h.node.view()
     before = world.state()
-    with pytest.raises(RecoveryRefusedError, match="took longer than 1 s"):
+    with pytest.raises(ChangeRefusedError, match="took longer than 1 s"):
         await h.node.recover(view)
     assert world.state() == before
     child = Path(f"/proc/{(h.folder / 'pid').read_text().strip()}/stat")
@@ -265,7 +265,7 @@ async def test_a_master_that_is_back_after_a_long_hook_is_not_replaced(world: Wo
     await h.until("pre")
     await asyncio.to_thread(world.master.start)
     (h.folder / "go").touch()
-    with pytest.raises(RecoveryRefusedError, match="answers again"):
+    with pytest.raises(ChangeRefusedError, match="answers again"):
         await recovering
     assert world.writable() == [world.master]
 
@@ -350,7 +350,7 @@ async def test_a_required_fence_that_fails_undoes_the_recovery(world: World, hoo
     world.master.kill()
     view = await h.node.view()
     before = world.state()
-    with pytest.raises(RecoveryRefusedError, match="FenceProcesses 2 of 3: exit code 7"):
+    with pytest.raises(ChangeRefusedError, match="FenceProcesses 2 of 3: exit code 7"):
         await h.node.recover(view)
     await h.until("unsuccessful false {successorHost}")
     assert h.lines() == ["fence 127.0.0.1", "unsuccessful false {successorHost}"]
@@ -406,7 +406,7 @@ async def test_a_refusal_is_an_unsuccessful_failover_and_a_block_is_none(world: 
     gone, _ = world.replicas
     world.master.kill()
     gone.kill()
-    with pytest.raises(RecoveryRefusedError, match="rule 3"):
+    with pytest.raises(ChangeRefusedError, match="rule 3"):
         await h.node.recover()
     await h.until("unsuccessful DeadMasterAndSomeReplicas {successorHost}")
     gone.start()

@@ -12,63 +12,26 @@ import pytest
 
 from services.execution.dead_master import DeadMasterRecovery
 from services.execution.executor import Executor
-from services.mysql.dialect import dialect_for, modern_columns
 from services.mysql.poll import PolledServer
-from services.planning.candidates import PromotionPolicy
+from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import Step, StepKind
 from services.planning.rehearsal import rehearse
 from services.topology.records import JournalPhase
-from tests.recovery_world import World, follows, login_of
+from tests.recovery_world import follows, login_of
+from tests.replica_setup import channel, delay, dialect, reconfigure, semi_sync, stop_acknowledging
 from tests.servers import wait_until
 
 FORCED = PromotionPolicy(forced=True)
 
 
-@pytest.fixture(
-    params=[pytest.param("make_topology", marks=pytest.mark.long), "make_mariadb_topology"],
-    ids=["mysql", "mariadb"],
-)
-def make_world(request):
-    make = request.getfixturevalue(request.param)
-
-    def made(**spec):
-        world = World(make(**{"replicas": 2, **spec}), detach_lost=True)
-        world.create_table()
-        return world
-
-    return made
+@pytest.fixture
+def make_world(make_cluster):
+    return lambda **spec: replace(make_cluster(**spec), detach_lost=True)
 
 
 @pytest.fixture
 def world(make_world):
     return make_world()
-
-
-def dialect(server):
-    return dialect_for(server.variable("version"))
-
-
-def channel(server):
-    return modern_columns(server.query("SHOW REPLICA STATUS")[0])
-
-
-def semi_sync(server, name):
-    if dialect(server).mariadb:
-        name = name.replace("source", "master").replace("replica", "slave")
-    return f"rpl_semi_sync_{name}"
-
-
-def reconfigure(server, statement):
-    server.execute("STOP REPLICA", statement, "START REPLICA")
-    wait_until(lambda: channel(server)["Replica_IO_Running"] == "Yes")
-
-
-def delay(server):
-    reconfigure(server, dialect(server).change_options({"DELAY": "3600"}))
-
-
-def stop_acknowledging(server):
-    reconfigure(server, f"SET GLOBAL {semi_sync(server, 'replica_enabled')} = 0")
 
 
 def log_end(server):

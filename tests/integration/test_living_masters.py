@@ -15,8 +15,9 @@ import pymysql
 import pytest
 
 from services.analysis import facts
-from services.execution.dead_master import DeadMasterRecovery, RecoveryResult
-from services.planning.candidates import PromotionPolicy
+from services.execution.dead_master import DeadMasterRecovery
+from services.execution.results import RecoveryResult
+from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer

@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from services.execution.operation_run import OperationOutcome, OperationRun
+from services.execution.operation_run import OperationRun
+from services.execution.results import OperationOutcome
 from services.mysql.session import ActingSession
 from services.planning.operation import OperationPlan
 from services.sandbox.topology import MySQLTopology, TopologySpec

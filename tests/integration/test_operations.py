@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from services.operations.service import OperationRefusedError
+from services.lifecycle.errors import ChangeRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from services.store.times import utc_now
@@ -37,7 +37,7 @@ async def test_replication_is_stopped_and_started(operate: Operated) -> None:
     assert (channel["Replica_IO_Running"], channel["Replica_SQL_Running"]) == ("No", "No")
     await operate("start-replica", replica)
     assert follows(replica, operate.servers[0])
-    with pytest.raises(OperationRefusedError, match="it is not a replica"):
+    with pytest.raises(ChangeRefusedError, match="it is not a replica"):
         await operate("stop-replica", operate.servers[0])
 
 
@@ -90,7 +90,7 @@ async def test_a_failover_that_would_lose_writes_is_made_if_that_is_accepted(ope
     master.kill()
     await operate.node.until(lambda: operate.node.heard("may hold or still acknowledge"))
     for dry_run in (True, False):
-        with pytest.raises(OperationRefusedError, match="--accept-loss"):
+        with pytest.raises(ChangeRefusedError, match="--accept-loss"):
             await operate("force-master-failover", master, dry_run=dry_run)
     shown = await operate("force-master-failover", master, force=True, dry_run=True)
     assert shown.plan.successor == first.key

@@ -54,7 +54,7 @@ async def test_a_read_only_master_is_opened_but_not_during_an_operation(
     Moves.fresh(topology)
     master = topology.master
     async with live_node(topology, tmp_path, RecoverNonWriteableMaster=True, **SETTINGS) as node:
-        with node.coordinator.hold(node.seen(master.key).cluster_id, "a takeover"):
+        with node.coordinator.runner.locks.hold(node.seen(master.key).cluster_id, "a takeover"):
             master.execute("SET GLOBAL read_only = 1")
             await node.until(lambda: node.seen(master.key).read_only)
             node.judge()

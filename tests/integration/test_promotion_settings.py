@@ -10,8 +10,9 @@ from typing import Any
 
 import pytest
 
-from services.execution.dead_master import DeadMasterRecovery, RecoveryResult
-from services.planning.candidates import PromotionPolicy
+from services.execution.dead_master import DeadMasterRecovery
+from services.execution.results import RecoveryResult
+from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer

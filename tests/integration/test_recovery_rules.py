@@ -15,7 +15,7 @@ import pytest
 from services.execution.errors import RecoveryInterruptedError
 from services.execution.executor import Executor
 from services.mysql.session import ActingSession, MandateOverError
-from services.planning.candidates import PromotionPolicy
+from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import Step, StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer

@@ -20,7 +20,7 @@ from services.analysis import AnalysisPolicy
 from services.execution.executor import Executor
 from services.mysql.dialect import modern_columns
 from services.mysql.session import ActingSession, MandateOverError, NewerTermError
-from services.planning.candidates import PromotionPolicy
+from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import Step, StepKind
 from services.sandbox.server import MySQLServer
 from services.topology.mariadb_gtid import MariadbGtidSet

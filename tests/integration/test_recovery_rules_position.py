@@ -9,7 +9,8 @@ from dataclasses import replace
 
 import pytest
 
-from services.execution.executor import Executor, steps_from_json
+from services.execution.executor import Executor
+from services.execution.journalled_plan import steps_from_json
 from services.planning.plan import Step, StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.flavours import MYSQL

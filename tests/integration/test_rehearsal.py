@@ -10,8 +10,7 @@ from typing import Any
 
 import pytest
 
-from services.execution.executor import steps_from_json
-from services.execution.journalled_plan import PLAN_KIND
+from services.execution.journalled_plan import PLAN_KIND, steps_from_json
 from services.lifecycle.explanation import record_from, replay
 from services.planning.plan import Step
 from services.recovery.outlook import Holding, Outlook, hindrances, suppose_death

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from services.operations.work import OperationRefusedError
+from services.lifecycle.errors import ChangeRefusedError
 from services.planning.request import OperationRequest
 from services.sandbox.server import MySQLServer
 from tests.conftest import MakeTopology
@@ -88,7 +88,7 @@ async def test_one_with_a_transaction_of_its_own_is_only_reported(
         await node.until(lambda: any("save what you need of them" in text for text in reasons()))
         entries = await node.store.audit.page(instance=old.key)
         assert any("save what you need of them" in entry.message for entry in entries)
-        with pytest.raises(OperationRefusedError, match="has 1 transactions"):
+        with pytest.raises(ChangeRefusedError, match="has 1 transactions"):
             await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.mandate)
         await asyncio.sleep(3)  # more attempts would have been due
         assert old.query("SHOW REPLICA STATUS") == []

@@ -13,7 +13,7 @@ import pytest
 from services.execution.receivers import _is_stopping
 from services.mysql.dialect import dialect_for, modern_columns
 from services.mysql.session import ActingSession
-from services.planning.candidates import PromotionPolicy
+from services.planning.eligibility import PromotionPolicy
 from services.planning.operation import OperationPlan
 from services.planning.plan import StepKind
 from services.sandbox.topology import MySQLTopology

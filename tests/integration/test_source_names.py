@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from services.execution.undoing import restore
+from services.execution.executor import Executor
 from services.planning.plan import Step, StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
@@ -71,7 +71,8 @@ async def test_an_abort_gives_back_the_name_that_was_there(world: World) -> None
     step = Step(number=1, stage=1, kind=StepKind.COVER, instance=replica.key, source=other.key)
     env = world.environment()
     try:
-        await restore(env, before, [step], world.master.key)
+        env.before[before.key] = before
+        assert await Executor(env).roll_back([step]) == {}
     finally:
         await env.sessions.close()
     assert (_channel(replica)["Source_Host"], _channel(replica)["Source_Port"]) == (NAME, world.master.port)

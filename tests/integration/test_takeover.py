@@ -21,6 +21,7 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from services.topology.records import JournalPhase
 from tests.recovery_world import FakeMandate, Shared, World, follows
+from tests.replica_setup import replicate
 from tests.servers import connect, wait_until
 from tests.taking_over import resume, take_over
 from tests.writing_client import WritingClient, writing
@@ -236,18 +237,8 @@ async def test_an_old_master_that_dies_with_the_leader_is_left_to_a_recovery(wor
 
 async def test_co_masters_change_roles_and_stay_a_pair(world: World, client: WritingClient) -> None:
     first, second = world.master, world.replicas[0]
-    _follow(world, first, second)
+    replicate(world.topology, first, second)
     outcome = await take_over(world, second.key)
     assert (outcome.successor, outcome.failures) == (second.key, ())
     assert follows(second, first)
     assert_whole(world, client, second)
-
-
-def _follow(world: World, server: MySQLServer, source: MySQLServer) -> None:
-    account = world.topology.accounts.replication
-    flavour = world.topology.flavour
-    change = flavour.change_source.format(
-        host=source.host, port=source.port, user=account.user, password=account.password
-    )
-    server.execute(change, flavour.start_replica)
-    wait_until(lambda: follows(server, source))

@@ -8,9 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from services.operations.service import OperationRefusedError
+from services.lifecycle.errors import ChangeRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
+from services.store.times import utc_now
+from services.topology.keys import InstanceKey
+from services.topology.records import AnalysisEntry, Recovery
 from tests.live_node import live_node
 from tests.operated import Operated
 from tests.recovery_world import Shared, follows
@@ -69,7 +72,7 @@ async def test_a_hook_that_fails_refuses_the_takeover(shared: Shared, tmp_path: 
     async with _operated(shared, tmp_path, **{key: ["exit 3"]}) as operate:
         old, new = operate.servers[:2]
         before = old.variable("gtid_executed"), new.query("SHOW REPLICA STATUS")[0]["Source_Port"]
-        with pytest.raises(OperationRefusedError, match=f"{key} 1 of 1: exit code 3"):
+        with pytest.raises(ChangeRefusedError, match=f"{key} 1 of 1: exit code 3"):
             await operate("graceful-master-takeover", old, new.key)
         assert old.variable("read_only") == "0"
         assert before == (old.variable("gtid_executed"), old.port)
@@ -98,6 +101,22 @@ async def test_a_forced_one_replaces_a_master_that_does_not_answer(shared: Share
         old, new = operate.servers[:2]
         old.kill()
         await operate.node.until(lambda: not operate.node.seen(old.key).is_last_check_valid)
+        store, resolve = operate.node.store.recoveries, operate.node.store.recoveries.resolve
+
+        async def resolve_and_begin_elsewhere(*arguments, **more):
+            store.resolve, ended = resolve, await resolve(*arguments, **more)
+            entry = AnalysisEntry(
+                analyzed_instance_key=InstanceKey("other", 1),
+                analysis="DeadMaster",
+                cluster_name="other",
+                cluster_id="other",
+            )
+            await store.begin(
+                Recovery(uid="1:other", analysis_entry=entry, recovery_start_timestamp=utc_now(), term=1)
+            )
+            return ended
+
+        store.resolve = resolve_and_begin_elsewhere  # the newest recovery is not the one to return
         done = await operate("force-master-takeover", old, new.key)
         assert done.recovery is not None
         assert done.recovery.successor_key == done.plan.successor == new.key
@@ -118,7 +137,7 @@ async def test_a_master_that_dies_during_the_hooks_is_recovered(shared: Shared, 
     async with _operated(
         shared, tmp_path, PreGracefulTakeoverProcesses=[f"kill -KILL {master.pid}; sleep 0.5"]
     ) as operate:
-        with pytest.raises(OperationRefusedError):
+        with pytest.raises(ChangeRefusedError):
             await operate("graceful-master-takeover-auto", operate.servers[0])
         await operate.node.until(lambda: operate.node.promoted_to, 30)
         promoted = operate.node.promoted_to[-1]

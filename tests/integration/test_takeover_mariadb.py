@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from services.execution.operation_run import OperationOutcome
+from services.execution.results import OperationOutcome
 from services.sandbox.accounts import Account
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer

@@ -19,6 +19,7 @@ from pathlib import Path
 from pydantic import TypeAdapter
 
 from services.sandbox.errors import SandboxError
+from tests.trials.operations import with_operation
 from tests.trials.rig import Rig
 from tests.trials.scenario import Scenario, scenario_of
 from tests.trials.verdict import Outcome, Verdict
@@ -29,6 +30,8 @@ _VIOLATION, _SETUP_ERROR, _INTERRUPTED = 1, 3, 130
 def main() -> int:
     given = _arguments()
     scenarios = list({one.name: one for group in given.trials for one in group}.values())
+    if given.operations:
+        scenarios = [one if one.operation else with_operation(one) for one in scenarios]
     if given.list:
         print("\n".join(f"{one.name}: {one}" for one in scenarios))
         return 0
@@ -47,7 +50,8 @@ def main() -> int:
     totals = Counter(one.outcome for one in verdicts.values())
     print(f"\nTrials: {len(verdicts)} in {time.monotonic() - began:.0f} s. Logs: {logs}")
     for outcome in Outcome:
-        print(f"{totals[outcome]:5} {outcome.value}")
+        if totals[outcome] or outcome in (Outcome.VIOLATION, Outcome.SETUP_ERROR):
+            print(f"{totals[outcome]:5} {outcome.value}")
     if totals[Outcome.VIOLATION]:
         return _VIOLATION
     return _SETUP_ERROR if totals[Outcome.SETUP_ERROR] else 0
@@ -74,6 +78,7 @@ def _report(given: argparse.Namespace, scenario: Scenario, verdict: Verdict, log
     if verdict.passed:
         return f"ok    {scenario.name}: {verdict.outcome.value} ({scenario})"
     replay = ["scripts/trials", scenario.name if scenario.name.isdigit() else str(logs / "scenario.json")]
+    replay += ["--operations"] if given.operations else []
     replay += [f"--checkout={given.checkout}"] if given.checkout else []
     replay += [f"--set={key}={json.dumps(value)}" for key, value in given.set]
     lines = [f"{one.rule}: {one.text}" for one in verdict.violations] or [verdict.why]
@@ -85,6 +90,7 @@ def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/trials", description=__doc__)
     add = parser.add_argument
     add("trials", nargs="+", type=_scenarios, metavar="TRIAL", help="a seed, FIRST-LAST, or a scenario.json")
+    add("--operations", action="store_true", help="request a planned operation instead of causing a fault")
     add("--jobs", type=int, default=5, metavar="N", help="trials at a time (5)")
     add("--logs", type=Path, metavar="FOLDER", help="for the logs of failed trials (a new temporary one)")
     add("--keep", action="store_true", help="keep the logs of passed trials too")

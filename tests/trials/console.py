@@ -15,6 +15,7 @@ from tests.node import Node, orchestray
 from tests.servers import wait_until
 from tests.trials.cluster import SETUP_SECONDS, Cluster
 from tests.trials.evidence import Recovery, Rehearsal
+from tests.trials.operations import Reply
 from tests.trials.scenario import MASTER
 
 _COMMAND = re.compile(r"`(orchestray -c [^`]+)`")
@@ -41,6 +42,14 @@ class Console:
         path = "/".join(filter(None, (route, *keys, then)))
         self.replies[path] = self._node.api(path, SETUP_SECONDS)
         return self.replies[path]
+
+    def operate(self, command: str, *servers: str, dry_run: bool) -> Reply:
+        keys = "/".join(f"{self._cluster[name].host}/{self._cluster[name].port}" for name in servers)
+        path = f"{command}/{keys}{'?dry-run=true' * dry_run}"
+        reply = self.replies[path] = self._node.get(path, _COMMAND_SECONDS)[1]
+        details = reply["Details"] if isinstance(reply["Details"], dict) else {}
+        text = self.with_names("; ".join([reply["Message"], *details.get("Notes", ())]))
+        return Reply(reply["Code"] == "OK", text, self._name(details.get("SuccessorKey")))
 
     def discover(self) -> None:
         for name in self._cluster.servers:

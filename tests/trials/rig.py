@@ -21,6 +21,7 @@ from tests.node import settings_of
 from tests.servers import wait_until
 from tests.trials.cluster import SETUP_SECONDS, Cluster
 from tests.trials.console import Console
+from tests.trials.operation_trial import OperationTrial
 from tests.trials.scenario import NODE, Scenario
 from tests.trials.trial import Trial
 from tests.trials.verdict import Verdict
@@ -80,7 +81,8 @@ class Rig:
     def run(self, scenario: Scenario, logs: Path, *, keep: bool) -> Verdict:
         folder = self._folder / f"t{next(self._numbers)}"
         cluster = Cluster(scenario, self._programs[scenario.flavour], self._accounts, self._network, folder)
-        return Trial(cluster, Console(self.node, cluster)).run(self._starting, logs, keep=keep)
+        kind = OperationTrial if scenario.operation else Trial
+        return kind(cluster, Console(self.node, cluster)).run(self._starting, logs, keep=keep)
 
 
 def _scratch_folder() -> Path:

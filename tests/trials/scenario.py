@@ -136,6 +136,8 @@ class Scenario:
     restart_in_recovery: bool = False
     """A master that restarts waits until its recovery has begun."""
     deadline_seconds: float = 30
+    operation: tuple[str, ...] = ()
+    """A command and its servers. It is requested in place of the fault."""
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -197,6 +199,9 @@ class Scenario:
         for event in self.history:
             before = event.before and f" from {event.before}"
             yield f"{'late' if event.late else 'earlier'} {event.change.value} of {event.server}{before}"
+        if self.operation:
+            yield " ".join(self.operation)
+            return
         yield "idle" * self.idle
         yield self.ahead and f"{self.ahead} ahead"
         yield self.in_flight

@@ -47,7 +47,7 @@ class Trial:
                 with starting:
                     self._note("starting the servers")
                     self._cluster.start(endings)
-                verdict = judge(self._play(endings))
+                verdict = self._verdict(endings, starting)
             except Exception as error:
                 self._note(traceback.format_exc())
                 verdict = Verdict(Outcome.SETUP_ERROR, self._console.with_names(repr(error)))
@@ -55,7 +55,10 @@ class Trial:
                 self._save(logs, verdict)
             return verdict
 
-    def _play(self, endings: ExitStack) -> Evidence:
+    def _verdict(self, endings: ExitStack, _starting: threading.Lock) -> Verdict:
+        return judge(self._play(endings))
+
+    def _prepare(self, endings: ExitStack) -> Preparation:
         cluster, console, clients = self._cluster, self._console, self._clients
         self._note("preparing")
         console.discover()
@@ -64,6 +67,11 @@ class Trial:
         preparation = Preparation(cluster, clients, console, endings)
         preparation.run()
         console.ignore_earlier_recoveries()
+        return preparation
+
+    def _play(self, endings: ExitStack) -> Evidence:
+        cluster, console, clients = self._cluster, self._console, self._clients
+        preparation = self._prepare(endings)
         seen = Evidence(scenario=self._scenario, before=cluster.states(), rehearsal=console.rehearsal())
         self._seen = seen
         _check_prepared(seen)
@@ -144,7 +152,7 @@ class Trial:
         clients.stop()
         if seen.master:
             preparation.lift_conditions(must_converge(seen))
-            _within(
+            within(
                 _CLEAN_UP_SECONDS if self._scenario.in_flight else _CONVERGE_SECONDS,
                 lambda: self._converged(seen),
             )
@@ -156,8 +164,8 @@ class Trial:
 
     def _settles(self, seen: Evidence) -> bool:
         """A master that restarted may commit for a moment before it is fenced and replaced."""
-        _within(_CLEAN_UP_SECONDS, lambda: all(one.ended for one in self._console.recoveries()))
-        return _within(_CONVERGE_SECONDS, lambda: self._has_one_master(seen))
+        within(_CLEAN_UP_SECONDS, lambda: all(one.ended for one in self._console.recoveries()))
+        return within(_CONVERGE_SECONDS, lambda: self._has_one_master(seen))
 
     def _has_one_master(self, seen: Evidence) -> bool:
         since = time.monotonic()
@@ -224,7 +232,7 @@ def _check_prepared(seen: Evidence) -> None:
         assert state is None or state.source == one.source, f"{one.name} before the fault: {state}"
 
 
-def _within(seconds: float, condition: Callable[[], bool]) -> bool:
+def within(seconds: float, condition: Callable[[], bool]) -> bool:
     deadline = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > deadline:

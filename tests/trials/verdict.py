@@ -20,6 +20,8 @@ class Outcome(str, Enum):
     ASSISTED = "promoted, needed a command to commit"
     OPTIONAL = "recovered, failover optional"
     STAYED = "must not fail over"
+    DONE = "operations done"
+    DECLINED = "operations refused, as their dry run was"
     VIOLATION = "violations"
     SETUP_ERROR = "set-up errors"
 

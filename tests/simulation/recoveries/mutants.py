@@ -13,7 +13,7 @@ from services.analysis import evidence, report
 from services.execution import dead_master
 from services.lifecycle import cluster_states
 from services.planning import acknowledgers, candidates, master_recovery
-from services.planning.plan import Plan, StepKind
+from services.planning.plan import Cause, Plan, RefusalCode, StepKind
 from services.recovery import preconditions
 from tests.simulation.checker import BrokenPromiseError
 
@@ -40,12 +40,12 @@ def _weigh_as_whole(problem: Any, facts: Any, failed_witness: bool, _is_fragment
     return evidence.weigh(problem, facts, failed_witness, False)
 
 
-_bans, _exclusions = candidates._bans, preconditions.exclusions
+_bans, _exclusions = candidates.bans_of, preconditions.exclusions
 
 MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     "never promotes": (
         "although a safe promotion exists",
-        ((master_recovery, "_doubt", lambda *_: ("rule 10", "always in doubt")),),
+        ((master_recovery, "_doubt", lambda *_: Cause(RefusalCode.NOT_COMPARABLE, "always in doubt")),),
     ),
     "absent replicas are never released": (
         "although a safe promotion exists",
@@ -57,7 +57,7 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     ),
     "must_not is no ban": (
         "its rule is must_not",
-        ((candidates, "_bans", _without(_bans, lambda why: why == "promotion rule must_not")),),
+        ((candidates, "bans_of", _without(_bans, lambda why: why == "promotion rule must_not")),),
     ),
     "an old master is not dialled again": (
         "is opened, and .* takes writes, too",
@@ -70,7 +70,7 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     "others are not read from": ("promoted without what was acknowledged", (_plans_without(StepKind.COVER),)),
     "rule 3 is removed": (
         "acknowledges .*, and .* has replaced it|promoted without what was acknowledged",
-        ((master_recovery, "may_still_acknowledge", lambda *_: ""),),
+        ((master_recovery, "may_still_acknowledge", lambda *_: None),),
     ),
     "what replicas forgot is not missed": (
         "promoted without what was acknowledged",

@@ -13,10 +13,11 @@ from typing import Any, cast
 
 from services.analysis import AnalysisPolicy, RecoveryKind, ReplicationAnalysis, analyze
 from services.config import Settings
-from services.execution.dead_master import DeadMasterRecovery, RecoveryResult
+from services.execution.dead_master import DeadMasterRecovery
 from services.execution.environment import Environment, Sessions
 from services.execution.errors import ExecutionError
 from services.execution.operation_run import OperationRun
+from services.execution.results import RecoveryResult
 from services.inventory.known_instances import KnownInstances
 from services.inventory.poll_changes import Changes
 from services.inventory.semi_sync_tracker import SemiSyncTracker
@@ -25,14 +26,14 @@ from services.lifecycle.cluster_states import ClusterStates, Hold, State
 from services.lifecycle.cluster_view import ClusterView
 from services.mysql.connection import Login
 from services.planning.acknowledgers import after_promotion
-from services.planning.candidates import PromotionPolicy
-from services.planning.co_master import for_co_master
+from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import indirect_replicas
 from services.planning.operation import OperationPlan
 from services.planning.orphans import Rounds
 from services.policies.recovery import promotion_policy
 from services.recovery.preconditions import Preconditions, repair_name
-from services.recovery.repair_kinds import replaces_master
+from services.recovery.repair_change import run_rounds
+from services.recovery.repair_kinds import REPAIRS, plan_repair, replaces_master
 from services.topology.instance import CheckOutcome, Instance, Observation
 from services.topology.instance_fields import with_fields
 from services.topology.keys import InstanceKey
@@ -41,7 +42,6 @@ from services.topology.records import JournalEntry
 from services.topology.tree import ClusterIdentity, TreePolicy, derive
 from tests.simulation.recoveries import polls
 from tests.simulation.recoveries.checker import Checker
-from tests.simulation.recoveries.repairs import plan_of_repair, repair
 from tests.simulation.recoveries.servers import Server, Servers
 from tests.simulation.recoveries.steps import Steps
 
@@ -137,7 +137,7 @@ class Node:
     def _begin_term(self) -> None:
         self._leads = True
         self._states = ClusterStates()
-        self._operations = ClusterLocks(self._states, lambda _key: None)
+        self._locks = ClusterLocks(self._states, lambda _key: None)
         self._preconditions = Preconditions(lambda: self._settings)
         self._preconditions.recoveries_enabled = True
         self._tasks: list[asyncio.Task[None]] = []
@@ -261,9 +261,9 @@ class Node:
         key, cluster = finding.analyzed_instance_key, view.cluster.id
         self._preconditions.seen(key)
         is_free = self._states.may_enter(cluster, State.CONFIRMING)
-        if self._operations.on(cluster) is None and not is_free:
+        if self._locks.yielding(cluster) is None and not is_free:
             return
-        why = self._preconditions.why_not(view, finding) or self._operations.delay(cluster, key)
+        why = self._preconditions.why_not(view, finding) or self._locks.preempt(cluster, key)
         if why is not None:
             self.advice = str(why) if "`orchestray" in str(why) else self.advice
             self._say(f"{finding.analysis} of {key} is not recovered: {why}")
@@ -277,29 +277,36 @@ class Node:
         if any(one.actionable and replaces_master(view, one) for one in view.findings):
             return
         why = self._preconditions.why_not_repair(view, finding)
-        if why is not None or not self._operations.may_hold(view.cluster.id):
+        if why is not None or not self._locks.is_free(view.cluster.id, State.REPAIRING):
             return
-        if plan_of_repair(view, finding, self._settings, self._identity.deposed).steps:
+        if plan_repair(finding, self._settings, self._identity.deposed, view).steps:
             self._start(self._repair(view, finding))
 
     async def _repair(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
         key = finding.analyzed_instance_key
-        if not self._operations.may_hold(view.cluster.id):
+        if not self._locks.is_free(view.cluster.id, State.REPAIRING):
             return  # another one began in the same moment
         self._say(f"{finding.analysis} of {key}: recovering")
         journal = _Journal(key, self._say, lambda: self._open.append(journal), is_repair=True)
         name = repair_name(view.cluster.id, key)
 
         def plan(now: ClusterView, before: Rounds) -> OperationPlan:
-            return plan_of_repair(now, finding, self._settings, self._identity.deposed, before)
+            return plan_repair(finding, self._settings, self._identity.deposed, now, before)
 
         async def view_again() -> ClusterView:
             return self._fresh_view(key)
 
-        with self._operations.hold(view.cluster.id, f"the recovery of {key}") as operation:
+        with self._locks.hold(view.cluster.id, f"the recovery of {key}") as lock:
             self._checker.begins(key, self._steps.now(), is_repair=True)
             try:
-                result = await repair(view, finding, plan, self._environment(journal), operation, view_again)
+                result = await run_rounds(
+                    self._environment(journal),
+                    REPAIRS[finding.recovery],
+                    plan,
+                    view,
+                    poll=view_again,
+                    stop_reason=lock.stop_reason,
+                )
                 if journal in self._open:
                     self._open.remove(journal)
             finally:
@@ -325,9 +332,6 @@ class Node:
         hold.move_to(State.PREPARING)
         journal = _Journal(key, self._say, lambda: self._changes(hold, journal))
         failed, replicas = view.instance(key) or Instance(key=key), view.replicas_of(key)
-        if failed.is_co_master:
-            must = self._settings.CoMasterRecoveryMustPromoteOtherCoMaster and not policy.forced
-            policy = for_co_master(failed, replicas, policy, must=must)
         work = DeadMasterRecovery(self._environment(journal), view.cluster.id, key)
         try:
             result = await work.run(failed, replicas, policy, below=indirect_replicas(failed, view.instances))
@@ -400,6 +404,7 @@ class Node:
             journal=journal,
             utc_now=lambda: _UTC,
             depose=depose,
+            hand_over=depose,
             is_master=is_master,
             forced=lambda: self._forced,
         )

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from typing import Any
 
 from services.execution.actions import Action
@@ -79,6 +80,10 @@ class Steps:
             StepKind.ABORT_APPLIER: self._abort_applier,
             StepKind.KEEP_RELAY_LOG: self._only_connect,
             StepKind.VERIFY: self._verify,
+            StepKind.RESTORE_WRITES: self._restore_writes,
+            StepKind.RESTORE_SEMI_SYNC_SOURCE: self._restore_semi_sync_source,
+            StepKind.RESTORE_SOURCE: self._restore_source,
+            StepKind.RESTORE_THREADS: self._restore_threads,
         }
 
     def know(self, _instances: Iterable[Instance]) -> None:
@@ -221,32 +226,25 @@ class Steps:
         if (await self.reach(step.instance)).read_only:
             raise StepFailedError(step, "it is read-only")
 
-    async def restore(
-        self, _env: Environment, before: Instance, steps: Sequence[Step], failed_master: InstanceKey
-    ) -> None:
-        """In place of ``services.execution.undoing.restore``, which says why."""
-        server = await self.reach(before.key)
-        semi_sync = None
-        if before.semi_sync_master_enabled:
-            semi_sync = SemiSync(
-                wait_point=before.semi_sync_master_wait_point,
-                wait_count=max(1, before.semi_sync_master_wait_count),
-                timeout_ms=before.semi_sync_master_timeout_ms,
-                wait_no_replica=before.semi_sync_master_wait_no_replica,
-            )
-        if before.key == failed_master:
-            server.semi_sync = semi_sync
-            if not before.read_only:
-                self._checker.opens(server, self.now())
-                server.read_only = False
-            return
-        kinds = {step.kind for step in steps}
-        if StepKind.SEMI_SYNC_SOURCE in kinds:
-            server.semi_sync = semi_sync
-        if StepKind.COVER in kinds:
-            server.point_to(self.servers.by_key[failed_master])
+    async def _restore_semi_sync_source(self, step: Step, env: Environment) -> None:
+        server, before = await self.reach(step.instance), env.before[step.instance]
+        settings = replace(SemiSync.of(before), wait_count=max(1, before.semi_sync_master_wait_count))
+        server.semi_sync = settings if before.semi_sync_master_enabled else None
+
+    async def _restore_writes(self, step: Step, env: Environment) -> None:
+        await self._restore_semi_sync_source(step, env)
+        if not env.before[step.instance].read_only:
+            server = self.servers.by_key[step.instance]
+            self._checker.opens(server, self.now())
+            server.read_only = False
+
+    async def _restore_source(self, step: Step, env: Environment) -> None:
+        (await self.reach(step.instance)).point_to(self.servers.by_key[env.before[step.instance].master_key])
+
+    async def _restore_threads(self, step: Step, env: Environment) -> None:
+        server, before = await self.reach(step.instance), env.before[step.instance]
         if server.is_trapped and server.retrieved & ~server.executed:
-            raise ValueError("a start would discard its relay log")
+            raise StepFailedError(step, "a start would discard its relay log")
         if server.source is not None and before.receiver_state is not ThreadState.STOPPED:
             server.start_receiver()
         if server.source is not None and before.applier_state is ThreadState.RUNNING:

@@ -7,7 +7,7 @@ from collections.abc import Coroutine
 from typing import Any
 from unittest.mock import patch
 
-from services.execution import executor, replica_reads
+from services.execution import replica_reads
 from services.execution.operation_actions import ALL_ACTIONS
 from services.recovery import preconditions
 from tests.simulation.recoveries.checker import Checker
@@ -68,7 +68,6 @@ class World:
     def run(self, work: Coroutine[Any, Any, None]) -> None:
         with (
             patch.dict(ALL_ACTIONS, self.steps.actions, clear=True),
-            patch.object(executor, "restore", self.steps.restore),
             patch.object(preconditions, "time", self.loop),
             patch.object(replica_reads, "time", self.loop),
         ):

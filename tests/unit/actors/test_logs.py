@@ -60,7 +60,7 @@ async def test_lines_and_events_of_a_recovery_have_its_id(lines: Lines) -> None:
     events = EventQueue(None)  # type: ignore[arg-type] # nothing is sent
 
     async def recover(uid: str) -> None:
-        StoreJournal(None, uid)  # type: ignore[arg-type] # nothing is written
+        StoreJournal(None, uid, 1).tag_logs()  # type: ignore[arg-type] # nothing is written
         await asyncio.sleep(0)
         events.report("recovery", f"promoted by {uid}", A, "a:3306")
         await asyncio.create_task(later(uid))

@@ -48,7 +48,12 @@ async def test_a_takeover_can_be_planned_without_doing_it(
     path = f"graceful-master-takeover/{hint}/{R2.hostname}/{R2.port}"
     plan = (await http.get(f"/api/{path}?dry-run=true")).json()["Details"]
     assert plan["SuccessorKey"]["Hostname"] == R2.hostname
-    assert [step["Kind"] for step in plan["Steps"]][:3] == ["move", "follow", "check-takeover"]
+    assert [step["Kind"] for step in plan["Steps"]][:4] == [
+        "check-takeover",
+        "move",
+        "follow",
+        "check-takeover",
+    ]
     request = OperationRequest(name=TAKEOVER, key=M, other=R2, by="node-1")
     assert ("operate", request, True) in node.done
 

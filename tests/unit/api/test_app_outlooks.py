@@ -13,7 +13,7 @@ from api.cli import explain
 from api.cli.client import outlook_printers
 from services.execution.recovery_record import Decision, RecoveryRecord, remark
 from services.lifecycle.explanation import RECORD_KIND, record_to_json
-from services.planning.candidates import PromotionPolicy
+from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen
 from services.planning.master_recovery import plan_promotion
 from services.planning.plan import Plan

@@ -64,7 +64,7 @@ CountStatementBasedLoggingReplicas CountMixedBasedLoggingReplicas CountRowBasedL
 CountDistinctMajorVersionsLoggingReplicas CountDelayedReplicas CountLaggingReplicas IsActionableRecovery
 ProcessingNodeHostname ProcessingNodeToken CountAdditionalAgreeingNodes StartActivePeriod
 SkippableDueToDowntime GTIDMode MinReplicaGTIDMode MaxReplicaGTIDMode MaxReplicaGTIDErrant CommandHint
-IsReadOnly Reasons
+IsReadOnly Reasons Severity
 """
 
 NOT_ON_THE_WIRE = {

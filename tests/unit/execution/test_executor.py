@@ -67,6 +67,7 @@ class Stage:
             journal=self,
             utc_now=lambda: "2026-11-23T08:00:00Z",
             depose=depose,
+            hand_over=depose,
         )
 
 

@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
-from services.execution.executor import steps_from_json, steps_to_json
-from services.execution.journalled_plan import last_seen, lost_from_json, lost_to_json
+from services.config import Settings
+from services.execution.journalled_plan import (
+    plan_entry,
+    plans_in,
+    steps_from_json,
+    steps_to_json,
+)
 from services.execution.saved_state import state_from_json, state_to_json
+from services.lifecycle.environments import dry_run_environment
 from services.planning.plan import SemiSync, StepKind
 from services.topology.channel import Channel
 from services.topology.instance import Instance, ThreadState
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import JournalEntry, JournalPhase
+from services.topology.keys import InstanceKey
+from tests.recovery_world import FakeMandate
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, plan_of, transactions
 
 
@@ -55,26 +62,15 @@ def test_the_channel_that_was_spoken_of_is_known_to_a_later_term() -> None:
     assert not state_from_json(json.dumps(earlier))[before.key].must_name_channel
 
 
-def test_who_is_lost_comes_back_whatever_the_address() -> None:
+def test_lost_replicas_and_the_masters_last_position_survive_their_leader() -> None:
     lost = {InstanceKey("::1", 3307): "it hangs", InstanceKey("db1", 3306): "its disk is full"}
-    written = json.loads(json.dumps(lost_to_json(lost)))
-    assert lost_from_json(written) == lost
-    assert written["lost"]["db1:3306"] == "its disk is full", "an earlier version reads this"
-    assert lost_from_json({"lost": {"db1:3306": "its disk is full"}}) == {
-        InstanceKey("db1", 3306): "its disk is full"
-    }
+    plan, executed = replace(plan_of(master(), acknowledging("a")), lost=lost), transactions("m:1-9")
+    entry = plan_entry(dry_run_environment(Settings(), FakeMandate()), plan, executed=executed)
 
+    (read,) = plans_in([entry], key("m"))
 
-def test_the_last_that_was_seen_of_the_failed_master_survives_its_leader() -> None:
-    executed = transactions("m:1-9")
-
-    def plan(executed: str) -> JournalEntry:
-        detail = {"steps": [], "before": [], "lost": {}, "executed": executed}
-        return JournalEntry(
-            recovery_uid="1:x", term=1, step_no=1, kind="plan", instance=NO_KEY,
-            phase=JournalPhase.INTENT, detail=json.dumps(detail), at="2026-11-23T08:00:00Z",
-        )  # fmt: skip
-
-    seen = last_seen(key("m"), [plan(executed), plan("")])
-    assert (seen.key, seen.executed_gtid_set) == (key("m"), executed)
-    assert last_seen(key("m"), []).executed_gtid_set == ""
+    assert (dict(read.plan.left_out), read.executed, read.plan.steps) == (lost, executed, plan.steps)
+    assert json.loads(entry.detail)["lost"]["db1:3306"] == "its disk is full", "release 291b2ca reads this"
+    released = {"steps": [], "before": [], "lost": {"db1:3306": "its disk is full"}, "executed": ""}
+    (read,) = plans_in([replace(entry, detail=json.dumps(released))])
+    assert read.plan.left_out == ((InstanceKey("db1", 3306), "its disk is full"),)

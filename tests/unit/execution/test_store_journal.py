@@ -45,14 +45,14 @@ def entry(number: int, term: int = 1) -> JournalEntry:
 
 
 async def test_intents_are_there_when_the_call_returns(store: Store) -> None:
-    journal = StoreJournal(store, UID)
+    journal = StoreJournal(store, UID, 1)
     await journal.write([entry(1), entry(2)])
     assert [found.step_no for found in await store.journal.entries(UID)] == [1, 2]
     await journal.close()
 
 
 async def test_lines_for_people_are_kept_in_order_and_by_the_end(store: Store) -> None:
-    journal = StoreJournal(store, UID)
+    journal = StoreJournal(store, UID, 1)
     for number in range(30):
         await journal.note(f"line {number}")
     await journal.close()
@@ -62,7 +62,7 @@ async def test_lines_for_people_are_kept_in_order_and_by_the_end(store: Store) -
 
 async def test_a_line_tells_how_long_after_the_beginning_it_was_said(store: Store) -> None:
     """Its time has whole seconds. Below the first line stands what a hook printed."""
-    journal = StoreJournal(store, UID)
+    journal = StoreJournal(store, UID, 1)
     await journal.note("first\nprinted")
     await journal.close()
     (step,) = await store.journal.steps(UID)
@@ -70,7 +70,7 @@ async def test_a_line_tells_how_long_after_the_beginning_it_was_said(store: Stor
 
 
 async def test_lines_are_there_when_they_are_asked_to_be_kept(store: Store) -> None:
-    journal = StoreJournal(store, UID)
+    journal = StoreJournal(store, UID, 1)
     for turn in range(2):
         await journal.note(f"line {turn}")
         await journal.keep()
@@ -85,7 +85,7 @@ async def test_a_store_that_takes_no_lines_stops_nothing(
         raise StoreFullError("no room")
 
     monkeypatch.setattr(store.journal, "add_steps", full)
-    journal = StoreJournal(store, UID)
+    journal = StoreJournal(store, UID, 1)
     await journal.note("lost")
     began = time.monotonic()
     await journal.close()
@@ -96,7 +96,7 @@ async def test_a_term_that_is_over_writes_nothing(store: Store) -> None:
     for _ in range(2):  # the same node again: its second life has the higher term
         election = LeaseElection(store.database, "n", holds_node_lock=True)
         await election.step()
-    journal = StoreJournal(store, UID)
+    journal = StoreJournal(store, UID, 1)
     with pytest.raises(StaleTermError):
         await journal.write([entry(1, term=1)])
     assert await store.journal.entries(UID) == ()
@@ -105,7 +105,7 @@ async def test_a_term_that_is_over_writes_nothing(store: Store) -> None:
 
 async def test_what_is_said_after_the_end_is_kept_too(store: Store) -> None:
     """A hook that nobody waits for ends when it ends."""
-    journal = StoreJournal(store, UID)
+    journal = StoreJournal(store, UID, 1)
     await journal.note("in time")
     await journal.close()
     await journal.note("late")

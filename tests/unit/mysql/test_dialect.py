@@ -7,6 +7,8 @@ import pytest
 from services.mysql.dialect import DIALECTS, dialect_for, modern_columns
 from services.mysql.poll_queries import poll_queries
 
+DB1 = {"HOST": "'db1'", "PORT": "3306"}
+
 
 @pytest.mark.parametrize(
     ("version", "name"),
@@ -18,7 +20,8 @@ from services.mysql.poll_queries import poll_queries
         ("8.0.40", "MySQL 8.0.23"),
         ("8.0.23", "MySQL 8.0.23"),
         ("8.3.0", "MySQL 8.0.23"),
-        ("8.0.22", "MySQL 8.0"),
+        ("8.0.22", "MySQL 8.0.19"),
+        ("8.0.18", "MySQL 8.0"),
         ("8.0.9", "MySQL 8.0"),  # compared as numbers
         ("8.0.1", "MySQL 5.7"),
         ("5.7.44-log", "MySQL 5.7"),
@@ -90,14 +93,12 @@ def test_whom_read_only_does_not_bind() -> None:
 def test_the_ways_to_point_to_another_source() -> None:
     new, old = dialect_for("9.7.0"), dialect_for("5.7.40")
     assert (
-        new.change_source_to("'db1'", 3306)
+        new.change_options(DB1 | new.by_gtid)
         == "CHANGE REPLICATION SOURCE TO SOURCE_HOST='db1', SOURCE_PORT=3306, SOURCE_AUTO_POSITION=1"
     )
-    assert old.change_source_to("'db1'", 3306, auto_position=False) == (
-        "CHANGE MASTER TO MASTER_HOST='db1', MASTER_PORT=3306"
-    )
+    assert old.change_options(DB1) == ("CHANGE MASTER TO MASTER_HOST='db1', MASTER_PORT=3306")
     maria = dialect_for("10.11.6-MariaDB")
-    assert maria.change_source_to("'db1'", 3306) == (
+    assert maria.change_options(DB1 | maria.by_gtid) == (
         "CHANGE MASTER TO MASTER_HOST='db1', MASTER_PORT=3306, MASTER_USE_GTID=slave_pos"
     )
 
@@ -112,12 +113,10 @@ def test_a_channel_is_named_where_each_flavour_wants_it() -> None:
     assert [d.reset_replica_all for d in (new, maria)] == [
         "RESET REPLICA ALL FOR CHANNEL 'east'", "RESET REPLICA 'east' ALL",
     ]  # fmt: skip
-    assert new.change_source_to("'db1'", 3306, auto_position=False) == (
+    assert new.change_options(DB1) == (
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST='db1', SOURCE_PORT=3306 FOR CHANNEL 'east'"
     )
-    assert maria.change_source_to("'db1'", 3306, auto_position=False) == (
-        "CHANGE MASTER 'east' TO MASTER_HOST='db1', MASTER_PORT=3306"
-    )
+    assert maria.change_options(DB1) == ("CHANGE MASTER 'east' TO MASTER_HOST='db1', MASTER_PORT=3306")
     assert new.relay_log_events("'relay.1'", 4, skip=0, limit=9) == (
         "SHOW RELAYLOG EVENTS IN 'relay.1' FROM 4 LIMIT 0, 9 FOR CHANNEL 'east'"
     )
@@ -180,3 +179,16 @@ def test_columns_come_under_their_new_names() -> None:
         "Relay_Source_Log_File",
         "Replica_SQL_Running_State",
     ]
+
+
+@pytest.mark.parametrize(
+    ("version", "options"),
+    [
+        ("10.11.6-MariaDB", "MASTER_SSL=1"),
+        ("5.7.20", "MASTER_SSL=1, MASTER_RETRY_COUNT=1"),
+        ("8.0.19", "MASTER_SSL=1, MASTER_RETRY_COUNT=1, GET_MASTER_PUBLIC_KEY=1, REQUIRE_ROW_FORMAT=1"),
+    ],
+)
+def test_only_options_that_the_version_knows_are_stated(version: str, options: str) -> None:
+    wanted = dict.fromkeys(("SSL", "RETRY_COUNT", "GET_PUBLIC_KEY", "REQUIRE_ROW_FORMAT"), "1")
+    assert dialect_for(version).change_options(wanted) == f"CHANGE MASTER TO {options}"

@@ -5,8 +5,7 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 
-from services.execution.executor import steps_to_json
-from services.execution.operation_run import OPERATION_KIND
+from services.execution.journalled_plan import OPERATION_KIND, steps_to_json
 from services.operations.progress import StepState, progress_of, request_entry
 from services.planning.operation import OperationPlan
 from services.planning.plan import Step, StepKind

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from services.planning.candidates import PromotionPolicy
+from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen
 from services.planning.master_recovery import plan_promotion
 from services.planning.plan import Plan, Refusal, Step, StepKind

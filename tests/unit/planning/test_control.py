@@ -102,16 +102,6 @@ def test_a_running_receiver_is_restarted_for_semi_sync() -> None:
     assert done("disable-semi-sync-replica", "a", stopped) == ["semi-sync-replica a 0"]
 
 
-def test_a_plan_says_when_commits_would_wait() -> None:
-    servers = tree(semi_sync_replica_status=True)
-    waiting = {"semi_sync_master_enabled": True, "semi_sync_master_wait_count": 1}
-    for clients, notes in ((2, 0), (1, 1)):
-        servers[0] = replace(servers[0], **waiting, semi_sync_master_clients=clients)
-        plan = _plan("disable-semi-sync-replica", "a", servers, "", force=False)
-        assert isinstance(plan, OperationPlan)
-        assert len(plan.notes) == notes
-
-
 def test_binary_logs_that_a_replica_needs_stay() -> None:
     assert done("purge-binary-logs", "m", argument="binlog.000003") == ["purge-logs m binlog.000003"]
     assert "its replica b:3306 has only applied up to binlog.000003:4" in refused(

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from services.execution.executor import steps_from_json, steps_to_json
-from services.planning.candidates import PromotionPolicy
+from services.execution.journalled_plan import steps_from_json, steps_to_json
+from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import StepKind
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, one, plan_of, replica, told
 

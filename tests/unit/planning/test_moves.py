@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.moves import MoveRequest, moved_back, plan_move
+from services.planning.moves import MoveRequest, plan_move
 from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.rollback import plan_rollback
 from services.topology.coordinates import BinlogCoordinates
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import NO_KEY
@@ -160,9 +161,7 @@ def test_a_move_is_undone_by_its_opposite() -> None:
     for name, other, back in (("c", "m", "move-below c > a"), ("a", "b", "move-up a > m")):
         plan = plan_move(MoveRequest("relocate", key(name), key(other)), servers, ReplicationPolicy())
         assert isinstance(plan, OperationPlan)
-        before = next(one.master_key for one in servers if one.key == key(name))
-        undoing = moved_back(plan.steps[0], before)
-        assert undoing is not None
+        (undoing,) = plan_rollback(plan.steps, {one.key: one for one in servers})
         assert f"{undoing.kind.value} {undoing.instance.hostname} > {undoing.source.hostname}" == back
 
 

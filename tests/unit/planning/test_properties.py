@@ -7,7 +7,8 @@ from dataclasses import replace
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from services.planning.candidates import Candidate, PromotionPolicy, assess
+from services.planning.candidates import Candidate, assess
+from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import Plan, Refusal, StepKind
 from services.topology.gtid import GtidSet
 from services.topology.instance import Instance

@@ -72,7 +72,9 @@ def test_without_gtid_it_is_unknown_what_it_has() -> None:
 
 def test_what_it_lacks_must_still_be_in_the_binary_logs() -> None:
     purged = successor(gtid_purged=transactions("a:1-3"))
-    assert "a:3306 has purged what m:3306 needs: a:1-3" in refusal(master(), purged, follower())
+    assert "a:3306 has purged GTID entries not found on m:3306: a:1-3" in refusal(
+        master(), purged, follower()
+    )
 
 
 def test_the_account_is_that_of_another_replica_or_is_queried() -> None:

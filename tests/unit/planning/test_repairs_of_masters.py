@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
-from services.planning.co_master import for_co_master
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.control import plan_control
 from services.planning.control_subject import ControlPolicy, Subject
+from services.planning.eligibility import for_co_master
 from services.planning.move_checks import Servers
 from services.planning.operation import OperationPlan
 from services.planning.plan import StepKind
@@ -128,8 +129,14 @@ def test_the_other_co_master_takes_the_place_of_a_dead_one() -> None:
         (closed, False, "b"),
         (replica("a", read_only=False, super_read_only=False), False, "a"),
     ):
-        policy = for_co_master(failed, (other, better), NEVER_POLICY, must=must)
+        policy = for_co_master(
+            replace(failed, is_co_master=True),
+            (other, better),
+            replace(NEVER_POLICY, must_promote_co_master=must),
+        )
         assert plan_of(failed, other, better, policy=policy).candidate == key(chosen)
-    policy = for_co_master(failed, (better,), NEVER_POLICY, must=True)
+    policy = for_co_master(
+        replace(failed, is_co_master=True), (better,), replace(NEVER_POLICY, must_promote_co_master=True)
+    )
     refusal = refusal_of(failed, better, policy=policy)
     assert "CoMasterRecoveryMustPromoteOtherCoMaster: only a:3306 may take its place" in refusal.reason

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from services.planning.candidates import PromotionPolicy
+from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen
 from services.planning.master_recovery import plan_freeze, plan_promotion
 from services.planning.plan import Plan, Refusal, SemiSync, StepKind

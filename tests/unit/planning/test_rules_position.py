@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from services.planning.candidates import PromotionPolicy
+from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen
 from services.planning.master_recovery import plan_drain
 from services.planning.plan import Plan, StepKind

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from services.planning.candidates import PromotionPolicy
+from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import StepKind, turning_point
 from tests.unit.planning.stories import (
     LOSSLESS,

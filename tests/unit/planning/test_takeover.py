@@ -8,15 +8,21 @@ import pytest
 
 from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.takeover import END_TRANSACTIONS, TakeoverPolicy, plan_takeover
+from services.topology.coordinates import BinlogCoordinates
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import NO_KEY, InstanceKey
 from tests.unit.planning.stories import LOSSLESS, key, master, replica
 
+ACKS = {"semi_sync_replica_enabled": True, "semi_sync_replica_status": True}
 CHOOSING = TakeoverPolicy(may_choose=True)
 
 
 def working(name: str, **facts: Any) -> Instance:
-    usual = {"receiver_state": ThreadState.RUNNING, "replication_lag_seconds": 0}
+    usual = {
+        "receiver_state": ThreadState.RUNNING,
+        "replication_lag_seconds": 0,
+        "read_coordinates": BinlogCoordinates("binlog.000001", 4),
+    }
     return replica(name, **{**usual, **facts})
 
 
@@ -41,33 +47,46 @@ def told(made: OperationPlan) -> list[str]:
 def test_siblings_are_moved_and_the_way_back_is_prepared_before_writes_stop() -> None:
     made = plan(master(), working("a"), working("b"), designated=key("a"))
     assert told(made) == [
-        "1 move b",
-        "1 follow m",
-        "2 check-takeover a",
-        "3 switch a",
-        "4 semi-sync-source-off m",
-        "4 forget-source a",
-        "5 verify a",
+        "1 check-takeover a",
+        "2 move b",
+        "2 follow m",
+        "3 check-takeover a",
+        "4 switch a",
+        "5 semi-sync-source-off m",
+        "5 forget-source a",
+        "6 verify a",
     ]
     assert made.successor == key("a")
 
 
 def test_replicas_that_the_master_needs_for_acknowledgements_are_moved_afterwards() -> None:
     waiting = master(**LOSSLESS | {"semi_sync_master_wait_count": 2})
-    acknowledging = {"semi_sync_replica_enabled": True}
-    made = plan(waiting, *(working(name, **acknowledging) for name in "abc"), designated=key("a"))
-    assert told(made)[:2] == ["1 move c", "1 follow m"]
-    assert told(made)[3:6] == ["3 switch a", "4 move b", "4 semi-sync-source-off m"]
+    made = plan(waiting, *(working(name, **ACKS) for name in "abc"), designated=key("a"))
+    assert told(made)[1:6] == ["2 move c", "2 follow m", "3 check-takeover a", "4 switch a", "5 move b"]
+    made = plan(master(**LOSSLESS), working("a"), working("b", **ACKS), designated=key("a"))
+    assert told(made)[3:5] == ["4 switch a", "5 move b"]
 
 
-def test_without_gtid_the_master_may_wait_for_one_acknowledgement_only() -> None:
-    """Its other replicas leave it while it still takes writes, which would hang."""
-    waiting = master(gtid_mode="OFF", **LOSSLESS | {"semi_sync_master_wait_count": 2})
-    by_place = {"using_oracle_gtid": False, "gtid_mode": "OFF", "semi_sync_replica_enabled": True}
-    servers = [working(name, **by_place) for name in "ab"]
-    assert "set rpl_semi_sync_source_wait_for_replica_count to 1" in refusal(waiting, *servers)
-    one = master(gtid_mode="OFF", **LOSSLESS)
-    assert told(plan(one, *servers, designated=key("a")))[0] == "1 move-below b"
+def test_a_replica_that_both_masters_need_is_moved_during_the_switch() -> None:
+    waiting = master(**LOSSLESS | {"semi_sync_master_wait_count": 2})
+    assert told(plan(waiting, *(working(name, **ACKS) for name in "ab")))[3:5] == ["4 switch a", "4 move b"]
+
+
+def test_without_gtid_only_one_replica_can_be_moved_during_the_switch() -> None:
+    servers = [working(name, using_oracle_gtid=False, gtid_mode="OFF", **ACKS) for name in "abc"]
+    two, three = (
+        master(gtid_mode="OFF", **LOSSLESS | {"semi_sync_master_wait_count": count}) for count in (2, 3)
+    )
+    assert told(plan(two, *servers))[4:6] == ["5 switch a", "5 move-below b"]
+    assert "its semi-sync wait count is 3, and 2 would be left" in refusal(three, *servers)
+
+
+def test_an_old_master_that_cannot_follow_is_left_out_unless_it_has_to_acknowledge() -> None:
+    made = plan(master(version="8.4.0"), working("a"))
+    assert "LowerReplicaVersionAllowed" in dict(made.left_out)[key("m")]
+    assert not any("follow" in step for step in told(made))
+    said = refusal(master(version="8.4.0", **LOSSLESS), working("a", **ACKS))
+    assert said.startswith("a:3306 would have too few") and "LowerReplicaVersionAllowed" in said
 
 
 def test_of_several_the_one_with_the_best_promotion_rule_and_place_is_chosen() -> None:
@@ -110,8 +129,8 @@ def test_a_replica_that_could_not_follow_stops_it_unless_it_is_downtimed() -> No
     assert not any(step.instance == key("b") for step in left.steps)
 
 
-def test_what_is_no_master_that_takes_writes_has_nothing_to_hand_over() -> None:
-    assert "is read-only" in refusal(master(read_only=True), working("a"))
+def test_the_master_must_be_up_but_may_be_read_only() -> None:
+    assert plan(master(read_only=True), working("a")).switch.undo == ""
     assert "replaced by recover" in refusal(master(is_last_check_valid=False), working("a"))
     assert "is not a direct replica" in refusal(master(), working("a"), designated=key("c"))
     assert "has no replica" in refusal(master())
@@ -129,7 +148,8 @@ def test_co_masters_stay_a_pair_and_only_the_other_one_can_take_over() -> None:
     both = master(master_key=key("a"), using_oracle_gtid=True, receiver_state=ThreadState.RUNNING)
     made = plan(both, working("a"), working("b"), designated=key("a"))
     assert told(made) == [
-        "1 move b", "2 check-takeover a", "3 switch a", "4 semi-sync-source-off m", "5 verify a",
+        "1 check-takeover a",
+        "2 move b", "3 check-takeover a", "4 switch a", "5 semi-sync-source-off m", "6 verify a",
     ]  # fmt: skip
     assert "replicates from a:3306" in refusal(both, working("a"), working("b"), designated=key("b"))
 
@@ -138,21 +158,36 @@ def test_a_forced_one_leaves_behind_what_cannot_follow_and_ends_what_holds_it_up
     forced = TakeoverPolicy(may_choose=True, forced=True)
     made = plan(master(), working("a"), working("b", version="8.4.0"), designated=key("a"), policy=forced)
     assert not any(step.instance == key("b") for step in made.steps)
-    assert made.notes[0].startswith("b:3306 could not follow a:3306")
-    assert [step.argument for step in made.steps if step.source == master().key] == [END_TRANSACTIONS, ""]
+    assert made.notes[0].startswith("b:3306: it stays a replica of m:3306: b:3306 cannot replicate")
+    assert [step.argument for step in made.steps if step.source == master().key] == [
+        END_TRANSACTIONS,
+        END_TRANSACTIONS,
+        "",
+    ]
 
 
 def test_without_gtid_replicas_are_moved_one_after_another_and_all_before_the_switch() -> None:
     by_place = {"using_oracle_gtid": False, "gtid_mode": "OFF"}
     made = plan(master(gtid_mode="OFF"), *(working(name, **by_place) for name in "abc"), designated=key("a"))
     assert told(made) == [
-        "1 move-below b",
-        "2 move-below c",
-        "3 follow m",
-        "4 check-takeover a",
-        "5 switch a",
-        "6 semi-sync-source-off m",
-        "6 forget-source a",
-        "7 verify a",
+        "1 check-takeover a",
+        "2 move-below b",
+        "3 move-below c",
+        "4 follow m",
+        "5 check-takeover a",
+        "6 switch a",
+        "7 semi-sync-source-off m",
+        "7 forget-source a",
+        "8 verify a",
     ]
-    assert [step.by_position for step in made.steps] == [False, False, True, True, True, False, False, False]
+    assert [step.by_position for step in made.steps] == [
+        True,
+        False,
+        False,
+        True,
+        True,
+        True,
+        False,
+        False,
+        False,
+    ]

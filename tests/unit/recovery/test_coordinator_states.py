@@ -10,9 +10,10 @@ import pytest
 
 from services.config import settings_for_demo
 from services.lifecycle.cluster_states import ClusterStates, Hold, State
+from services.lifecycle.errors import ChangeRefusedError
 from services.mysql.connection import Connection
 from services.mysql.errors import ConnectError
-from services.recovery.coordinator import Coordinator, RecoveryRefusedError
+from services.recovery.coordinator import Coordinator
 from services.store.errors import StoreFullError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
@@ -105,7 +106,7 @@ async def test_interrupted_while_confirming_nothing_was_begun(
 ) -> None:
     fails_once(monkeypatch, led.store.recoveries, "begin")
     view = view_of()
-    with pytest.raises(RecoveryRefusedError, match="the recovery was not started: no room"):
+    with pytest.raises(ChangeRefusedError, match="the recovery was not started: no room"):
         await led.coordinator.recover_now(view, view.findings[0])
     await led.ended()
     await led.coordinator.resume_open()
@@ -119,7 +120,7 @@ async def test_interrupted_while_changing_it_is_resumed(
     """At the first write nobody knows whether the intent was stored."""
     fails_once(monkeypatch, led.store.journal, "write", at_call=at_call)
     view = view_of()
-    with pytest.raises(RecoveryRefusedError, match="it was interrupted and will be completed or rolled back"):
+    with pytest.raises(ChangeRefusedError, match="it was interrupted and will be completed or rolled back"):
         await led.coordinator.recover_now(view, view.findings[0])
     await led.ended()
     assert await led.results() == []
@@ -138,7 +139,7 @@ async def test_interrupted_while_resuming_it_is_resumed_again(
     fails_once(monkeypatch, led.store.journal, "write", at_call=2)
     fails_once(monkeypatch, led.store.recoveries, "resolve")
     view = view_of()
-    with pytest.raises(RecoveryRefusedError):
+    with pytest.raises(ChangeRefusedError):
         await led.coordinator.recover_now(view, view.findings[0])
     await led.ended()
     await led.coordinator.resume_open()

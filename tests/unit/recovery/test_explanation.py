@@ -10,7 +10,7 @@ import pytest
 
 from services.execution.recovery_record import Decision, RecoveryRecord, remark
 from services.lifecycle.explanation import RECORD_KIND, Explained, record_from, record_to_json, replay
-from services.planning.candidates import PromotionPolicy
+from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen
 from services.planning.master_recovery import plan_promotion
 from services.planning.plan import StepKind

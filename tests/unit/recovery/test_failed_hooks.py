@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from services.lifecycle.hooks import RecoveryHooks
-from services.publish.hooks import HookKind, HookPolicy, HookRunner
+from services.publish.hooks import HookKind, HookPolicy
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from services.store.times import utc_now
@@ -29,7 +29,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
 async def test_what_the_audit_has(world: World, command: str, fails_recovery: bool, succeeded: bool) -> None:
     policy = HookPolicy(commands={HookKind.POST_FAILOVER: (command,)}, fails_recovery=fails_recovery)
     await world.ended("1:a")
-    hooks = RecoveryHooks(world.store, HookRunner(lambda: policy), world._event)
+    hooks = RecoveryHooks(world.store, lambda *_: policy, world._event)
     await world.catch_up(hooks, 2)
     await world.all_done()
     (recovery,) = await world.store.recoveries.page(RecoveryFilter(uid="1:a"), now=utc_now())

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from services.execution.store_journal import note_after_the_end
+from services.execution.store_journal import StoreJournal
 from services.lifecycle.hooks import RecoveryHooks
-from services.publish.hooks import HookKind, HookPolicy, HookRunner
+from services.publish.hooks import HookKind, HookPolicy
 from services.store.recoveries import RecoveryOutcome
 from services.store.store import Store
 from services.store.times import shifted, utc_now
@@ -38,7 +38,7 @@ class World:
                 HookKind.POST_UNSUCCESSFUL_FAILOVER: (f"{note} >>{self.noted}",),
             }
         )
-        return RecoveryHooks(self.store, HookRunner(lambda: policy), self._event)
+        return RecoveryHooks(self.store, lambda *_: policy, self._event)
 
     def _event(self, kind: str, message: str, _key: InstanceKey, _cluster: str) -> None:
         self.told.append(f"{kind}: {message}")
@@ -74,7 +74,7 @@ class World:
         return recovery
 
     async def catch_up(self, hooks: RecoveryHooks, term: int) -> None:
-        await hooks.catch_up(term, lambda uid: note_after_the_end(self.store, uid))
+        await hooks.catch_up(term)
 
     def lines(self) -> list[str]:
         return self.noted.read_text().splitlines() if self.noted.exists() else []
@@ -127,9 +127,9 @@ async def test_those_of_two_recoveries_of_a_cluster_run_one_after_another(world:
     hooks = world.hooks()
     for uid in ("1:a", "2:b"):
         recovery = await world.ended(uid)
-        hooks.start(recovery, promoted(recovery_uid=uid), 1, note_after_the_end(world.store, uid))
+        hooks.start(recovery, promoted(recovery_uid=uid), 1, StoreJournal.of_ended(world.store, uid, 1).note)
     other = await world.ended("3:c", cluster="c3", ok=False)
-    hooks.start(other, facts(recovery_uid="3:c"), 1, note_after_the_end(world.store, "3:c"))
+    hooks.start(other, facts(recovery_uid="3:c"), 1, StoreJournal.of_ended(world.store, "3:c", 1).note)
     await wait_until_async(lambda: world.lines() == ["3:c {successorHost}"], 10, "another cluster's")
     world.go.touch()
     await world.all_done()
@@ -142,7 +142,7 @@ async def test_those_of_two_recoveries_of_a_cluster_run_one_after_another(world:
 async def test_stopped_in_the_middle_they_are_left_to_the_next_term(world: World) -> None:
     hooks = world.hooks()
     recovery = await world.ended("1:a")
-    hooks.start(recovery, promoted(recovery_uid="1:a"), 1, note_after_the_end(world.store, "1:a"))
+    hooks.start(recovery, promoted(recovery_uid="1:a"), 1, StoreJournal.of_ended(world.store, "1:a", 1).note)
     await wait_until_async(lambda: world.store.journal.steps("1:a"), 10)
     await asyncio.wait_for(hooks.stop(), 5)
     assert not await world._nothing_left()

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from services.config import settings_for_demo
-from services.lifecycle.cluster_locks import ClusterHeldError
 from services.lifecycle.cluster_states import ClusterStates, State
 from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.errors import ChangeRefusedError, ClusterHeldError
 from services.mysql.connection import Connection
-from services.recovery.coordinator import Coordinator, RecoveryRefusedError
+from services.recovery.coordinator import Coordinator
 from services.recovery.witnesses import Witnesses
 from services.store.store import Store
 from services.topology.keys import InstanceKey
@@ -73,20 +73,20 @@ async def test_a_recovery_waits_for_an_operation_that_holds_its_cluster(store: S
     coordinator = Coordinator(store, lambda: settings, FakeMandate, observer, ("host", "token"))
     await coordinator.synchronise()
     view = view_of()
-    with coordinator.hold("c1", TAKEOVER) as operation:
-        assert not operation.recovery_due.is_set()
+    with coordinator.runner.locks.hold("c1", TAKEOVER) as operation:
+        assert not operation.stop_reason()
         ((key, why),) = coordinator.consider(view)
         assert (key, why) == (MASTER, str(operation))
         assert why.startswith(f"held by {TAKEOVER} since ")
         assert f"DeadMaster of {MASTER} is not recovered: {why}" in observer.events
-        assert operation.recovery_due.is_set(), "the operation can end early"
+        assert operation.stop_reason(), "the operation can end early"
         assert not coordinator.busy_clusters
         with (
             pytest.raises(ClusterHeldError, match=f"the cluster is held by {TAKEOVER}"),
-            coordinator.hold("c1", "another"),
+            coordinator.runner.locks.hold("c1", "another"),
         ):
             pass
-        with pytest.raises(RecoveryRefusedError, match=f"the cluster is held by {TAKEOVER}"):
+        with pytest.raises(ChangeRefusedError, match=f"the cluster is held by {TAKEOVER}"):
             await coordinator.recover_now(view, view.findings[0])
         assert observer.polled == []
     assert observer.polled == [MASTER], "the recovery is considered again at once"
@@ -94,7 +94,7 @@ async def test_a_recovery_waits_for_an_operation_that_holds_its_cluster(store: S
     assert coordinator.busy_clusters == {"c1"}
     with (
         pytest.raises(ClusterHeldError, match="a recovery of the cluster is running"),
-        coordinator.hold("c1", TAKEOVER),
+        coordinator.runner.locks.hold("c1", TAKEOVER),
     ):
         pass
     await coordinator.stop()
@@ -106,9 +106,9 @@ async def test_without_a_failure_the_end_of_an_operation_changes_nothing(
     settings = settings_for_demo(tmp_path / "o.db").settings
     observer = Observer()
     coordinator = Coordinator(store, lambda: settings, FakeMandate, observer, ("host", "token"))
-    with pytest.raises(ZeroDivisionError), coordinator.hold("c1", TAKEOVER):
+    with pytest.raises(ZeroDivisionError), coordinator.runner.locks.hold("c1", TAKEOVER):
         raise ZeroDivisionError
-    with coordinator.hold("c1", TAKEOVER):
+    with coordinator.runner.locks.hold("c1", TAKEOVER):
         pass
     assert observer.polled == []
 

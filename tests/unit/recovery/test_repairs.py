@@ -11,8 +11,10 @@ import pytest
 
 from services.analysis import AnalysisCode, AnalysisPolicy, RecoveryKind, analyze
 from services.config import settings_for_demo
+from services.lifecycle.cluster_states import State
 from services.lifecycle.cluster_view import ClusterView
-from services.recovery.coordinator import Coordinator, RecoveryRefusedError
+from services.lifecycle.errors import ChangeRefusedError
+from services.recovery.coordinator import Coordinator
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from services.store.times import utc_now
@@ -101,10 +103,10 @@ async def test_the_recovery_of_the_master_goes_first(store: Store, tmp_path: Pat
     family = replica("x", **DEAD), orphan("a", "x"), orphan("b", "x"), orphan("c", "m")
     view = view_of(master(**DEAD), *family)
     assert code_of(view, "m")[0] is AnalysisCode.DEAD_MASTER_AND_SOME_REPLICAS
-    with coordinator.hold("c1", "the recovery of x:3306") as repair:
+    with coordinator.runner.locks.hold("c1", "the recovery of x:3306") as repair:
         whys = dict(coordinator.consider(view))
         assert whys[key("x")] == "the recovery of the cluster's master goes first"
-        assert repair.stop_reason == "a recovery of the cluster is due"
+        assert repair.stop_reason() == "a recovery of the cluster is due"
     await coordinator.stop()
 
 
@@ -113,8 +115,18 @@ async def test_a_request_is_refused_while_the_cluster_is_held(store: Store, tmp_
     view = view_of(master(), replica("x", **DEAD), orphan("a", "x"), orphan("b", "x"))
     finding = next(f for f in view.findings if f.analyzed_instance_key == key("x"))
     with (
-        coordinator.hold("c1", "relocate of a:3306"),
-        pytest.raises(RecoveryRefusedError, match="the cluster is held by relocate of a:3306"),
+        coordinator.runner.locks.hold("c1", "relocate of a:3306"),
+        pytest.raises(ChangeRefusedError, match="the cluster is held by relocate of a:3306"),
     ):
         await coordinator.recover_now(view, finding)
     await coordinator.stop()
+
+
+async def test_two_dead_intermediate_masters_are_repaired_one_at_a_time(store: Store, tmp_path: Path) -> None:
+    coordinator, _ = await coordinator_on(store, tmp_path, RecoverIntermediateMasterClusterFilters=["*"])
+    view = view_of(master(), replica("x", **DEAD), orphan("a", "x"), replica("d", **DEAD), orphan("b", "d"))
+    ((waiting, why),) = coordinator.consider(view)
+    assert waiting == key("x") and why.startswith("held by the recovery of d:3306")
+    assert coordinator.runner.states.of("c1") is State.REPAIRING
+    await coordinator.stop()
+    assert coordinator.runner.states.of("c1") is State.WATCHED

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from services.topology.keys import InstanceKey
-from services.views.refusals import refusal_in_words
+from services.views.refusals import in_short, refusal_in_words
 from services.views.words import Names
 from tests.unit.planning.stories import LOSSLESS, acknowledging, master, refusal_of, replica
 
@@ -15,21 +17,24 @@ NAMES = Names([InstanceKey(name, 3306) for name in "mab"])
 def test_who_may_hold_writes() -> None:
     refused = refusal_of(master(**LOSSLESS), replica("a"), gone=[acknowledging("b")])
     sentence = "b cannot be reached and may hold writes that clients were told are safe"
-    assert refusal_in_words(str(refused), NAMES) == refusal_in_words(refused.reason, NAMES) == sentence
+    assert refusal_in_words(replace(refused.cause, text="any wording"), refused.ranking, NAMES) == sentence
 
 
 def test_who_may_not_be_promoted() -> None:
     refused = refusal_of(master(), replica("a", promotion_rule="must_not", data_center="there"))
-    assert refusal_in_words(str(refused), NAMES) == "a may not be promoted: promotion rule must_not"
+    assert (
+        refusal_in_words(replace(refused.cause, text="any wording"), refused.ranking, NAMES)
+        == "a may not be promoted: promotion rule must_not"
+    )
 
 
 @pytest.mark.parametrize(
     ("reason", "words"),
     [
-        ("a:3306 had retrieved x:1, and lost it; more", "a had retrieved x:1, and lost it"),
+        ("a:3306 had retrieved x:1, and lost it", "a had retrieved x:1, and lost it"),
         ("elsewhere:3306 does not answer.", "elsewhere:3306 does not answer"),
         ("x" * 5000, "x" * 239 + "…"),
     ],
 )  # fmt: skip
 def test_others_are_told_with_short_names(reason: str, words: str) -> None:
-    assert refusal_in_words(reason, NAMES) == words
+    assert in_short(reason, NAMES) == words

@@ -161,7 +161,11 @@ async def test_a_dead_master_until_its_recovery_is_acknowledged(node: MemoryNode
     outcome = RecoveryOutcome(is_successful=False, all_errors=(why,))
     await store.resolve("1:a", outcome, at=now, term=0, block_seconds=0)
     line = await line_of(node, *dead)
-    assert line.state.sentence == "Nobody was promoted: orders-3 may hold acknowledged writes."
+    assert line.state.sentence == f"Nobody was promoted: {why}."
+    line = await line_of(node, *(replace(one, promotion_rule="must_not") for one in dead))
+    assert (
+        line.state.sentence == "Nobody was promoted: orders-2 may not be promoted: promotion rule must_not."
+    )
 
     await store.begin(Recovery(uid="2:b", analysis_entry=entry, recovery_start_timestamp=now, term=0))
     outcome = RecoveryOutcome(is_successful=True, successor_key=R1)

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from services.execution.executor import steps_to_json
-from services.execution.journalled_plan import PLAN_KIND
+from services.execution.journalled_plan import PLAN_KIND, steps_to_json
 from services.execution.recovery_record import Decision, StepRun
 from services.lifecycle.explanation import Explained, RecordedDecision
-from services.planning.candidates import PromotionPolicy
+from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen
 from services.planning.master_recovery import plan_freeze, plan_promotion
-from services.planning.plan import Plan, StepKind
+from services.planning.plan import Cause, Plan, RefusalCode, StepKind
 from services.topology.keys import NO_KEY
 from services.topology.records import AnalysisEntry, JournalEntry, JournalPhase, Recovery, RecoveryStep
 from services.views.timeline import timeline_of
@@ -102,6 +101,8 @@ def test_a_refused_one_says_what_a_person_can_do() -> None:
     decision, runs = decided()
     silent = replace(decision.frozen, reachable=REPLICAS[1:], unreachable=REPLICAS[:1])
     refused = replace(decision, frozen=silent, candidate=NO_KEY, refusal="x", ranking=decision.ranking[1:])
+    cause = Cause(RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, "a:3306 may hold acknowledged writes")
+    refused = replace(refused, cause=cause)
     why = "refused (rule 3): a:3306 may hold acknowledged writes; at least 2 transactions"
     ended = replace(RECOVERY, recovery_end_timestamp=ENDED, all_errors=(why,))
     found = timeline_of(ended, Explained(version="1", decisions=(refused,), steps=runs), (), (), Names(()))

@@ -1,0 +1,34 @@
+"""Tells reads from writes among the statements in a process list, which may be truncated."""
+
+from __future__ import annotations
+
+import re
+from itertools import pairwise
+
+__all__ = ["is_read"]
+
+_TOKEN = re.compile(
+    r"""/\*M?!\d*                                   # an executable comment: its content counts
+    | /\*.*?(?:\*/|\Z) | (?:--\s|\#)[^\n]*          # comments
+    | '(?:[^'\\]|\\.?)*'? | "(?:[^"\\]|\\.?)*"?
+    | [.@][\w$]+                                    # a qualified name or a variable is never a keyword
+    | ([\w$]+ | `[^`]*`? | \()""",
+    re.VERBOSE | re.DOTALL,
+)
+_DESCRIBING = frozenset({"SHOW", "EXPLAIN", "DESC", "DESCRIBE", "CHECKSUM", "HELP"})
+_READING = frozenset({"SELECT", "WITH", "TABLE", "VALUES", "DO", "SET"})
+_WRITING = frozenset({"UPDATE", "DELETE", "INSERT", "REPLACE", "ALTER", "CREATE", "DROP", "LOAD", "CALL"})
+_FUNCTIONS = frozenset({"INSERT", "REPLACE"})
+_MAX_CHARACTERS = 100_000
+
+
+def is_read(statement: str) -> bool:
+    """False if in doubt. ``SELECT … FOR UPDATE`` is a write: setting read_only waits for it."""
+    words = [word.upper() for word in _TOKEN.findall(statement[:_MAX_CHARACTERS]) if word]
+    first = next((word for word in words if word != "("), "")
+    if first not in _READING:
+        return first in _DESCRIBING
+    return not any(
+        word in _WRITING and not (word in _FUNCTIONS and following == "(")
+        for word, following in pairwise([*words, ""])
+    )

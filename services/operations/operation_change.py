@@ -1,0 +1,252 @@
+"""A requested operation, as a change for the runner."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+
+from services.execution.environment import Environment
+from services.execution.journalled_plan import channels_in
+from services.execution.operation_run import OperationRun
+from services.execution.preflight import preflight
+from services.execution.results import OperationOutcome
+from services.lifecycle.change import Change, ChangeRun, Conclusion, Registration
+from services.lifecycle.cluster_states import State, name_of
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.errors import ChangeRefusedError
+from services.lifecycle.hooks import TAKE_MASTER
+from services.lifecycle.runner import ChangeRunner
+from services.operations.progress import request_entry
+from services.operations.takeover_hooks import context_of, result_of
+from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.rejoin import REJOIN
+from services.planning.request import FORCED_TAKEOVERS, TAKEOVERS, OperationRequest, plan_operation
+from services.policies.operations import operation_policy
+from services.publish.hook_context import HookContext
+from services.publish.hooks import HookKind
+from services.requests.errors import NodeError
+from services.store.recoveries import RecoveryOutcome
+from services.store.store import Store
+from services.store.times import utc_now
+from services.topology.instance import Instance
+from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.records import (
+    OPERATION,
+    AnalysisEntry,
+    AuditEntry,
+    JournalEntry,
+    Recovery,
+)
+
+__all__ = ["AlreadyDoneError", "OperationChange", "ViewOf", "resume_operation"]
+
+ViewOf = Callable[[tuple[InstanceKey, ...]], Awaitable[ClusterView]]
+"""Gives the cluster of the server that a request is about, once that one, its replicas, and these others were
+polled again."""
+_BEFORE_TAKEOVER = (HookKind.PRE_GRACEFUL_TAKEOVER, HookKind.DETECTION, HookKind.PRE_FAILOVER)
+
+
+class AlreadyDoneError(Exception):
+    """Nothing was left to do once the operation had the lock."""
+
+
+class OperationChange(Change):
+    state = State.OPERATING
+
+    def __init__(
+        self, runner: ChangeRunner, request: OperationRequest, view: ClusterView, view_of: ViewOf
+    ) -> None:
+        super().__init__(view, request.key, str(request))
+        self._runner, self._request, self._view_of = runner, request, view_of
+        self.plan = OperationPlan(name=request.name, subject=request.key, steps=())
+        self.failures: tuple[tuple[InstanceKey, str], ...] = ()
+        if request.name in TAKEOVERS:
+            self.hooks_before = _BEFORE_TAKEOVER[1:] if request.name in FORCED_TAKEOVERS else _BEFORE_TAKEOVER
+
+    @property
+    def cluster_ids(self) -> Sequence[str]:
+        """Also that of the other server, if it is in another cluster."""
+        other, own = self.view.instance(self._request.other), name_of(self.view.cluster)
+        return [own] if other is None or other.cluster_id in ("", own) else [own, other.cluster_id]
+
+    @property
+    def _servers(self) -> tuple[Instance, ...]:
+        side = self.view.side_replicas if self._request.name in TAKEOVERS else ()
+        return tuple({one.key: one for one in (*self.view.instances, *side)}.values())
+
+    async def make_plan(self, polled: Iterable[InstanceKey]) -> None:
+        """Only for servers that were polled just now. ``polled`` are those of which the view shows that.
+
+        Raises ChangeRefusedError, but only after the whole cluster was polled.
+        """
+        request, known = self._request, set(polled)
+        while True:
+            if request.name in TAKEOVERS and self.view.cluster.is_fragment:
+                raise ChangeRefusedError(
+                    f"cluster {self.view.cluster.name} is a fragment left by an earlier failover"
+                )
+            policy = operation_policy(
+                self._runner.settings_of(self.view), request.name, await self._runner.deposed_masters()
+            )
+            plan = plan_operation(request, self._servers, policy)
+            needed = self._relevant_to(plan)
+            if needed <= known:
+                break
+            known |= needed
+            self.view = await self._view_of(tuple(known))
+        if isinstance(plan, OperationRefusal):
+            raise ChangeRefusedError(plan.reason)
+        self.plan, self.successor, self.failures = plan, plan.successor, plan.left_out
+
+    def _relevant_to(self, plan: OperationPlan | OperationRefusal) -> set[InstanceKey]:
+        """Under semi-sync, the master and its acknowledging replicas decide whether a step is safe."""
+        if isinstance(plan, OperationRefusal):
+            return {one.key for one in self._servers}
+        master = self.view.instance(self.view.cluster.master_key)
+        if master is None or not master.semi_sync_master_enabled:
+            return set(plan.servers)
+        clients = [one for one in self.view.replicas_of(master.key) if one.semi_sync_replica_enabled]
+        return {*plan.servers, *(one.key for one in (master, *clients) if one.is_last_check_valid)}
+
+    async def check(self, env: Environment, *, dry_run: bool) -> None:
+        """Try the plan's preconditions on the live servers. Raises ChangeRefusedError."""
+        plan = self.plan
+        forecast = await preflight(env, plan, self._servers, dry_run=dry_run)
+        # A graceful takeover that cannot complete its steps on either master is not begun.
+        vital = (plan.subject, plan.successor) if plan.name in TAKEOVERS - FORCED_TAKEOVERS else ()
+        all_fail = len(forecast.failures) == len(plan.steps)
+        fatal = [
+            why
+            for step, why in forecast.failures.items()
+            if step.required or step.instance in vital or all_fail
+        ]
+        if fatal:
+            raise ChangeRefusedError("; ".join(dict.fromkeys(fatal)))
+        failing = (f"{step.title} will fail: {why}" for step, why in forecast.failures.items())
+        self.plan = replace(plan, notes=(*plan.notes, *failing, *forecast.notes))
+
+    @asynccontextmanager
+    async def scope(self) -> AsyncIterator[None]:
+        try:
+            yield
+        finally:
+            with suppress(NodeError):  # under the lock: a failover that waits for it sees the result
+                self.view = await self._view_of(self.plan.servers)
+
+    async def confirm(self) -> Registration:
+        await self._replan()
+        if not self.plan.steps:
+            raise AlreadyDoneError
+        cluster, name = self.view.cluster, self._request.name
+        replicas = tuple(one.key for one in self.view.replicas_of(self.subject))
+        entry = AnalysisEntry(
+            analyzed_instance_key=self.subject,
+            # As orchestrator registers a planned takeover: as the recovery of a dead master.
+            analysis="DeadMaster" if name in TAKEOVERS else name,
+            cluster_name=cluster.name,
+            cluster_alias=cluster.alias,
+            cluster_id=name_of(cluster),
+            count_replicas=len(replicas),
+            replicas=replicas,
+        )
+        return Registration(entry, name, "MasterRecoveryGTID" if name in TAKEOVERS else OPERATION)
+
+    def hook_facts(self, recovery: Recovery) -> HookContext | None:
+        if self.plan.name not in (*TAKEOVERS, TAKE_MASTER):
+            return None
+        return context_of(self.plan, self.view, uid=recovery.uid, hostname=self._runner.hostname)
+
+    async def begin(self, run: ChangeRun) -> None:
+        run.is_cancellable = True
+        await self._runner.store.journal.write(request_entry(run.recovery, self.plan, self._request.by))
+
+    async def refresh(self, run: ChangeRun, hook_seconds: float) -> None:
+        self._request = replace(self._request, other=self.successor)  # the hooks were told of this one
+        await self._replan()
+
+    async def execute(self, run: ChangeRun) -> Conclusion:
+        await _recall_channels(self._runner.store, run)
+        if self.plan.switch is not None:  # other operations fail early, or can be rolled back at any step
+            try:
+                await self.check(run.env, dry_run=False)
+            except ChangeRefusedError as error:
+                return self.vetoed(run, str(error))
+        for note in self.plan.notes:
+            await run.journal.note(note)
+        outcome = await OperationRun(run.env, run.lock.stop_reason).run(self.plan, self._servers)
+        self.failures = (*self.plan.left_out, *outcome.failures)
+        return _conclusion(self._runner.store, run, self.plan, outcome)
+
+    def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
+        return _conclusion(self._runner.store, run, self.plan, OperationOutcome(error=why))
+
+    async def _replan(self) -> None:
+        polled = tuple(self._relevant_to(self.plan))
+        self.view = await self._view_of(polled)
+        await self.make_plan(polled)
+
+
+async def resume_operation(store: Store, run: ChangeRun, entries: Sequence[JournalEntry]) -> Conclusion:
+    await _recall_channels(store, run)
+    resumed = OperationRun(run.env)
+    outcome = await resumed.resume(entries)
+    plan = resumed.plan or OperationPlan(name=run.recovery.type, subject=run.subject, steps=())
+    return _conclusion(store, run, plan, outcome)
+
+
+async def _recall_channels(store: Store, run: ChangeRun) -> None:
+    """For a rejoin: the successor's former channel is in the journal of its promotion."""
+    if run.recovery.type != REJOIN:
+        return
+    for deposed in await store.clusters.deposed_masters():
+        if deposed.cluster_id == run.recovery.analysis_entry.cluster_id:
+            run.env.channels.update(channels_in(await store.journal.entries(deposed.recovery_uid)))
+    run.env.channels.pop(run.subject, None)
+
+
+def _conclusion(store: Store, run: ChangeRun, plan: OperationPlan, outcome: OperationOutcome) -> Conclusion:
+    """It blocks no recovery: a new master that fails has to be replaced, however young it is."""
+    errors: tuple[str, ...]
+    if outcome.error:
+        errors = (outcome.error, *(f"could not put back {_failure_text(one)}" for one in outcome.failures))
+    else:
+        outcome = replace(outcome, failures=(*plan.left_out, *outcome.failures))
+        errors = tuple(map(_failure_text, outcome.failures))
+    summary, result = _summary_of(plan, outcome, run.seconds), result_of(plan, outcome)
+
+    async def audit() -> None:
+        await store.audit.add(
+            AuditEntry(at=utc_now(), type=plan.name, instance=plan.subject, message=summary)
+        )
+
+    return Conclusion(
+        outcome=RecoveryOutcome(
+            is_successful=not outcome.error,
+            successor_key=outcome.successor,
+            lost_replicas=tuple(sorted(result.lost)),
+            participating_instance_keys=plan.servers,
+            all_errors=errors,
+        ),
+        summary=summary,
+        refusal="; ".join(errors) if outcome.error else "",
+        for_hooks=result,
+        afterwards=audit,
+        event="operation",
+    )
+
+
+def _failure_text(failed: tuple[InstanceKey, str]) -> str:
+    return f"{failed[0]}: {failed[1]}"
+
+
+def _summary_of(plan: OperationPlan, outcome: OperationOutcome, took: float) -> str:
+    """The result in one line, for the audit and the events."""
+    failures = "; ".join(map(_failure_text, outcome.failures))
+    if outcome.error:
+        message = f"{plan.name} of {plan.subject} was not done: {outcome.error}"
+    elif outcome.successor != NO_KEY:
+        message = f"{outcome.successor} took the place of {plan.subject} in {took:.3f} s"
+    else:
+        message = f"{plan.name} of {plan.subject} done in {took:.3f} s"
+    return f"{message}; {failures}" if failures else message

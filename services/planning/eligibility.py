@@ -1,0 +1,161 @@
+"""Which replicas may be promoted: for failovers, takeovers, forced commands, dry runs and rehearsals."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from services.planning.compatibility import ReplicationPolicy
+from services.topology.instance import Instance
+from services.topology.keys import NO_KEY, InstanceKey
+
+__all__ = ["PromotionPolicy", "bans_of", "for_co_master", "replicates_by_gtid", "rule_order"]
+
+_RULES = ("must", "prefer", "neutral", "prefer_not", "must_not")
+
+
+def _none(_key: InstanceKey) -> bool:
+    return False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PromotionPolicy:
+    """The settings that promotion depends on, with the same meaning as in orchestrator."""
+
+    ignores: Callable[[InstanceKey], bool] = _none
+    """Whether ``PromotionIgnoreHostnameFilters`` matches a server."""
+    prevent_cross_data_center: bool = False
+    prevent_cross_region: bool = False
+    lag_limit_seconds: int = 0
+    """A replica that lagged so much when the master failed is not promoted
+    (``FailMasterPromotionOnLagMinutes``)."""
+    apply_promotion: bool = True
+    """Open the promoted server and have it forget its source (``ApplyMySQLPromotionAfterMasterFailover``)."""
+    detach_promoted: bool = False
+    """If it keeps its source, detach it from that (``MasterFailoverDetachReplicaMasterHost``)."""
+    designated: InstanceKey = NO_KEY
+    undrainable: frozenset[InstanceKey] = frozenset()
+    """Replicas that were seen not to execute what they retrieved (rule 1)."""
+    drained: frozenset[InstanceKey] = frozenset()
+    """Replicas without GTID that have executed all that is complete in their relay logs."""
+    unfit: Mapping[InstanceKey, str] = field(default_factory=dict)
+    """Replicas that were tried and could not be prepared, and why."""
+    unusable_sources: frozenset[InstanceKey] = frozenset()
+    """Replicas that a candidate failed to replicate from."""
+    delay_limit_seconds: int = 10
+    """A replica delayed by more than this is not waited for (``ReasonableReplicationLagSeconds``)."""
+    lower_version_allowed: bool = False
+    fences: bool = False
+    """There are programs that fence the failed master (``FenceProcesses``)."""
+    fence_required: bool = True
+    forced: bool = False
+    """An operator accepts the loss that a refusal has shown: rules 1, 3 and 10 do not refuse."""
+    must_promote_co_master: bool = True
+    is_takeover: bool = False
+    """The master is up, so the candidate must be healthy now."""
+    takeover_lag_seconds: int = 20
+
+    @property
+    def replication(self) -> ReplicationPolicy:
+        """A delay does not count against a source here: it ends with the promotion."""
+        return ReplicationPolicy(
+            lower_version_allowed=self.lower_version_allowed, reasonable_maintenance_lag_seconds=math.inf
+        )
+
+
+def rule_order(replica: Instance) -> int:
+    """By promotion rule: 0 is the best."""
+    return _RULES.index(replica.promotion_rule if replica.promotion_rule in _RULES else "neutral")
+
+
+def for_co_master(failed: Instance, replicas: Sequence[Instance], policy: PromotionPolicy) -> PromotionPolicy:
+    """Only the other co-master may replace a co-master, if the policy says so or it takes writes already."""
+    other = next((one for one in replicas if one.key == failed.master_key), None)
+    if not failed.is_co_master:
+        return policy
+    if other is not None and not other.read_only:
+        why = f"{other.key}, the other co-master, takes writes"
+    elif policy.must_promote_co_master and not policy.forced:
+        why = f"CoMasterRecoveryMustPromoteOtherCoMaster: only {failed.master_key} may take its place"
+    else:
+        return policy
+    others = {one.key: why for one in replicas if one.key != failed.master_key}
+    return replace(policy, unfit={**policy.unfit, **others})
+
+
+def bans_of(failed: Instance, replica: Instance, policy: PromotionPolicy, errant: str) -> list[str]:
+    """Why ``replica`` may not replace the master ``failed``. A reason that a setting causes names its key."""
+    bans = []
+    is_imposed = policy.forced and policy.designated == replica.key
+    if replica.promotion_rule == "must_not":
+        bans.append("promotion rule must_not")
+    if policy.ignores(replica.key):
+        bans.append("matches PromotionIgnoreHostnameFilters")
+    if replica.sql_delay_seconds > 0 and not is_imposed:
+        bans.append(f"is delayed by {replica.sql_delay_seconds} s")
+    bans += _bans_by_settings(failed, replica, policy)
+    if not replica.log_bin_enabled:
+        bans.append("has no binary log")
+    elif not replica.log_replica_updates_enabled:
+        bans.append("does not log what it replicates (log_replica_updates is OFF)")
+    if replica.key in policy.unfit:
+        bans.append(policy.unfit[replica.key])
+    if replica.has_replication_filters and not is_imposed:
+        bans.append("has replication filters")
+    if replica.numbers_anonymous:
+        bans.append("assigns GTIDs to anonymous transactions (ASSIGN_GTIDS_TO_ANONYMOUS_TRANSACTIONS)")
+    if replica.has_several_sources:
+        bans.append("replicates from several sources: those would go on writing to it")
+    return [*bans, *_takeover_bans(failed, replica, policy, errant)] if policy.is_takeover else bans
+
+
+def _bans_by_settings(failed: Instance, replica: Instance, policy: PromotionPolicy) -> list[str]:
+    bans = []
+    if policy.prevent_cross_data_center and replica.data_center != failed.data_center:
+        where = "in another data center" if failed.data_center else "the master's is unknown"
+        bans.append(f"PreventCrossDataCenterMasterFailover: {where}")
+    if policy.prevent_cross_region and replica.region != failed.region:
+        where = "in another region" if failed.region else "the master's is unknown"
+        bans.append(f"PreventCrossRegionMasterFailover: {where}")
+    lag_seconds = _lag_at_failure(failed, replica)
+    if 0 < policy.lag_limit_seconds <= lag_seconds:
+        bans.append(f"FailMasterPromotionOnLagMinutes: lagged by {lag_seconds} s")
+    return bans
+
+
+def _lag_at_failure(failed: Instance, replica: Instance) -> int:
+    """A lag grows while there is no master: that part of it is not the replica's."""
+    alone_seconds = max(0.0, replica.checked_at - failed.seen_at) if failed.seen_at else 0.0
+    return int((replica.replication_lag_seconds or 0) - alone_seconds)
+
+
+def _takeover_bans(
+    master: Instance, replica: Instance, policy: PromotionPolicy, errant: str
+) -> Iterator[str]:
+    """What a failover has to tolerate, and a takeover can wait for."""
+    lag, most = replica.replication_lag_seconds, policy.takeover_lag_seconds
+    if master.is_replica and master.master_key != replica.key:
+        yield f"{master.key} replicates from {master.master_key}: only its co-master can take over"
+    if replica.is_downtimed:
+        yield "is downtimed"
+    if not replica.is_last_check_valid:
+        yield f"does not answer: {replica.last_check_error or 'not polled yet'}"
+    elif not replica.replication_running:
+        why = replica.last_io_error or replica.last_sql_error or "start its replication first"
+        yield f"does not replicate: {why}"
+    elif lag is None:
+        yield "does not tell its replication lag"
+    elif lag > most:
+        yield f"lags by {lag} s, more than ReasonableMaintenanceReplicationLagSeconds ({most} s)"
+    if not replica.read_only:
+        yield "is writable: make it read-only first"
+    if errant := replica.gtid_errant or (errant if replica.using_mariadb_gtid else ""):
+        fix = "rebuild it" if replica.is_mariadb else "gtid-errant-inject-empty, or rebuild it"
+        yield f"has transactions of its own, which all others would get: {errant} ({fix})"
+
+
+def replicates_by_gtid(replica: Instance) -> bool:
+    if replica.is_mariadb:
+        return replica.using_mariadb_gtid
+    return replica.using_oracle_gtid and replica.gtid_mode == "ON"

@@ -1,0 +1,104 @@
+"""Plans the rollback of any change: the inverse of each step that was begun, the last stage first."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from services.planning.plan import FOLLOWING, MOVING, START_APPLIER, Step, StepKind, stages_of
+from services.topology.instance import Instance
+from services.topology.keys import InstanceKey
+
+__all__ = ["plan_rollback"]
+
+_OPPOSITE_MOVE = {
+    StepKind.MOVE: StepKind.MOVE,
+    StepKind.MOVE_BELOW: StepKind.MOVE_UP,
+    StepKind.MOVE_UP: StepKind.MOVE_BELOW,
+}
+_INVERSE = {
+    StepKind.DIAL_OLD_MASTER: StepKind.RESTORE_WRITES,
+    StepKind.CLOSE_MASTER: StepKind.RESTORE_WRITES,
+    StepKind.SEMI_SYNC_SOURCE: StepKind.RESTORE_SEMI_SYNC_SOURCE,
+    StepKind.COVER: StepKind.RESTORE_SOURCE,
+    StepKind.STOP_RECEIVER: StepKind.RESTORE_THREADS,
+    StepKind.STOP_REPLICATION: StepKind.RESTORE_THREADS,
+    StepKind.EXECUTE_RETRIEVED: StepKind.RESTORE_THREADS,
+    **dict.fromkeys(FOLLOWING, StepKind.FORGET_SOURCE),
+}
+_DESCRIPTIONS = {
+    StepKind.RESTORE_WRITES: "restore read_only and semi-sync",
+    StepKind.RESTORE_SEMI_SYNC_SOURCE: "restore source-side semi-sync",
+    StepKind.RESTORE_SEMI_SYNC_REPLICA: "restore replica-side semi-sync",
+    StepKind.RESTORE_SOURCE: "restore the source",
+    StepKind.RESTORE_THREADS: "restore the replication threads",
+    StepKind.FORGET_SOURCE: "remove the new replication channel",
+    StepKind.RELEASE_WRITES: "release commits that wait for an acknowledgement",
+}
+_APPLYING = frozenset({StepKind.DRAIN, StepKind.COVER, StepKind.EXECUTE_RETRIEVED})
+
+
+def plan_rollback(
+    begun: Sequence[Step], before: Mapping[InstanceKey, Instance], unreachable: Collection[InstanceKey] = ()
+) -> tuple[Step, ...]:
+    """Each step has the number of the one that it undoes. No replica is moved to an ``unreachable`` source.
+
+    A server that is not in ``before`` was never changed.
+    """
+    # A server whose binary logs were wiped may have no GTIDs, and must not replicate.
+    skipped = {*unreachable, *(step.instance for step in begun if step.kind is StepKind.FORGET_ERRANT)}
+    applying = {step.instance for step in begun if step.kind in _APPLYING or step.argument == START_APPLIER}
+    inverses: dict[tuple[StepKind, InstanceKey], Step] = {}
+    for number, stage in enumerate(reversed(stages_of(begun))):
+        for step in (one for one in stage if one.instance in before):
+            for offset, inverse in _inverses(step, before, unreachable):
+                is_applying = inverse.kind is StepKind.RESTORE_THREADS and inverse.instance in applying
+                inverses[inverse.kind, inverse.instance] = replace(
+                    inverse,
+                    stage=2 * number + offset,
+                    argument=START_APPLIER if is_applying else inverse.argument,
+                )
+    steps = (one for one in inverses.values() if one.instance not in skipped)
+    return tuple(sorted(steps, key=lambda one: one.stage))
+
+
+def _inverses(
+    step: Step, before: Mapping[InstanceKey, Instance], unreachable: Collection[InstanceKey]
+) -> Iterator[tuple[int, Step]]:
+    """Each with 0, or with 1 if it has to run after the others."""
+
+    def inverse(kind: StepKind, key: InstanceKey = step.instance) -> Step:
+        return Step(
+            number=step.number, stage=0, kind=kind, instance=key, required=False, what=_DESCRIPTIONS[kind]
+        )
+
+    was = before[step.instance]
+    if step.kind in _INVERSE:
+        yield 0, inverse(_INVERSE[step.kind])
+    elif step.kind is StepKind.SWITCH:
+        yield 0, inverse(StepKind.RESTORE_WRITES, step.source)
+        if step.semi_sync is not None:
+            yield 0, inverse(StepKind.RESTORE_SEMI_SYNC_SOURCE)
+    elif step.kind in MOVING and was.master_key.names_a_server:
+        if was.master_key in (step.source, *unreachable):
+            return
+        yield 0, _moved_back(step, was.master_key)
+        source = before.get(was.master_key)
+        if source is not None and source.semi_sync_master_enabled and not source.read_only:
+            # A replica does not acknowledge what it has meanwhile received from another server.
+            yield 1, inverse(StepKind.RELEASE_WRITES, source.key)
+    enables = step.undo and (step.semi_sync_replica or step.kind is StepKind.SEMI_SYNC_REPLICA)
+    if enables and not was.semi_sync_replica_enabled:
+        yield 1, inverse(StepKind.RESTORE_SEMI_SYNC_REPLICA)
+
+
+def _moved_back(step: Step, source: InstanceKey) -> Step:
+    return replace(
+        step,
+        kind=_OPPOSITE_MOVE[step.kind],
+        source=source,
+        source_name="",
+        argument=str(step.source),
+        required=False,
+        what=f"replicate from {source} again",
+    )

@@ -1,0 +1,50 @@
+"""Cancels a change on an operator's request."""
+
+from __future__ import annotations
+
+from services.lifecycle.cluster_states import State
+from services.recovery.recovery_change import RecoveryContext
+from services.store.times import shifted, utc_now
+from services.topology.records import (
+    AnalysisEntry,
+    AuditEntry,
+)
+from services.topology.registration_records import RecoveriesOff
+
+__all__ = ["cancel"]
+
+_OFF_SECONDS = 600.0
+
+
+async def cancel(context: RecoveryContext, uid: str, by: str) -> bool:
+    """End an operation before its next step, or a recovery during its ``PreFailoverProcesses``.
+
+    False if there is no such change. Raises StoreError; then nothing is cancelled.
+    """
+    run = context.runner.cancellable(uid)
+    if run is None:
+        return False
+    if run.lock.holds[0].state is not State.OPERATING:
+        await _suspend_recoveries(context, run.recovery.analysis_entry, by)  # it would begin again at once
+    if run.is_cancellable:
+        run.lock.cancelled_by = by or "an operator"
+    return True
+
+
+async def _suspend_recoveries(context: RecoveryContext, failure: AnalysisEntry, by: str) -> None:
+    if any(one.cluster_id in ("", failure.cluster_id) for one in context.preconditions.recoveries_off):
+        return
+    now, key, registrations = utc_now(), failure.analyzed_instance_key, context.runner.store.registrations
+    off = RecoveriesOff(
+        cluster_id=failure.cluster_id,
+        owner=by,
+        reason=f"the recovery of {key} was cancelled",
+        begins_at=now,
+        ends_at=shifted(now, _OFF_SECONDS),
+    )
+    message = f"automatic recoveries of cluster {failure.cluster_name} are switched off{off.details}"
+    await registrations.disable_recoveries(
+        off, AuditEntry(at=now, type="disable-recoveries", instance=key, message=message)
+    )
+    context.runner.observer.event("disable-recoveries", message, key, failure.cluster_name)
+    await context.preconditions.synchronise(registrations)

@@ -1,0 +1,134 @@
+"""What failovers and repairs share: they answer a finding, queue up, and back off when refused."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import abstractmethod
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, nullcontext
+from dataclasses import dataclass, field
+
+import structlog
+
+from services.analysis import ReplicationAnalysis
+from services.execution.results import RecoveryResult
+from services.lifecycle.change import Change, ChangeRun
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.errors import ChangeRefusedError
+from services.lifecycle.hooks import facts_of
+from services.lifecycle.runner import ActiveChange, ChangeRunner
+from services.mysql.errors import ConnectError, MySQLError
+from services.mysql.session import Mandate
+from services.publish.hook_context import HookContext
+from services.publish.hooks import HookKind
+from services.recovery.detections import Detections
+from services.recovery.preconditions import Preconditions
+from services.recovery.reason_events import ReasonEvents
+from services.recovery.start_queue import StartQueue, Urgency
+from services.store.recoveries import RecoveryOutcome
+from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.notes import Note, NoteCode
+from services.topology.records import (
+    Recovery,
+)
+
+__all__ = ["RecoveryChange", "RecoveryContext", "RecoveryRequest", "outcome_of"]
+
+_STALE_SECONDS = 1.0
+"""If the hooks take longer, the failed server is checked again: it may be back."""
+_log = structlog.get_logger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveryContext:
+    runner: ChangeRunner
+    preconditions: Preconditions
+    detections: Detections
+    reason_events: ReasonEvents
+    queue: StartQueue = field(default_factory=StartQueue)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RecoveryRequest:
+    """Parameters of a recovery."""
+
+    automatic: bool = False
+    designated: InstanceKey = NO_KEY
+    skip_hooks: bool = False
+    """Run no hook except a fencing that is required."""
+    accept_loss: bool = False
+    """Promote a replica although a rule refuses it for transactions that may be lost."""
+
+
+class RecoveryChange(Change):
+    hooks_before: Sequence[HookKind] = (HookKind.PRE_FAILOVER,)
+    backoff_name: str
+    """Under which `Preconditions` remembers its failed attempts."""
+
+    def __init__(
+        self,
+        context: RecoveryContext,
+        view: ClusterView,
+        finding: ReplicationAnalysis,
+        request: RecoveryRequest,
+    ) -> None:
+        key = finding.analyzed_instance_key
+        super().__init__(view, key, f"the recovery of {key}")
+        self.context, self.finding, self.request = context, finding, request
+        self.is_automatic, self.skips_hooks = request.automatic, request.skip_hooks
+
+    def start(self, mandate: Mandate) -> ActiveChange:
+        """Raises ClusterHeldError."""
+        active = self.context.runner.start(self, mandate)
+        active.task.add_done_callback(self._ended)
+        return active
+
+    def _ended(self, task: asyncio.Task[Recovery]) -> None:
+        error = None if task.cancelled() else task.exception()
+        if isinstance(error, ChangeRefusedError) and error.why is not None:
+            if error.retry_within is not None:
+                self.context.preconditions.failed(self.backoff_name, error.why, within=error.retry_within)
+            if self.is_automatic:
+                self.context.reason_events.report(self.view, self.finding, error.why)
+        if error is not None and self.is_automatic:
+            _log.info("recovery not done", cluster=self.view.cluster.name, reason=str(error))
+
+    @abstractmethod
+    def urgency(self) -> Urgency: ...
+
+    @asynccontextmanager
+    async def scope(self) -> AsyncIterator[None]:
+        async with self.context.queue.take(self.urgency) if self.is_automatic else nullcontext():
+            yield
+
+    def hook_facts(self, recovery: Recovery) -> HookContext:
+        return facts_of(self.view, self.finding, uid=recovery.uid, hostname=self.context.runner.hostname)
+
+    async def begin(self, run: ChangeRun) -> None:
+        code, key = self.finding.analysis, self.subject
+        self.context.runner.observer.event(
+            "recovery", f"{code} of {key}: recovering", key, self.view.cluster.name
+        )
+        for reason in self.finding.reasons:
+            await run.journal.note(Note.of(NoteCode.EVIDENCE, f"{code}: {reason}", text=reason))
+
+    async def veto_if_back(self, run: ChangeRun, hook_seconds: float) -> None:
+        """A master that is back read-only takes no writes, and is still replaced."""
+        if hook_seconds <= _STALE_SECONDS:
+            return
+        try:
+            is_back = not await (await run.env.sessions.dial(self.subject)).is_read_only()
+        except MySQLError as error:
+            is_back = isinstance(error, ConnectError) and error.outcome.is_answer
+        if is_back:
+            raise ChangeRefusedError(f"{self.subject} answers again")
+
+
+def outcome_of(result: RecoveryResult, *, is_successful: bool) -> RecoveryOutcome:
+    return RecoveryOutcome(
+        is_successful=is_successful,
+        successor_key=result.successor,
+        lost_replicas=tuple(sorted(result.lost)),
+        participating_instance_keys=result.participants,
+        all_errors=(*result.errors, result.warning) if result.warning else result.errors,
+    )

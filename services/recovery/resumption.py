@@ -1,0 +1,74 @@
+"""Decides when the changes that an interruption left open are resumed."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+
+import structlog
+
+from services.lifecycle.change import ChangeRun, Conclusion, Resume
+from services.lifecycle.errors import ChangeRefusedError, ClusterHeldError
+from services.mysql.session import Mandate
+from services.recovery.recovery_change import RecoveryContext
+from services.store.errors import StoreError
+from services.topology.records import (
+    MASTER_RECOVERY,
+    JournalEntry,
+    Recovery,
+)
+
+__all__ = ["Resumption"]
+
+_log = structlog.get_logger(__name__)
+
+
+class Resumption:
+    """Belongs to the leader's event loop."""
+
+    def __init__(self, context: RecoveryContext) -> None:
+        self._runner, self._preconditions = context.runner, context.preconditions
+        self.kinds: dict[str, Resume] = {}
+        """By ``Recovery.type``."""
+
+    def consider(self, recovery: Recovery, mandate: Mandate) -> None:
+        if not self._preconditions.must_wait(_backoff_name(recovery)):
+            self._start(recovery, mandate)
+
+    async def resume_now(self, cluster_id: str, mandate: Mandate) -> None:
+        """An interrupted change blocks its cluster until it is resumed."""
+        with suppress(StoreError):  # the registration of the next change reports it
+            for found in await self._runner.store.journal.open_recoveries():
+                if found.recovery.analysis_entry.cluster_id == cluster_id:
+                    self._start(found.recovery, mandate)
+
+    def _start(self, recovery: Recovery, mandate: Mandate) -> None:
+        with suppress(ClusterHeldError):  # usually by the change itself, which is still running
+            active = self._runner.resume(recovery, self.kinds.get(recovery.type, _unknown_kind), mandate)
+            active.task.add_done_callback(partial(self._ended, recovery, mandate.term))
+
+    def _ended(self, recovery: Recovery, term: int, task: asyncio.Task[Recovery]) -> None:
+        entry = recovery.analysis_entry
+        if task.cancelled():
+            return
+        if (error := task.exception()) is None:
+            self._preconditions.succeeded(_backoff_name(recovery))
+            if recovery.term != term or recovery.type != MASTER_RECOVERY:
+                self._preconditions.succeeded(entry.cluster_id)  # a failover that it blocked is due at once
+            return
+        self._preconditions.failed(_backoff_name(recovery))
+        self._preconditions.failed(entry.cluster_id, str(error))
+        _log.warning("recovery not resumed", cluster=entry.cluster_id, reason=str(error))
+        text = f"the recovery of {entry.analyzed_instance_key} cannot continue yet: {error}"
+        self._runner.observer.event("blocked", text, entry.analyzed_instance_key, entry.cluster_name)
+
+
+def _backoff_name(recovery: Recovery) -> str:
+    """Not the cluster's: a failover that is refused because of the open change must not delay it."""
+    return f"{recovery.analysis_entry.cluster_id} resumption"
+
+
+async def _unknown_kind(run: ChangeRun, _entries: Sequence[JournalEntry]) -> Conclusion:
+    raise ChangeRefusedError(f"this version cannot resume {run.recovery.type}")

@@ -1,0 +1,47 @@
+"""Polls a failure that is held down, to see whether it lasts."""
+
+from __future__ import annotations
+
+import asyncio
+
+from services.analysis import ReplicationAnalysis
+from services.lifecycle.cluster_states import Hold, State, name_of
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.reasons import WhyNot
+from services.recovery.preconditions import AWAITS_POLL
+from services.recovery.recovery_change import RecoveryContext
+
+__all__ = ["ScheduledPolls"]
+
+_POLL_PAUSE_SECONDS = (0.02, 1.0)
+"""The shortest and the longest pause between polls of a failure that is held down."""
+
+
+class ScheduledPolls:
+    """Belongs to the leader's event loop."""
+
+    def __init__(self, context: RecoveryContext) -> None:
+        self._preconditions, self._states = context.preconditions, context.runner.states
+        self._observer = context.runner.observer
+        self._timers: dict[Hold, asyncio.TimerHandle] = {}
+
+    def schedule(self, view: ClusterView, finding: ReplicationAnalysis, why: WhyNot) -> None:
+        """From time to time during the hold-down, and at its end."""
+        held_for = 0.0 if why is AWAITS_POLL else self._preconditions.held_for(view, finding)
+        key, cluster = finding.analyzed_instance_key, name_of(view.cluster)
+        if held_for is None or not self._states.may_enter(cluster, State.HELD_DOWN):
+            return
+        hold = self._states.enter(cluster, State.HELD_DOWN)
+
+        def due() -> None:
+            del self._timers[hold]
+            hold.end()
+            self._observer.poll_again(key)
+
+        pause = min(max(held_for, _POLL_PAUSE_SECONDS[0]), _POLL_PAUSE_SECONDS[1])
+        self._timers[hold] = asyncio.get_running_loop().call_later(pause, due)
+
+    def stop(self) -> None:
+        for timer in self._timers.values():
+            timer.cancel()
+        self._timers.clear()

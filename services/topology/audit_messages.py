@@ -1,0 +1,40 @@
+"""Audit entries whose fields are read again. The audit has one text column, so these are stored formats."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+
+__all__ = ["DowntimeBegun", "TermBegun"]
+
+_DOWNTIME = re.compile(r"owner: (.*?), reason: (.*), until (\S+?)(?:, by .*)?", re.DOTALL)
+_TERM = re.compile(r"(.+) acts with term (\d+)")
+
+
+@dataclass(frozen=True, slots=True)
+class DowntimeBegun:
+    owner: str
+    reason: str
+    ends_at: str
+
+    def encode(self) -> str:
+        return f"owner: {self.owner}, reason: {self.reason}, until {self.ends_at}"
+
+    @classmethod
+    def decode(cls, message: str) -> DowntimeBegun | None:
+        found = _DOWNTIME.fullmatch(message)
+        return cls(*found.groups()) if found else None
+
+
+@dataclass(frozen=True, slots=True)
+class TermBegun:
+    node: str
+    term: int
+
+    def encode(self) -> str:
+        return f"{self.node} acts with term {self.term}"
+
+    @classmethod
+    def decode(cls, message: str) -> TermBegun | None:
+        found = _TERM.fullmatch(message)
+        return cls(found[1], int(found[2])) if found else None

@@ -1,0 +1,115 @@
+"""An old master gets the same channel as its successor had: after a takeover, and when it rejoins."""
+
+import asyncio
+
+import pytest
+
+from services.mysql.dialect import modern_columns
+from tests.operated import operating
+from tests.recovery_world import follows
+from tests.replica_setup import (
+    channel,
+    dialect,
+    locally,
+)
+from tests.servers import wait_until
+
+_MYSQL = {
+    "RETRY_COUNT": "17",
+    "COMPRESSION_ALGORITHMS": "'zstd'",
+    "ZSTD_COMPRESSION_LEVEL": "5",
+    "REQUIRE_ROW_FORMAT": "1",
+    "SSL": "1",
+    "TLS_VERSION": "'TLSv1.3'",
+    "TLS_CIPHERSUITES": "'TLS_AES_256_GCM_SHA384'",
+}
+_MARIADB_COLUMNS = (
+    "Connection_name",
+    "Master_User",
+    "Connect_Retry",
+    "Slave_heartbeat_period",
+    "Master_SSL_Allowed",
+)
+
+
+def add_channel(world, server, source, name, **options):
+    account, words = world.topology.accounts.replication, dialect(server).of_channel(name)
+    login = {"USER": f"'{account.user}'", "PASSWORD": f"'{account.password}'", "GET_PUBLIC_KEY": "1"}
+    place = {"HOST": f"'{source.host}'", "PORT": str(source.port), **words.by_gtid}
+    server.execute(words.change_options(place | login | options), words.start_replica)
+    wait_until(lambda: source.port in sources_of(server))
+
+
+def sources_of(server):
+    rows = map(modern_columns, server.query(dialect(server).channels))
+    return {
+        row["Source_Port"] for row in rows if row["Replica_IO_Running"] == row["Replica_SQL_Running"] == "Yes"
+    }
+
+
+def settings_of(server):
+    if dialect(server).mariadb:
+        (row,) = server.query("SHOW ALL SLAVES STATUS")
+        return {name: row[name] for name in _MARIADB_COLUMNS}
+    (row,) = server.query(
+        "SELECT * FROM performance_schema.replication_connection_configuration "
+        "JOIN performance_schema.replication_applier_configuration USING (CHANNEL_NAME)"
+    )
+    return {name: value for name, value in row.items() if name != "PORT"}
+
+
+async def test_a_pair_keeps_its_channel_over_a_takeover_a_failover_and_a_rejoin(make_cluster, tmp_path):
+    world = make_cluster(replicas=1)
+    first, second = world.topology.servers
+    second.execute("STOP REPLICA", "RESET REPLICA ALL")
+    more = {"SSL": "0"} if dialect(first).mariadb else _MYSQL
+    add_channel(world, second, first, "accounts", CONNECT_RETRY="2", HEARTBEAT_PERIOD="7.5", **more)
+    wanted, account = settings_of(second), world.topology.accounts.replication
+    query = f"SELECT '{account.user}', '{account.password}'"
+    async with operating(
+        world.topology, tmp_path, ReplicationCredentialsQuery=query, RejoinPolicy="auto"
+    ) as operate:
+        assert not (await operate("graceful-master-takeover", first)).failures
+        assert settings_of(first) == wanted
+        second.kill()
+        await operate.node.until(lambda: operate.node.heard(f"promoted {first.key}"))
+        await asyncio.to_thread(second.start)
+        await operate.node.until(lambda: sources_of(second) == {first.port})
+        assert settings_of(second) == wanted
+
+
+@pytest.mark.long
+async def test_the_credentials_query_supplies_the_certificate(make_topology, tmp_path):
+    topology = make_topology(replicas=1)
+    (old, new), account = topology.servers, topology.accounts.replication
+    locally(new, f"ALTER USER '{account.user}'@'%' REQUIRE X509")
+    paths = [new.variable("datadir") + name for name in ("ca.pem", "client-cert.pem", "client-key.pem")]
+    query = "SELECT " + ", ".join(f"'{value}'" for value in (account.user, account.password, *paths))
+    async with operating(topology, tmp_path, ReplicationCredentialsQuery=query) as operate:
+        assert not (await operate("graceful-master-takeover", old)).failures
+    assert follows(old, new)
+    assert [channel(old)[f"Source_SSL_{name}"] for name in ("CA_File", "Cert", "Key")] == paths
+
+
+@pytest.mark.long
+async def test_a_multi_source_replica_of_another_cluster_is_moved_or_reported(make_cluster, tmp_path):
+    world = make_cluster(replicas=3)
+    old, new, elsewhere, warehouse = world.topology.servers
+    async with operating(world.topology, tmp_path) as operate:
+        node = operate.node
+        for server in (elsewhere, warehouse):
+            server.execute("STOP REPLICA", "RESET REPLICA ALL")
+        add_channel(world, warehouse, old, "accounts")
+        add_channel(world, warehouse, elsewhere, "shop")
+        world.write(1)
+        wait_until(lambda: world.rows(warehouse))
+        assert not (await operate("graceful-master-takeover", old)).failures
+        assert (node.seen(warehouse.key).master_key, node.seen(warehouse.key).gtid_errant) == (
+            elsewhere.key,
+            "",
+        )
+        assert sources_of(warehouse) == {new.port, elsewhere.port}
+        new.kill()
+        await node.until(lambda: node.heard(f"promoted {old.key}"))
+        assert (await node.recoveries())[0].lost_replicas == (warehouse.key,)
+        assert sources_of(warehouse) == {elsewhere.port}

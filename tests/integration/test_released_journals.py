@@ -1,0 +1,82 @@
+"""Release 77a7177 is killed in the middle of a change on real servers, and this version resumes it."""
+
+import pickle
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from tests.operated import operating
+from tests.recovery_world import follows
+from tests.replica_setup import (
+    dialect,
+)
+from tests.servers import wait_until
+
+pytestmark = pytest.mark.long
+ROOT = Path(__file__).parents[2]
+
+
+@pytest.fixture(scope="module")
+def release(tmp_path_factory):
+    archive = subprocess.run(
+        ["git", "archive", "77a7177"], cwd=ROOT, capture_output=True, timeout=60, check=False
+    )
+    if archive.returncode:
+        pytest.skip("this checkout lacks the history of the repository")
+    folder = tmp_path_factory.mktemp("release")
+    subprocess.run(["tar", "-x"], input=archive.stdout, cwd=folder, timeout=60, check=True)
+    (folder / "released_leader.py").write_bytes((ROOT / "tests/released_leader.py").read_bytes())
+    return folder
+
+
+def interrupt(release, topology, folder, *arguments):
+    servers = [SimpleNamespace(key=one.key, pid=one.pid, is_running=True) for one in topology.servers]
+    described = SimpleNamespace(
+        servers=servers,
+        master=servers[0],
+        accounts=topology.accounts,
+        account_query=topology.flavour.account_query,
+    )
+    (folder / "topology.pickle").write_bytes(pickle.dumps(described))
+    command = [sys.executable, release / "released_leader.py", folder, *arguments]
+    assert subprocess.run(command, cwd=release, timeout=60, check=False).returncode == -signal.SIGKILL
+
+
+@pytest.mark.parametrize(
+    ("change", "fatal_entry", "is_completed"),
+    [
+        ("takeover", "switch", False),
+        ("takeover", "semi-sync-source-off", True),
+        ("failover", "open", False),
+        ("failover", "repoint", True),
+    ],
+)
+async def test_it_is_completed_or_rolled_back(
+    make_cluster, release, tmp_path, *, change, fatal_entry, is_completed
+):
+    world = make_cluster(semi_sync="lossless")
+    world.write(1)
+    interrupt(release, world.topology, tmp_path, change, fatal_entry)
+    if fatal_entry == "switch":
+        world.master.execute(dialect(world.master).set_read_only)  # the first statement of that step
+
+    async with operating(world.topology, tmp_path) as operate:
+        node = operate.node
+
+        async def has_ended():
+            return world.writable() and not await node.store.journal.open_recoveries()
+
+        await node.until(has_ended)
+        assert (await node.recoveries())[-1].is_successful is is_completed
+
+    (master,) = world.writable()
+    assert (master is world.master) is (fatal_entry == "switch")
+    master.execute("INSERT INTO app.t VALUES (2)")
+    assert not master.query("SHOW REPLICA STATUS")
+    for server in world.topology.servers:
+        if server.is_running and server is not master:
+            wait_until(lambda server=server: follows(server, master) and world.rows(server) == {1, 2})

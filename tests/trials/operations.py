@@ -1,0 +1,182 @@
+"""Planned operations in trials: which one a seed requests, and the rules by which it is judged. Pure."""
+
+from __future__ import annotations
+
+import random
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from itertools import pairwise
+
+from tests.chaos.checker import Violation
+from tests.trials.evidence import State
+from tests.trials.scenario import ABSENT, MASTER, Condition, Scenario
+from tests.trials.verdict import Outcome, Verdict
+
+PAUSE_SECONDS = 1.0
+_TAKEOVERS = ("graceful-master-takeover-auto", "force-master-takeover")
+_FIT = frozenset({Condition.HEALTHY, Condition.LAGGING})
+
+
+def with_operation(drawn: Scenario) -> Scenario:
+    """The same cluster and history. Half of the operations are takeovers."""
+    rng = random.Random(drawn.name)
+    direct = rng.choice([one.name for one in drawn.replicas_of(MASTER)])
+    graceful, forced = _TAKEOVERS
+    takeovers = [
+        (graceful, MASTER),
+        (graceful, MASTER, "a"),
+        (graceful, MASTER, direct),
+        (forced, MASTER, "a"),
+    ]
+    one = rng.choice([one for one in drawn.replicas if one.condition not in ABSENT])
+    others = [("repoint", one.name, one.source), ("restart-replica", one.name)]
+    others += [] if drawn.co_master else [("make-co-master", direct)]
+    for target in sorted({*drawn.names} - {one.name, one.source})[:2]:
+        others += [
+            ("relocate", one.name, target),
+            ("take-siblings", one.name),
+            ("relocate-replicas", one.source, target),
+        ]
+    for lower in (one for one in drawn.replicas if one.source != MASTER):
+        others += [("move-up", lower.name), ("take-master", lower.name), ("move-up-replicas", lower.source)]
+    return replace(drawn, operation=rng.choice(rng.choice([takeovers, others])), idle=False, in_flight="")
+
+
+@dataclass(frozen=True, slots=True)
+class Reply:
+    ok: bool
+    text: str
+    successor: str = ""
+
+
+@dataclass(slots=True, kw_only=True)
+class OperationEvidence:
+    scenario: Scenario
+    before: dict[str, State]
+    dry_run: Reply
+    after_dry_run: dict[str, State]
+    reply: Reply
+    after: dict[str, State]
+    commits: list[tuple[float, str]]
+    """Time and server, from just before the request until ``watched_until``."""
+    watched_until: float
+    missing: dict[str, int] = field(default_factory=dict)
+    """Acknowledged rows that the master lacks, or a replica that should have them."""
+
+    @property
+    def master(self) -> str:
+        return self.reply.successor if self.reply.ok and self.scenario.operation[0] in _TAKEOVERS else MASTER
+
+    def is_excused(self, name: str) -> bool:
+        """The reply reports that it was not moved."""
+        return bool(re.search(f"warning: (.*; )?<{name}>: ", self.reply.text))
+
+
+def judge_operation(seen: OperationEvidence) -> Verdict:
+    rules = {
+        "safety": _safety(seen),
+        "liveness": _liveness(seen),
+        "result": _result(seen),
+        "dry run": _dry_run(seen),
+    }
+    violations = tuple(Violation(rule, text) for rule, texts in rules.items() for text in texts)
+    outcome = Outcome.DONE if seen.reply.ok else Outcome.DECLINED
+    return Verdict(Outcome.VIOLATION if violations else outcome, seen.reply.text, violations)
+
+
+def _safety(seen: OperationEvidence) -> Iterator[str]:
+    writable = [name for name, state in seen.after.items() if state.writable]
+    if writable != [seen.master]:
+        yield f"writable: {writable}, instead of {seen.master}"
+    if sum(one != other for (_, one), (_, other) in pairwise(seen.commits)) > (seen.master != MASTER):
+        yield "two servers acknowledged writes in overlapping periods"
+    if seen.before[MASTER].lossless and not seen.after[seen.master].lossless:
+        yield f"{seen.master} is not lossless"
+    yield from (f"{name} lacks {count} acknowledged rows" for name, count in seen.missing.items() if count)
+
+
+def _liveness(seen: OperationEvidence) -> Iterator[str]:
+    times = [*(at for at, _ in seen.commits), seen.watched_until]
+    pause = max(later - earlier for earlier, later in pairwise(times))
+    if pause >= PAUSE_SECONDS:
+        yield f"writes paused for {pause:.1f} s"
+    if not seen.reply.ok and _must_take_over(seen.scenario):
+        yield f"a possible takeover was refused: {seen.reply.text}"
+
+
+def _must_take_over(scenario: Scenario) -> bool:
+    command, _, *named = scenario.operation
+    direct = scenario.replicas_of(MASTER)
+    fit = [one.name for one in direct if one.condition in _FIT and scenario.co_master in ("", one.name)]
+    in_the_way = {Condition.DOWN, Condition.BACKUP_LOCK} if command == _TAKEOVERS[0] else set()
+    if scenario.wait_count > 1:
+        in_the_way.add(Condition.DOWNTIMED)  # it stays behind, and may be needed to acknowledge
+    is_possible = (
+        bool(fit) and set(named) <= set(fit) and not any(one.condition in in_the_way for one in direct)
+    )
+    return command in _TAKEOVERS and is_possible
+
+
+def _result(seen: OperationEvidence) -> Iterator[str]:
+    if not seen.reply.ok:
+        yield from _differences(seen.before, seen.after, "the refusal")
+        return
+    command, subject, *other = seen.scenario.operation
+    if command in _TAKEOVERS and other not in ([], [seen.master]):
+        yield f"{seen.master} was promoted instead of {other}"
+    sources = _new_sources(seen)
+    for name, before in seen.before.items():
+        after = seen.after[name]
+        source = before.source if seen.is_excused(name) else sources.get(name, before.source)
+        applies = before.sql_running or not before.source
+        if (command, subject) == ("restart-replica", name):
+            applies = seen.scenario.condition_of(name) is not Condition.SQL_BROKEN
+        wanted = source, bool(source), bool(source) and applies, before.delay
+        if (after.source, after.io_running, after.sql_running, after.delay) != wanted:
+            yield f"{name} should have source, threads and delay {wanted}: {after}"
+
+
+def _new_sources(seen: OperationEvidence) -> dict[str, str]:
+    scenario, new = seen.scenario, seen.master
+    command, subject, other, *_ = (*scenario.operation, "")
+    sources = {one.name: one.source for one in scenario.replicas} | {MASTER: scenario.co_master, "": ""}
+    source = sources[subject]
+
+    def moved(old: str, to: str) -> dict[str, str]:
+        return {one.name: to for one in scenario.replicas_of(old) if one.name != to}
+
+    if command in _TAKEOVERS:
+        followers = [
+            name for name in moved(MASTER, new) if scenario.condition_of(name) is not Condition.DOWNTIMED
+        ]
+        return dict.fromkeys([MASTER, *followers], new) | {new: MASTER if scenario.co_master else ""}
+    return {
+        "relocate": {subject: other},
+        "move-up": {subject: sources[source]},
+        "take-master": {subject: sources[source], source: subject},
+        "take-siblings": moved(source, subject),
+        "relocate-replicas": moved(subject, other),
+        "move-up-replicas": moved(subject, source),
+        "make-co-master": {MASTER: subject},
+    }.get(command, {})
+
+
+def _dry_run(seen: OperationEvidence) -> Iterator[str]:
+    dry_run, reply = seen.dry_run, seen.reply
+    yield from _differences(seen.before, seen.after_dry_run, "the dry run")
+    if dry_run.ok != reply.ok or dry_run.successor != reply.successor:
+        yield f"it said {dry_run}, but the operation said {reply}"
+    for name in seen.scenario.names:
+        if seen.is_excused(name) and f"<{name}>" not in dry_run.text.partition("none of them done")[2]:
+            yield f"it did not predict the failure of {name}: {reply.text}"
+    for name, before in seen.before.items():
+        is_moved = before.source not in ("", seen.after[name].source)
+        if is_moved and not before.sql_running and f"SQL thread of <{name}>" not in dry_run.text:
+            yield f"it did not list the stopped SQL thread of {name}"
+
+
+def _differences(before: dict[str, State], after: dict[str, State], cause: str) -> Iterator[str]:
+    for name, state in before.items():
+        if replace(after[name], received=state.received, error=state.error) != state:
+            yield f"{cause} changed {name} from {state} to {after[name]}"

@@ -1,0 +1,84 @@
+"""What is checked on every plan: acknowledging replicas, and stopped threads."""
+
+from itertools import product
+
+import pytest
+
+from services.planning.control_subject import ControlPolicy
+from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.plan import StepKind
+from services.planning.request import OperationPolicy, OperationRequest, plan_operation
+from services.topology.instance import ThreadState
+from services.topology.keys import NO_KEY
+from tests.unit.planning.stories import LOSSLESS, key, master
+from tests.unit.planning.test_takeover import ACKS, working
+
+ONE_ACKNOWLEDGES = (master(**LOSSLESS), working("a", **ACKS), working("b"), working("c", master_key=key("a")))
+
+
+def planned(words, servers=ONE_ACKNOWLEDGES, deposed=(), **more):
+    name, subject, *other = words.split()
+    request = OperationRequest(name=name, key=key(subject), other=key(*other) if other else NO_KEY, **more)
+    return plan_operation(
+        request, tuple(servers), OperationPolicy(control=ControlPolicy(deposed=frozenset(deposed)))
+    )
+
+
+@pytest.mark.parametrize(
+    "words", ["relocate a b", "take-siblings b", "take-master c", "relocate-replicas m b"]
+)
+def test_a_move_that_would_block_commits_is_refused_unless_forced(words):
+    refusal = planned(words)
+    assert isinstance(refusal, OperationRefusal)
+    assert refusal.reason.startswith("m:3306 would have too few acknowledging replicas")
+    assert planned(words, force=True).warning == refusal.reason
+
+
+@pytest.mark.parametrize(
+    "name", ["disable-semi-sync-replica", "stop-replica", "detach-replica", "reset-replica"]
+)
+def test_a_command_that_is_meant_to_stop_a_replica_warns(name):
+    plan = planned(f"{name} a")
+    assert "wait count is 1, and none would be left" in plan.warning and plan.warning in plan.notes
+    assert not planned(f"{name} b").warning
+    with_undiscovered_client = master(**LOSSLESS, semi_sync_master_clients=2), *ONE_ACKNOWLEDGES[1:]
+    assert not planned(f"{name} a", with_undiscovered_client).warning
+
+
+def test_waiting_commits_are_released_except_on_a_deposed_master():
+    blocked = master(**LOSSLESS), working("b")
+    for servers, deposed, releases in (
+        (blocked, (), True),
+        (blocked, [key("m")], False),
+        (ONE_ACKNOWLEDGES, (), False),
+    ):
+        last = planned("enable-semi-sync-replica b", servers, deposed).steps[-1]
+        assert (last.kind is StepKind.RELEASE_WRITES) is releases
+
+
+def test_a_deposed_master_cannot_be_taken_over():
+    assert "deposed" in planned("graceful-master-takeover m a", deposed=[key("m")]).reason
+
+
+def test_a_takeover_is_possible_whichever_replicas_acknowledge():
+    co_master = {"master_key": key("a"), "using_oracle_gtid": True, "receiver_state": ThreadState.RUNNING}
+    for pair, *acks in product(({}, co_master), *[({}, ACKS)] * 3):
+        for count in range(1, sum(map(bool, acks)) + 1):
+            old = master(**LOSSLESS | {"semi_sync_master_wait_count": count}, **pair)
+            replicas = (working(name, **facts) for name, facts in zip("abc", acks, strict=True))
+            plan = planned("graceful-master-takeover m a", (old, *replicas))
+            assert isinstance(plan, OperationPlan) and not plan.warning, (pair, acks, count)
+
+
+@pytest.mark.parametrize(
+    ("words", "receiver", "outcome"),
+    [
+        ("relocate b a", ThreadState.RUNNING, "stays stopped"),
+        ("relocate b a", ThreadState.STOPPED, "will be started"),
+        ("take-siblings a", ThreadState.STOPPED, "stays stopped"),
+        ("graceful-master-takeover m a", ThreadState.STOPPED, "stays stopped"),
+    ],
+)
+def test_stopped_sql_threads_are_listed(words, receiver, outcome):
+    servers = master(), working("a"), working("b", receiver_state=receiver, applier_state=ThreadState.STOPPED)
+    assert f"the SQL thread of b:3306 is stopped and {outcome}" in planned(words, servers).notes
