@@ -30,6 +30,7 @@ from services.analysis import AnalysisPolicy, analyze
 from services.config import Settings, settings_for_demo
 from services.election.lease_election import LeaseElection
 from services.execution.fencing import is_fenced
+from services.execution.store_journal import FACTS_KIND
 from services.host.clock import boottime
 from services.lifecycle.cluster_view import ClusterView
 from services.lifecycle.errors import ChangeRefusedError
@@ -220,8 +221,9 @@ def end_at(order: Order, store: Store) -> None:
     numbers = count(1)
     if what == "write":
 
-        def is_nth(*_: Any, **__: Any) -> bool:
-            return next(numbers) == int(which)
+        def is_nth(first: Any, *_: Any, **__: Any) -> bool:
+            """Notes are written in the background, in any number of batches."""
+            return getattr(first, "kind", "") != FACTS_KIND and next(numbers) == int(which)
 
         writes = ((store.journal, "write"), (store.clusters, "promote"), (store.recoveries, "resolve"))
         for part, name in writes:

@@ -68,7 +68,12 @@ class Operated:
         self.polls += 1
         began = time.monotonic()
         self.node.look(*self.node.keys, burst=False)
-        await self.node.until(lambda: all(self.node.seen(key).checked_at >= began for key in self.node.keys))
+        await self.node.until(
+            lambda: all(
+                one.checked_at >= began or one.may_await_acknowledgement
+                for one in map(self.node.seen, self.node.keys)
+            )
+        )
         (view,) = (view for view in self.node.views() if view.instance(key) is not None)
         return view
 

@@ -20,10 +20,9 @@ from api.wire.json_types import InstanceCoordinates, Key, TopologyRecovery
 from api.wire.operations import Plan, plan_to_wire
 from api.wire.recoveries import recovery_to_wire
 from services.planning.control import CONTROLS
-from services.planning.moves import MOVES
 from services.planning.operation import OperationResult
 from services.planning.plan import MOVING
-from services.planning.request import FORCED_TAKEOVERS, TAKEOVERS, OperationRequest
+from services.planning.request import FORCED_TAKEOVERS, FORCIBLE, TAKEOVERS, OperationRequest
 from services.planning.takeover import ACCEPT_LOSS, END_TRANSACTIONS
 from services.topology.coordinates import BinlogCoordinates
 from services.topology.equivalent_places import equivalent_places
@@ -43,7 +42,9 @@ _DRY_RUN = {
     "dry-run": Parameter("true: answer with the plan, and change nothing"),
     "plan": Parameter("Id of a plan: refuse if what would be done now is something else"),
 }
-_FORCE = {"force": Parameter("true: even if a replica needs the purged logs, or a move blocks commits")}
+_FORCE = {
+    "force": Parameter("true: even if a replica needs the purged logs, or commits would wait for semi-sync")
+}
 _PATTERN = {"pattern": Parameter("regular expression: only replicas whose host:port it matches")}
 
 _Reply = Callable[[Call, OperationRequest, OperationResult], Response]
@@ -72,7 +73,7 @@ async def _operate(call: Call, request: OperationRequest, reply: _Reply) -> Resp
 def _instance(call: Call, request: OperationRequest, result: OperationResult) -> Response:
     """The server that it was about, as it is now."""
     steps = {step.instance for step in result.plan.steps}
-    if result.failures and len(result.failures) == len(steps):
+    if result.failures and steps <= dict(result.failures).keys():
         return call.error(_failures(result))
     found = next(one for one in result.instances if one.key == request.key)
     return call.ok(f"{request.name}: {request.key} done{_warning(result)}", call.wire(found))
@@ -120,7 +121,7 @@ def _warning(result: OperationResult) -> str:
 
 
 def _seconds(call: Call, request: OperationRequest, result: OperationResult) -> Response:
-    if result.failures:
+    if request.key in dict(result.failures):
         return call.error(_failures(result))
     return call.ok(f"Replication delayed by {request.argument}s on {request.key}", int(request.argument))
 
@@ -138,7 +139,7 @@ _ARGUMENTS = ("seconds", "log_file", "process")
 
 
 def _serve(name: str, path: str, reply: _Reply, type_: Any, what: str, *, pattern: bool = False) -> None:
-    forcible = "log_file" in path or name in MOVES
+    forcible = name in FORCIBLE
 
     async def handler(call: ToCall) -> Response:
         key = call.key(call.param("host"), call.param("port"))

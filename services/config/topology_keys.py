@@ -208,12 +208,12 @@ class TopologyKeys(ServiceKeys):
         FLAG, False, "moves: refuse a source with replication filters, unless both have them"
     )
     LowerReplicaVersionAllowed: bool = key(
-        FLAG, False, "moves: allow a replica of a lower major version than its source"
+        FLAG, False, "allow a replica of a lower major version than its source"
     )
     ReplicationCredentialsQuery: str = key(
         TEXT,
         "",
-        "query for user and password with which a replaced master becomes a replica",
+        "query for the replication account: user, password, and optionally CA, certificate and key paths",
     )
     MaxConcurrentReplicaOperations: int = key(
         SIGNED_POSITIVE, 5, "replicas that are re-pointed at a time", never="all are"

@@ -20,7 +20,6 @@ __all__ = [
     "flush_logs",
     "kill_query",
     "purge_logs",
-    "release_writes",
     "restart_applier",
     "restart_receiver",
     "semi_sync_replica",
@@ -64,19 +63,6 @@ async def semi_sync_replica(step: Step, env: Environment) -> None:
     """A receiver that runs takes it over when it connects anew."""
     session = await env.sessions.on(step.instance)
     await _set_first_known(session, _REPLICA_SIDE, int(step.argument), step)
-
-
-async def release_writes(step: Step, env: Environment) -> None:
-    """A replica that begins to acknowledge does not confirm what it has received before.
-
-    Its next acknowledgement does. So something is written to the binary log that changes no data.
-    """
-    session = await env.sessions.on(step.instance)
-    waiting = await session.read(r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_wait\_sessions'")
-    if not any(int(row["Value"]) for row in waiting) or await session.is_read_only():
-        return
-    what = "QUERY CACHE" if session.dialect.mariadb else "OPTIMIZER_COSTS"
-    await session.act(f"FLUSH {what}", step=str(step.number))
 
 
 async def start_replication(step: Step, env: Environment) -> None:

@@ -13,6 +13,7 @@ from services.execution.retrieved import execute_retrieved
 from services.execution.single_transactions import forget_errant, inject_empty, skip_transaction
 from services.execution.switching import switch
 from services.execution.takeover_checks import check_takeover
+from services.execution.waiting_commits import release_writes
 from services.planning.plan import StepKind
 
 __all__ = ["ALL_ACTIONS"]
@@ -30,7 +31,7 @@ ALL_ACTIONS: dict[StepKind, Action] = {
     StepKind.SEMI_SYNC_SOURCE_OFF: control_actions.semi_sync_source_off,
     StepKind.SEMI_SYNC_SOURCE_ON: control_actions.semi_sync_source_on,
     StepKind.SEMI_SYNC_REPLICA: control_actions.semi_sync_replica,
-    StepKind.RELEASE_WRITES: control_actions.release_writes,
+    StepKind.RELEASE_WRITES: release_writes,
     StepKind.START_REPLICATION: control_actions.start_replication,
     StepKind.STOP_REPLICATION: control_actions.stop_replication,
     StepKind.CLOSE: control_actions.close,

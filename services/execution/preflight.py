@@ -77,7 +77,8 @@ class _Checks:
         self, env: Environment, plan: OperationPlan, cluster: Sequence[Instance], *, dry_run: bool
     ) -> None:
         self._env, self._servers, self._dry_run = env, {one.key: one for one in cluster}, dry_run
-        self._waits_for_sources = plan.switch is None  # a takeover has its candidate catch up first
+        # These may catch up only in the course of the plan.
+        self._catching_up = {step.instance for step in plan.steps if step.kind in (*MOVING, StepKind.SWITCH)}
         self._grants: dict[InstanceKey, list[Row]] = {}
         self.accounts = AccountChecks(env)
 
@@ -105,7 +106,7 @@ class _Checks:
         server, is_move = self._servers[step.instance], step.kind is StepKind.MOVE
         if step.kind in _NEED_APPLIER or (is_move and server.is_mariadb):
             await refuse_blocked_applier(step, await self._env.sessions.on(step.instance))
-        if not self._waits_for_sources:
+        if step.source in self._catching_up:
             return
         session = await self._env.sessions.on(step.instance)
         if is_move and step.source != server.master_key:

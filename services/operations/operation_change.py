@@ -75,10 +75,10 @@ class OperationChange(Change):
         side = self.view.side_replicas if self._request.name in TAKEOVERS else ()
         return tuple({one.key: one for one in (*self.view.instances, *side)}.values())
 
-    async def make_plan(self, polled: Iterable[InstanceKey]) -> None:
+    async def make_plan(self, polled: Iterable[InstanceKey], *, is_draft: bool = False) -> None:
         """Only for servers that were polled just now. ``polled`` are those of which the view shows that.
 
-        Raises ChangeRefusedError, but only after the whole cluster was polled.
+        A draft is made again under the lock. Raises ChangeRefusedError only once all servers were polled.
         """
         request, known = self._request, set(polled)
         while True:
@@ -90,7 +90,9 @@ class OperationChange(Change):
                 self._runner.settings_of(self.view), request.name, await self._runner.deposed_masters()
             )
             plan = plan_operation(request, self._servers, policy)
-            needed = self._relevant_to(plan)
+            needed = (
+                set(plan.servers) if is_draft and isinstance(plan, OperationPlan) else self._relevant_to(plan)
+            )
             if needed <= known:
                 break
             known |= needed

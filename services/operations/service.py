@@ -44,9 +44,8 @@ class OperationService:
         if master is not None and is_failover(request, master):
             return await self._fail_over(request, view, dry_run=dry_run)
         change = OperationChange(self._runner, request, view, view_of)
-        await change.make_plan(
-            (request.key, request.other, *(one.key for one in view.replicas_of(request.key)))
-        )
+        polled = request.key, request.other, *(one.key for one in view.replicas_of(request.key))
+        await change.make_plan(polled, is_draft=not dry_run)
         if dry_run:
             env = dry_run_environment(self._runner.settings_of(view), mandate)
             try:

@@ -91,7 +91,7 @@ class _Model:
                 source=one.master_key,
                 acknowledges=is_acknowledging(one),
                 is_enabled=one.semi_sync_replica_enabled,
-                is_writable=one.is_last_check_valid and not one.read_only,
+                is_writable=(one.is_last_check_valid or one.may_await_acknowledgement) and not one.read_only,
                 waits=one.semi_sync_master_enabled,
                 wait_count=max(1, one.semi_sync_master_wait_count),
             )

@@ -110,6 +110,10 @@ def assess(
     known = executed_by(failed, like=none)
     for holdings in held.values():
         known = known | holdings.retrieved
+    for replica in replicas:
+        # Its co-master, or its predecessor in a takeover since its last poll: its writes are not errant.
+        if replica.server_id == failed.master_server_id and not policy.is_takeover:
+            known = known | held[replica.key].executed
     servers = (failed, *replicas, *unreachable)
     uuids = [instance.server_uuid for instance in servers if instance.server_uuid]
     several = {replica.key for replica in replicas if replica.has_several_sources}

@@ -34,7 +34,8 @@ class Control:
 def plan_control(name: str, subject: Subject) -> OperationPlan | OperationRefusal:
     """``name`` is one of CONTROLS."""
     control, instance = CONTROLS[name], subject.instance
-    reason = _why_no_answer(instance) or control.why_not(subject)
+    unblocks = name == "disable-semi-sync-master" and instance.may_await_acknowledgement
+    reason = "" if unblocks else _why_no_answer(instance) or control.why_not(subject)
     if reason:
         return OperationRefusal(f"{instance.key}: {reason}")
     steps = tuple(

@@ -47,7 +47,7 @@ def running_threads(instance: Instance) -> str:
 
 
 def threads_to_keep(replica: Instance) -> str:
-    """The same for a move. An IO thread that failed on the old source is started on the new one."""
+    """The same for a takeover. An IO thread that failed on the old source is started on the new one."""
     receives = replica.receiver_state is not ThreadState.STOPPED or bool(replica.last_io_errno)
     if replica.applier_state is ThreadState.STOPPED:
         return "receiver" if receives else "none"

@@ -11,7 +11,6 @@ from services.planning.compatibility import (
     ReplicationPolicy,
     uses_gtid,
 )
-from services.planning.control_replication import threads_to_keep
 from services.planning.move_checks import RefusedError, Servers, check_co_master, nobody
 from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.plan import Step, StepKind
@@ -42,8 +41,8 @@ class _Move:
     source: Instance
     kind: StepKind
     required: bool = True
-    starts: bool = False
-    """Both threads run afterwards, even if they were stopped."""
+    starts_applier: bool = False
+    """Even if it was stopped. The IO thread is always started, which proves that the move works."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,14 +57,19 @@ class _Moves:
 def _steps(moves: _Moves) -> Iterator[Step]:
     numbers, stages = count(1), count(1)
     for together in moves.stages:
-        by_gtid = [move for move in together if move.kind is StepKind.MOVE]
-        # By position two replicas are stopped at the same place: no third one may take part.
-        groups = [by_gtid[begin : begin + _AT_ONCE] for begin in range(0, len(by_gtid), _AT_ONCE)]
-        groups += [[move] for move in together if move.kind is not StepKind.MOVE]
+        batched = [move for move in together if not _runs_alone(move)]
+        groups = [batched[begin : begin + _AT_ONCE] for begin in range(0, len(batched), _AT_ONCE)]
+        groups += [[move] for move in together if _runs_alone(move)]
         for group in groups:
             stage = next(stages)
             for move in group:
                 yield _step(next(numbers), stage, move)
+
+
+def _runs_alone(move: _Move) -> bool:
+    """By position two replicas stop at the same place. Acknowledging replicas reconnect one at a time."""
+    reconnects = move.replica.master_key == move.source.key and move.replica.semi_sync_replica_status
+    return move.kind is not StepKind.MOVE or reconnects
 
 
 def _step(number: int, stage: int, move: _Move) -> Step:
@@ -81,7 +85,9 @@ def _step(number: int, stage: int, move: _Move) -> Step:
         by_position=move.kind is StepKind.FOLLOW and not uses_gtid(source),
         argument="again" if again else str(replica.master_key),
         required=move.required,
-        threads="" if move.starts else threads_to_keep(replica),
+        threads="receiver"
+        if replica.applier_state is ThreadState.STOPPED and not move.starts_applier
+        else "",
         what=f"connect to {source.key} again" if again else f"replicate from {source.key}",
         undo="" if again else f"replicate from {replica.master_key} again",
     )
@@ -96,7 +102,9 @@ def _one(servers: Servers, replica: InstanceKey, source: InstanceKey, *, by_gtid
     moved, to = servers.server(replica), servers.server(source)
     # As in orchestrator, a replica that the request names is started, unless only its SQL thread was stopped.
     starts = moved.receiver_state is ThreadState.STOPPED or bool(moved.last_sql_errno)
-    return _Moves(stages=((_Move(moved, to, servers.how(moved, to, by_gtid=by_gtid), starts=starts),),))
+    return _Moves(
+        stages=((_Move(moved, to, servers.how(moved, to, by_gtid=by_gtid), starts_applier=starts),),)
+    )
 
 
 def _many(

@@ -11,7 +11,7 @@ from services.planning.frozen import Frozen
 from services.planning.hanging_writes import semi_sync_of
 from services.planning.master_recovery import plan_promotion
 from services.planning.plan import Plan, Step, StepKind
-from services.topology.keys import InstanceKey
+from services.topology.keys import NO_KEY, InstanceKey
 
 __all__ = ["after_failure", "is_dispensable", "plan_fetch", "plan_substitutes"]
 
@@ -85,6 +85,7 @@ def plan_substitutes(plan: Plan, failed: Collection[InstanceKey]) -> list[Step]:
             stage=stage,
             kind=kind,
             instance=key,
+            source=keys[0] if kind is StepKind.RELEASE_WRITES else NO_KEY,
             argument=argument,
             what=what,
             required=False,

@@ -18,6 +18,7 @@ from services.topology.keys import NO_KEY, InstanceKey
 
 __all__ = [
     "FORCED_TAKEOVERS",
+    "FORCIBLE",
     "OPERATION_NAMES",
     "TAKEOVERS",
     "OperationPolicy",
@@ -120,6 +121,9 @@ _PLANNERS: Mapping[str, Planner] = {
     REJOIN: _rejoin,
 }
 OPERATION_NAMES = frozenset(_PLANNERS)
+FORCIBLE = frozenset({*MOVES, "restart-replica", "purge-binary-logs"})
+"""These accept ``force``."""
+_MAY_BLOCK = CONTROLS.keys() - {"restart-replica"}
 
 
 def plan_operation(
@@ -133,7 +137,7 @@ def plan_operation(
     plan = planner(request, instance, instances, policy)
     if isinstance(plan, OperationPlan):
         plan = reviewed(
-            plan, instances, policy.control.deposed, may_block=planner is _control or request.force
+            plan, instances, policy.control.deposed, may_block=request.name in _MAY_BLOCK or request.force
         )
     if not isinstance(plan, OperationPlan):
         return plan

@@ -84,9 +84,9 @@ def _inverses(
             return
         yield 0, _moved_back(step, was.master_key)
         source = before.get(was.master_key)
-        if source is not None and source.semi_sync_master_enabled and not source.read_only:
+        if source is not None and source.semi_sync_master_enabled and was.semi_sync_replica_enabled:
             # A replica does not acknowledge what it has meanwhile received from another server.
-            yield 1, inverse(StepKind.RELEASE_WRITES, source.key)
+            yield 1, replace(inverse(StepKind.RELEASE_WRITES, source.key), source=was.key)
     enables = step.undo and (step.semi_sync_replica or step.kind is StepKind.SEMI_SYNC_REPLICA)
     if enables and not was.semi_sync_replica_enabled:
         yield 1, inverse(StepKind.RESTORE_SEMI_SYNC_REPLICA)

@@ -67,7 +67,7 @@ def _in_stages(
     stages = [
         [step(one, StepKind.SEMI_SYNC_SOURCE_OFF, what) for one in waiting],
         *_switched([semi_sync_replica_on(Subject(instance=one)) for one in on]),
-        [step(master, StepKind.RELEASE_WRITES, release)] if on else [],
+        [step(master, StepKind.RELEASE_WRITES, release, source=on[0].key)] if on else [],
         *_switched([semi_sync_replica_off(Subject(instance=one)) for one in off]),
     ]
     number = 0

@@ -123,9 +123,10 @@ def _plan_for(
     if why := why_not_follow(master, chosen, policy.replication) if not master.is_replica else "":
         left[master.key] = f"it stays read-only and does not become a replica: {why}"
     followers = [one for one in siblings if not one.is_downtimed and one.key not in left]
-    steps = _Takeover(master, chosen, followers, instances, old_follows=master.key not in left).steps(
-        argument
+    order = _Takeover(
+        master, chosen, followers, instances, old_follows=master.key not in left, forced=policy.forced
     )
+    steps = order.steps(argument)
     if shortage := first_shortage(steps, instances):
         return OperationRefusal("; ".join((str(shortage), *(f"{key}: {why}" for key, why in left.items()))))
     downtimed = (
@@ -169,9 +170,13 @@ class _Takeover:
         cluster: Sequence[Instance],
         *,
         old_follows: bool,
+        forced: bool,
     ) -> None:
+        self._forced = forced
         self._old, self._new, self._followers, self._cluster = old, new, followers, cluster
         self._needs_channel = old_follows and not old.is_replica
+        is_connected = self._needs_channel or old.receiver_state is ThreadState.RUNNING
+        self._old_acknowledges = is_connected and old.semi_sync_available
         self._awaited = max(1, old.semi_sync_master_wait_count) if old.semi_sync_master_enabled else 0
         self._by_position = not replicates_by_gtid(new)
 
@@ -207,8 +212,13 @@ class _Takeover:
         """The servers that are pointed to the new master before, during and after the switch."""
         old, staying = self._old, self._staying()
         early = [one for one in self._followers if one not in staying]
-        before, during, after = [self._move(one) for one in early], list[Step](), list[Step]()
-        short = self._awaited - sum(map(self._will_acknowledge, early))
+        relied_on = [one.key for one in early if self._will_acknowledge(one)]
+        if self._forced:  # any move may fail, so rely on the old master and on as few others as possible
+            relied_on = relied_on[: max(0, self._awaited - self._old_acknowledges)]
+        optional = {one.key for one in early if self._forced or _is_side_replica(one, old)} - set(relied_on)
+        before = [self._move(one, may_fail=one.key in optional) for one in early]
+        during, after = list[Step](), list[Step]()
+        short = self._awaited - len(relied_on)
         short -= sum(is_acknowledging(one) for one in self._cluster if one.master_key == self._new.key)
         short -= bool(self._co_master_steps())
         if self._needs_channel:
@@ -264,7 +274,7 @@ class _Takeover:
     def _of_both(self, kind: StepKind, what: str, **more: object) -> Step:
         return step(self._new, kind, what, source=self._old.key, by_position=self._by_position, **more)
 
-    def _move(self, follower: Instance) -> Step:
+    def _move(self, follower: Instance, *, may_fail: bool = False) -> Step:
         return step(
             follower,
             StepKind.MOVE if _moves_by_gtid(follower, self._new) else StepKind.MOVE_BELOW,
@@ -272,7 +282,7 @@ class _Takeover:
             source=self._new.key,
             source_name=self._new.unresolved_hostname,
             threads=threads_to_keep(follower),
-            required=not _is_side_replica(follower, self._old),
+            required=not may_fail,
             undo=f"replicate from {self._old.key} again",
         )
 

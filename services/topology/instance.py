@@ -300,6 +300,12 @@ class Instance:
         return self.semi_sync_master_wait_count or int(self.is_mariadb and self.semi_sync_master_enabled)
 
     @property
+    def may_await_acknowledgement(self) -> bool:
+        """Its polls hang, as they do on MariaDB behind commits that wait for a semi-sync replica."""
+        is_late = self.last_check_outcome in (CheckOutcome.STALLED, CheckOutcome.FAILED)
+        return self.semi_sync_master_enabled and is_late and not self.last_check_errno
+
+    @property
     def restart_discards_relay_log(self) -> bool:
         return self.relay_log_recovery or self.using_mariadb_gtid
 

@@ -93,7 +93,7 @@ async def test_the_credentials_query_supplies_the_certificate(make_topology, tmp
 
 @pytest.mark.long
 async def test_a_multi_source_replica_of_another_cluster_is_moved_or_reported(make_cluster, tmp_path):
-    world = make_cluster(replicas=3)
+    world = make_cluster(replicas=3, semi_sync=None)
     old, new, elsewhere, warehouse = world.topology.servers
     async with operating(world.topology, tmp_path) as operate:
         node = operate.node

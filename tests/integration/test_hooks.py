@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 
+from services.execution.store_journal import FACTS_KIND
 from services.lifecycle.errors import ChangeRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
@@ -221,7 +222,9 @@ async def test_a_pre_failover_hook_that_fails_leaves_everything_as_it_was(world:
     assert not recovery.is_running
     assert not recovery.is_successful
     assert recovery.blocked_until == ""
-    assert await h.node.store.journal.entries(recovery.uid) == (), "nothing was begun"
+    assert {one.kind for one in await h.node.store.journal.entries(recovery.uid)} == {FACTS_KIND}, (
+        "nothing was begun"
+    )
     assert any(
         "PreFailoverProcesses 1 of 2 ended" in line and "exit code 1" in line for line in await h.said()
     )
@@ -308,7 +311,7 @@ async def test_a_recovery_is_cancelled_while_its_hook_runs(world: World, hooked:
     assert world.state() == before
     (recovery,) = await h.node.recoveries()
     assert not recovery.is_running
-    assert "ann cancelled the recovery" in recovery.all_errors[0]
+    assert "cancelled by ann" in recovery.all_errors[0]
     ((_, why),) = coordinator.consider(view)
     assert f"are disabled by ann (the recovery of {world.master.key} was cancelled) until" in why
     assert not coordinator.busy_clusters

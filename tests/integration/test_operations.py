@@ -56,9 +56,9 @@ async def test_a_replica_is_relocated_and_its_plan_is_shown_before(operate: Oper
         ("move", third.key, second.key)
     ]
     assert follows(third, master), "a dry run changes nothing"
-    assert operate.polls == 1
+    assert operate.polls == 2, "the named servers, then the master and its acknowledging replicas"
     await operate("relocate", third, second.key)
-    assert operate.polls == 4, "to plan it, once more when it holds the cluster, and for the reply"
+    assert operate.polls == 2 + 3, "to plan it, once more when it holds the cluster, and for the reply"
     assert follows(third, second)
     await operate("take-siblings", first)
     assert follows(second, first)

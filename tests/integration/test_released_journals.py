@@ -58,7 +58,7 @@ def interrupt(release, topology, folder, *arguments):
 async def test_it_is_completed_or_rolled_back(
     make_cluster, release, tmp_path, *, change, fatal_entry, is_completed
 ):
-    world = make_cluster(semi_sync="lossless")
+    world = make_cluster(semi_sync="lossless", replica_net_timeout=2)  # stale dump threads end soon
     world.write(1)
     interrupt(release, world.topology, tmp_path, change, fatal_entry)
     if fatal_entry == "switch":

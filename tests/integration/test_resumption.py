@@ -33,9 +33,9 @@ from tests.recovery_world import Shared, World, follows, login_of
 from tests.servers import wait_until
 
 ROWS = set(range(1, 11))
-_WRITES = 10
-"""Of a recovery without incident: before each of its six stages, the identity, the last outcomes, what
-explains it, the end."""
+_WRITES = 11
+"""Of a recovery without incident: before each of its six stages, the identity, the removed channel,
+the last outcomes, what explains it, the end."""
 
 
 @pytest.fixture(scope="module")

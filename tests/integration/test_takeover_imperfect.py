@@ -121,20 +121,27 @@ async def test_a_replica_that_both_masters_need_changes_sides_during_the_switch(
         assert_commits(client, new)
 
 
-@pytest.mark.parametrize("waiting", [1, 4])
-async def test_enabling_semi_sync_on_a_replica_releases_waiting_commits(make_cluster, tmp_path, waiting):
+@pytest.mark.parametrize(
+    ("command", "waiting"),
+    [
+        ("enable-semi-sync-replica", 4),
+        pytest.param("enable-semi-sync-replica", 1, marks=pytest.mark.long),
+        pytest.param("disable-semi-sync-master", 4, marks=pytest.mark.long),
+    ],
+)
+async def test_waiting_commits_are_released(make_cluster, tmp_path, command, waiting):
     world = make_cluster(replicas=1, semi_sync="lossless")
-    stop_acknowledging(world.replicas[0])
-    commits = []
-    for row in range(waiting):  # each in a commit group of its own
-        commits.append(in_background(world, f"INSERT INTO app.t VALUES ({row})"))
-        wait_running(world.master, f"VALUES ({row})", 0)
-        commits[-1].join(0.1)
+    master, replica = world.topology.servers
+    stop_acknowledging(replica)
+    by_gtid = channel(replica).get("Using_Gtid")
     async with operating(world.topology, tmp_path) as operate:
-        assert all(one.is_alive() for one in commits)
-        assert not (await operate("enable-semi-sync-replica", world.replicas[0])).failures
-    wait_until(lambda: len(world.rows(world.master)) == waiting)
-    assert follows(world.replicas[0], world.master)
+        for row in range(waiting):  # each in a commit group of its own
+            in_background(world, f"INSERT INTO app.t VALUES ({row})").join(0.1)
+            wait_running(master, f"VALUES ({row})", 0)
+        assert not world.rows(master)
+        assert not (await operate(command, replica if "replica" in command else master)).failures
+    wait_until(lambda: len(world.rows(master)) == len(world.rows(replica)) == waiting)
+    assert follows(replica, master) and channel(replica).get("Using_Gtid") == by_gtid
 
 
 @pytest.mark.long

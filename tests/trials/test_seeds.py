@@ -1,4 +1,4 @@
-"""Ten fixed seeds of ``scripts/trials``, chosen to cover both flavours and each kind of duty."""
+"""Fixed seeds of ``scripts/trials``, chosen to cover both flavours and each kind of duty."""
 
 from __future__ import annotations
 
@@ -11,6 +11,17 @@ from tests.trials.scenario import scenario_of
 from tests.trials.verdict import Outcome
 
 SEEDS = (20, 25, 6, 9, 33, 22, 16, 28, 31, 34)  # the slowest first
+
+
+@pytest.mark.long
+@pytest.mark.alone
+@pytest.mark.timeout(RUN_SECONDS)
+@pytest.mark.usefixtures("mariadbd")
+def test_planned_operations(tmp_path: Path) -> None:
+    verdicts = run_trials(map(scenario_of, (*range(1, 12), 32, 46, 53, 61, 81)), tmp_path, "--operations")
+
+    assert {seed: one for seed, one in verdicts.items() if not one.passed} == {}
+    assert {one.outcome for one in verdicts.values()} == {Outcome.DONE, Outcome.DECLINED}
 
 
 @pytest.mark.alone

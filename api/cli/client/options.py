@@ -47,6 +47,7 @@ class Options:
     dry_run: str = ""  # "true", as the other FLAGS
     end_transactions: str = ""
     accept_loss: str = ""
+    force: str = ""
     leftover: tuple[str, ...] = ()
 
 
@@ -94,7 +95,12 @@ _LONG_NAMES = {
     "uid": "uid",
 }
 
-FLAGS = {"dry-run": "dry_run", "end-transactions": "end_transactions", "accept-loss": "accept_loss"}
+FLAGS = {
+    "dry-run": "dry_run",
+    "end-transactions": "end_transactions",
+    "accept-loss": "accept_loss",
+    "force": "force",
+}
 """Options without a value. Each is a parameter of the request: ``?dry-run=true``."""
 _FLAG_WORDS = {f"{dashes}{name}": field for name, field in FLAGS.items() for dashes in ("--", "-")}
 
@@ -122,6 +128,7 @@ Usage: orchestray -c <command> [flags...]
   --dry-run                        print what a command would do, and do nothing
   --end-transactions               a takeover ends sessions that hold it up
   --accept-loss                    a forced failover may lose what it would else be refused for
+  --force                          move or restart a replica even if commits then wait for semi-sync
   --uid <uid>                      operation, as -c operations shows it
   -b, --auth <user:password>       env ORCHESTRATOR_AUTH_USER, ORCHESTRATOR_AUTH_PASSWORD
   -e, --headers-auth <name:value>  one HTTP header; env ORCHESTRATOR_AUTH_USER_HEADER

@@ -82,3 +82,10 @@ def test_a_takeover_is_possible_whichever_replicas_acknowledge():
 def test_stopped_sql_threads_are_listed(words, receiver, outcome):
     servers = master(), working("a"), working("b", receiver_state=receiver, applier_state=ThreadState.STOPPED)
     assert f"the SQL thread of b:3306 is stopped and {outcome}" in planned(words, servers).notes
+
+
+@pytest.mark.parametrize("words", ["restart-replica a", "repoint a m", "repoint-replicas m"])
+def test_a_reconnect_needs_a_spare_acknowledging_replica_on_mysql(words):
+    assert "pause for a second" in planned(words).reason
+    assert planned(words, force=True).steps[-1].kind is StepKind.RELEASE_WRITES
+    assert not planned(words, (*ONE_ACKNOWLEDGES, working("d", **ACKS))).warning

@@ -11,7 +11,8 @@ from services.planning.takeover import END_TRANSACTIONS, TakeoverPolicy, plan_ta
 from services.topology.coordinates import BinlogCoordinates
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import NO_KEY, InstanceKey
-from tests.unit.planning.stories import LOSSLESS, key, master, replica
+from services.topology.merging import as_promoted
+from tests.unit.planning.stories import LOSSLESS, UUIDS, key, master, plan_of, replica
 
 ACKS = {"semi_sync_replica_enabled": True, "semi_sync_replica_status": True}
 CHOOSING = TakeoverPolicy(may_choose=True)
@@ -191,3 +192,11 @@ def test_without_gtid_replicas_are_moved_one_after_another_and_all_before_the_sw
         False,
         False,
     ]
+
+
+def test_if_the_new_master_dies_before_its_next_poll_the_last_commits_of_the_old_one_count() -> None:
+    """Only the dead server had acknowledged m:6, and it had not passed it on."""
+    new = as_promoted(working("a", master_server_id=ord("m")), master())
+    below = {"master_key": key("a"), "master_uuid": UUIDS["a"]}
+    made = plan_of(new, replica("m", "m:1-6", **below), replica("b", "m:1-5", **below))
+    assert made.candidate == key("m") and not made.ranking[0].errant

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 
 from api.cli.client import printers
@@ -105,4 +106,8 @@ _CONTROL = (
     ),
 )
 
-REPLICATION = (*_MOVES, *_CONTROL)
+_FORCIBLE = {one.name for one in _MOVES} - {"rejoin"} | {"restart-replica"}
+
+REPLICATION = tuple(
+    replace(one, flags=("force",)) if one.name in _FORCIBLE else one for one in (*_MOVES, *_CONTROL)
+)

@@ -1,0 +1,74 @@
+"""Releases commits that were already waiting when a replica began to acknowledge.
+
+A replica does not acknowledge what it received earlier, but each acknowledgement covers all before it. So a
+statement that changes no data is written to the binary log.
+
+On MariaDB a second waiting commit holds the lock of the binary log, and nothing can be written. There the
+replica reconnects by file and position for a moment: the master counts that position as acknowledged.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from dataclasses import replace
+
+from services.execution.channel_changes import use_gtid, use_position
+from services.execution.environment import Environment
+from services.execution.pointing import wait_receiving
+from services.execution.relay_logs import channel_of
+from services.mysql.session import ActingSession
+from services.planning.plan import Step
+from services.topology.keys import NO_KEY
+
+__all__ = ["release_writes"]
+
+_STUCK_SECONDS = 0.2
+_COUNTERS = (
+    r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_wait\_sessions'",
+    r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_yes\_tx'",
+)
+
+
+async def release_writes(step: Step, env: Environment) -> None:
+    """``step.source`` is a replica that acknowledges now."""
+    master = await env.sessions.on(step.instance)
+    on_replica = replace(step, instance=step.source, source=step.instance, threads="receiver applier")
+    if step.number in env.decided:  # interrupted while it replicated by position
+        await use_gtid(on_replica, env)
+    if await master.is_read_only() or not await _is_stuck(env, master):
+        return
+    if master.dialect.mariadb and await _can_reconnect(on_replica, env):
+        await env.decide(step, "by position")
+        try:
+            await use_position(on_replica, env)
+            await wait_receiving(on_replica, env, await env.sessions.on(step.source))
+        finally:
+            await use_gtid(on_replica, env)
+        await wait_receiving(on_replica, env, await env.sessions.on(step.source))
+    else:
+        what = "QUERY CACHE" if master.dialect.mariadb else "OPTIMIZER_COSTS"
+        await master.act(f"FLUSH {what}", step=str(step.number))
+
+
+async def _is_stuck(env: Environment, master: ActingSession) -> bool:
+    deadline, first = time.monotonic() + _STUCK_SECONDS, None
+    while True:
+        waiting, acknowledged = await master.read_all(*_COUNTERS)
+        first = first or acknowledged
+        if acknowledged != first or not any(int(row["Value"]) for row in waiting):
+            return False
+        if time.monotonic() > deadline:
+            return True
+        await asyncio.sleep(10 * env.timing.poll)
+
+
+async def _can_reconnect(step: Step, env: Environment) -> bool:
+    """That discards its relay log, so it has to apply it first."""
+    if step.instance == NO_KEY:
+        return False
+    replica = await env.sessions.on(step.instance)
+    channel = await channel_of(replica)
+    if channel is None or replica.several_sources or channel["Using_Gtid"] != "Slave_Pos":
+        return False
+    return channel["Replica_SQL_Running"] == "Yes" and not int(channel["SQL_Delay"])
