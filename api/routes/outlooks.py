@@ -14,12 +14,7 @@ from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare, Parameter
 from api.routes.routing import reading_router, route
 from api.wire.explanations import RecoveryExplanation, explanation_to_wire
-from api.wire.rehearsals import (
-    ClusterOutlook,
-    Rehearsal,
-    cluster_outlook_to_wire,
-    rehearsal_to_wire,
-)
+from api.wire.rehearsals import ClusterOutlook, Rehearsal, cluster_outlook_to_wire, rehearsal_to_wire
 from services.lifecycle.explanation import record_from
 from services.recovery.outlook import hindrances, suppose_death
 from services.recovery.outlooks import MANY_SERVERS

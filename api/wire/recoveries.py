@@ -12,13 +12,7 @@ from services.analysis import AnalysisCode, ClusterDetails, Emergency, RecoveryK
 from services.analysis.severity import Severity
 from services.topology.coordinates import NO_COORDINATES
 from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import (
-    AnalysisEntry,
-    BlockedRecovery,
-    FailureDetection,
-    Recovery,
-    RecoveryStep,
-)
+from services.topology.records import AnalysisEntry, BlockedRecovery, FailureDetection, Recovery, RecoveryStep
 
 __all__ = ["blocked_to_wire", "detection_to_wire", "recovery_to_wire", "step_to_wire"]
 

@@ -52,7 +52,7 @@ class AccountChecks:
     async def _is_wrong(self, account: ReplicationAccount, model: Instance) -> bool:
         """A working replica has another password, or connects from the same address as this node."""
         kept = await read_account(await self._env.sessions.on(model.key))
-        if kept is not None and kept.user == account.user:
+        if kept is not None and kept.user == account.user and kept.password:
             return kept.password != account.password
         if model.allow_tls and (model.replication_tls.certificate or self._env.login.tls is None):
             return False

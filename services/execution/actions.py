@@ -7,9 +7,7 @@ from functools import partial
 
 from services.execution.appliers import abort_applier, pin_relay_log, stop_both_threads
 from services.execution.by_position import see_log_end
-from services.execution.channel_settings import (
-    read_channel,
-)
+from services.execution.channel_settings import read_channel
 from services.execution.detaching import detach
 from services.execution.draining import drain, wait_executed
 from services.execution.environment import Environment

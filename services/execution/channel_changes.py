@@ -9,12 +9,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import AsyncIterator
 
-from services.execution.channel_settings import (
-    at_position,
-    change_channel,
-    change_source,
-    start_statements,
-)
+from services.execution.channel_settings import at_position, change_channel, change_source, start_statements
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
 from services.execution.relay_logs import channel_of, replicates_by_gtid

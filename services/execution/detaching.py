@@ -8,11 +8,7 @@ only once it has executed what it retrieved.
 
 from __future__ import annotations
 
-from services.execution.channel_settings import (
-    at_position,
-    change_source,
-    start_statements,
-)
+from services.execution.channel_settings import at_position, change_source, start_statements
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
 from services.execution.relay_logs import channel_of, executed_on, has_backlog

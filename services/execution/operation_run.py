@@ -76,6 +76,8 @@ class OperationRun:
             return [step for step in plan.steps if (step.number, step.kind.value, phase) in phases]
 
         self._begun, done, switch = having(JournalPhase.INTENT), having(JournalPhase.DONE), plan.switch
+        if any(entry.kind == _ROLLBACK_KIND for entry in entries):
+            return await self._roll_back("it was interrupted during its rollback")
         if switch is not None:
             if switch in done or (switch in self._begun and await self._may_have_switched(switch)):
                 return await self._complete(plan, switch)
@@ -84,8 +86,6 @@ class OperationRun:
                     f"it was interrupted, and {switch.source} does not answer any more"
                 )
             return await self._roll_back("it was interrupted before the new master was open")
-        if any(entry.kind == _ROLLBACK_KIND for entry in entries):
-            return await self._roll_back("it was interrupted during its rollback")
         if any(step.kind is StepKind.REJOIN and step not in done for step in plan.steps):
             done = []  # the old master may have restarted meanwhile, and take writes again
         left = [step for step in plan.steps if step not in done and step.kind not in NOT_REPEATED]

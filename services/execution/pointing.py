@@ -9,12 +9,7 @@ from dataclasses import replace
 
 from services.execution.appliers import pin_relay_log, stop_both_threads
 from services.execution.by_position import stop_for_position
-from services.execution.channel_settings import (
-    at_position,
-    change_source,
-    read_channel,
-    start_statements,
-)
+from services.execution.channel_settings import at_position, change_source, read_channel, start_statements
 from services.execution.draining import wait_executed
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError

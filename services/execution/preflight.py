@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 from services.execution.account_checks import AccountChecks
 from services.execution.appliers import refuse_blocked_applier
+from services.execution.blocking_sessions import blocking_sessions
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
 from services.execution.following import copy_channel
@@ -20,6 +21,7 @@ from services.mysql.errors import MySQLError, StatementError
 from services.mysql.privileges import SHOW_GRANTS, Ability, missing_privileges
 from services.planning.operation import OperationPlan
 from services.planning.plan import FOLLOWING, MOVING, Step, StepKind
+from services.planning.takeover import END_TRANSACTIONS
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 
@@ -97,10 +99,16 @@ class _Checks:
 
     async def _privileges(self, step: Step) -> None:
         for key, abilities in _needs(step):
-            if key not in self._grants:
-                self._grants[key] = await (await self._env.sessions.on(key)).read(SHOW_GRANTS)
-            if missing := missing_privileges(self._servers[key].version, self._grants[key], abilities):
-                raise StepFailedError(step, f"on {key}, orchestray's account lacks {missing}")
+            await self._require(step, key, abilities)
+        kills = step.kind is StepKind.CHECK_TAKEOVER and step.argument == END_TRANSACTIONS
+        if kills and await blocking_sessions(await self._env.sessions.on(step.source)):
+            await self._require(step, step.source, (Ability.KILL,))
+
+    async def _require(self, step: Step, key: InstanceKey, abilities: Sequence[Ability]) -> None:
+        if key not in self._grants:
+            self._grants[key] = await (await self._env.sessions.on(key)).read(SHOW_GRANTS)
+        if missing := missing_privileges(self._servers[key].version, self._grants[key], abilities):
+            raise StepFailedError(step, f"on {key}, orchestray's account lacks {missing}")
 
     async def _appliers(self, step: Step) -> None:
         server, is_move = self._servers[step.instance], step.kind is StepKind.MOVE

@@ -26,12 +26,7 @@ from services.execution.blocking_sessions import blocking_sessions, listed
 from services.execution.environment import Environment
 from services.execution.errors import RecoveryInterruptedError, StepFailedError
 from services.execution.fencing import end_client_sessions
-from services.execution.takeover_checks import (
-    position_in,
-    position_of,
-    position_query,
-    wait_for_all,
-)
+from services.execution.takeover_checks import position_in, position_of, position_query, wait_for_all
 from services.host import round_trips
 from services.mysql.errors import LostError, MySQLError, StatementError
 from services.mysql.session import ActingSession, MandateOverError

@@ -31,13 +31,7 @@ from services.store.store import Store
 from services.store.times import utc_now
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import (
-    OPERATION,
-    AnalysisEntry,
-    AuditEntry,
-    JournalEntry,
-    Recovery,
-)
+from services.topology.records import OPERATION, AnalysisEntry, AuditEntry, JournalEntry, Recovery
 
 __all__ = ["AlreadyDoneError", "OperationChange", "ViewOf", "resume_operation"]
 

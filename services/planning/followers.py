@@ -6,13 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from services.planning.candidates import Candidate, Stall
-from services.planning.compatibility import (
-    GtidGap,
-    is_older,
-    keeps_relay_log,
-    why_not_follow,
-    why_purged,
-)
+from services.planning.compatibility import GtidGap, is_older, keeps_relay_log, why_not_follow, why_purged
 from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen, acknowledges
 from services.planning.plan import SemiSync

@@ -7,10 +7,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
 
-from services.planning.compatibility import (
-    ReplicationPolicy,
-    uses_gtid,
-)
+from services.planning.compatibility import ReplicationPolicy, uses_gtid
 from services.planning.move_checks import RefusedError, Servers, check_co_master, nobody
 from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.plan import Step, StepKind

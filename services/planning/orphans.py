@@ -18,9 +18,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from services.planning.compatibility import (
-    uses_gtid,
-)
+from services.planning.compatibility import uses_gtid
 from services.planning.move_checks import RefusedError, Servers
 from services.planning.moves import single_move
 from services.planning.operation import OperationPlan

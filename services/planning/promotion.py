@@ -9,15 +9,7 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.followers import Followers, followers_of, is_guaranteed
 from services.planning.frozen import Frozen, acknowledges, was_never_seen
 from services.planning.hanging_writes import hanging_writes
-from services.planning.plan import (
-    DISCARD_SURPLUS,
-    START_APPLIER,
-    Plan,
-    Ranked,
-    SemiSync,
-    StepKind,
-    StepList,
-)
+from services.planning.plan import DISCARD_SURPLUS, START_APPLIER, Plan, Ranked, SemiSync, StepKind, StepList
 from services.planning.ranking import Option
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey

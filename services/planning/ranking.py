@@ -13,11 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from services.planning.candidates import Candidate, Stall
-from services.planning.compatibility import (
-    GtidGap,
-    is_older,
-    why_not_follow,
-)
+from services.planning.compatibility import GtidGap, is_older, why_not_follow
 from services.planning.eligibility import PromotionPolicy, rule_order
 from services.planning.holdings import none_of
 from services.planning.plan import Ranked

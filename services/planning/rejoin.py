@@ -7,10 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from services.planning.compatibility import (
-    uses_gtid,
-    why_not_follow,
-)
+from services.planning.compatibility import uses_gtid, why_not_follow
 from services.planning.control_subject import step
 from services.planning.move_checks import RefusedError, Servers
 from services.planning.operation import OperationPlan, OperationRefusal

@@ -42,6 +42,7 @@ def reviewed(
         return OperationRefusal(
             f"{pauses[0]}: run enable-semi-sync-replica on another direct replica, {_FORCE}"
         )
+    # Unless it may block, a plan that stops a replica starts it again: that is judged as a reconnect.
     lasting = [step for step in plan.steps if step.kind is not StepKind.STOP_REPLICATION]
     if not may_block and (
         shortage := first_shortage(lasting, cluster)

@@ -5,10 +5,7 @@ from __future__ import annotations
 from services.lifecycle.cluster_states import State
 from services.recovery.recovery_change import RecoveryContext
 from services.store.times import shifted, utc_now
-from services.topology.records import (
-    AnalysisEntry,
-    AuditEntry,
-)
+from services.topology.records import AnalysisEntry, AuditEntry
 from services.topology.registration_records import RecoveriesOff
 
 __all__ = ["cancel"]

@@ -41,10 +41,7 @@ from services.recovery.witnesses import Witnesses
 from services.store.store import Store
 from services.store.times import utc_now
 from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import (
-    MASTER_RECOVERY,
-    Recovery,
-)
+from services.topology.records import MASTER_RECOVERY, Recovery
 
 __all__ = ["Coordinator", "Observer"]
 

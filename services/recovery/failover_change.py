@@ -28,10 +28,7 @@ from services.recovery.silent_masters import SilentMasters
 from services.recovery.start_queue import Urgency, urgency_of
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
-from services.topology.records import (
-    MASTER_RECOVERY,
-    JournalEntry,
-)
+from services.topology.records import MASTER_RECOVERY, JournalEntry
 
 __all__ = ["Failover", "FailoverContext", "resume_failover"]
 

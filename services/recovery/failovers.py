@@ -13,10 +13,7 @@ from services.recovery.failover_change import Failover, FailoverContext
 from services.recovery.recovery_change import RecoveryRequest
 from services.recovery.resumption import Resumption
 from services.topology.keys import NO_KEY
-from services.topology.records import (
-    MASTER_RECOVERY,
-    Recovery,
-)
+from services.topology.records import MASTER_RECOVERY, Recovery
 
 __all__ = ["Failovers"]
 

@@ -28,9 +28,7 @@ from services.recovery.start_queue import StartQueue, Urgency
 from services.store.recoveries import RecoveryOutcome
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.notes import Note, NoteCode
-from services.topology.records import (
-    Recovery,
-)
+from services.topology.records import Recovery
 
 __all__ = ["RecoveryChange", "RecoveryContext", "RecoveryRequest", "outcome_of"]
 

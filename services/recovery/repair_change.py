@@ -24,10 +24,7 @@ from services.recovery.recovery_change import RecoveryChange, RecoveryContext, R
 from services.recovery.repair_kinds import REPAIR_TYPES, REPAIRS, Repair, plan_repair, replaces_master
 from services.recovery.start_queue import Urgency
 from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import (
-    NOT_MASTER_RECOVERY,
-    JournalEntry,
-)
+from services.topology.records import NOT_MASTER_RECOVERY, JournalEntry
 
 __all__ = ["MASTER_FIRST", "RepairChange", "left_behind", "master_has_failed", "resume_repair", "run_rounds"]
 

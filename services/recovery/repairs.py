@@ -20,9 +20,7 @@ from services.recovery.recovery_change import RecoveryContext, RecoveryRequest
 from services.recovery.repair_change import MASTER_FIRST, RepairChange, left_behind, master_has_failed
 from services.recovery.repair_kinds import plan_repair
 from services.topology.keys import InstanceKey
-from services.topology.records import (
-    Recovery,
-)
+from services.topology.records import Recovery
 
 __all__ = ["Repairs"]
 

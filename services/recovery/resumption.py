@@ -14,11 +14,7 @@ from services.lifecycle.errors import ChangeRefusedError, ClusterHeldError
 from services.mysql.session import Mandate
 from services.recovery.recovery_change import RecoveryContext
 from services.store.errors import StoreError
-from services.topology.records import (
-    MASTER_RECOVERY,
-    JournalEntry,
-    Recovery,
-)
+from services.topology.records import MASTER_RECOVERY, JournalEntry, Recovery
 
 __all__ = ["Resumption"]
 

@@ -7,13 +7,7 @@ from dataclasses import dataclass
 from services.lifecycle.explanation import Explained, record_from
 from services.node.store_reads import StoreReads
 from services.topology.records import Recovery
-from services.views.outcomes import (
-    Acknowledgement,
-    acknowledgement_of,
-    is_planned,
-    sentence_of,
-    state_of,
-)
+from services.views.outcomes import Acknowledgement, acknowledgement_of, is_planned, sentence_of, state_of
 from services.views.timeline import Timeline, timeline_of
 from services.views.words import Names
 

@@ -23,13 +23,7 @@ from services.topology.records import (
     Recovery,
     RecoveryStep,
 )
-from services.views.outcomes import (
-    Acknowledgement,
-    acknowledgement_of,
-    is_planned,
-    sentence_of,
-    state_of,
-)
+from services.views.outcomes import Acknowledgement, acknowledgement_of, is_planned, sentence_of, state_of
 from services.views.refusals import in_short, refusal_in_words
 from services.views.steps import in_brief
 from services.views.words import Names, capital, listed, many

@@ -7,11 +7,7 @@ import pytest
 from services.mysql.dialect import modern_columns
 from tests.operated import operating
 from tests.recovery_world import follows
-from tests.replica_setup import (
-    channel,
-    dialect,
-    locally,
-)
+from tests.replica_setup import channel, dialect, locally
 from tests.servers import wait_until
 
 _MYSQL = {

@@ -14,11 +14,7 @@ from services.lifecycle.errors import ChangeRefusedError
 from services.planning.plan import StepKind
 from services.recovery.outlook import suppose_death
 from tests.operated import operating
-from tests.replica_setup import (
-    dialect,
-    reconfigure,
-    replicate,
-)
+from tests.replica_setup import dialect, reconfigure, replicate
 
 TAKEOVERS = ("graceful-master-takeover-auto", "force-master-failover")
 BASE = {

@@ -11,9 +11,7 @@ import pytest
 
 from tests.operated import operating
 from tests.recovery_world import follows
-from tests.replica_setup import (
-    dialect,
-)
+from tests.replica_setup import dialect
 from tests.servers import wait_until
 
 pytestmark = pytest.mark.long

@@ -13,14 +13,7 @@ from services.planning.takeover import END_TRANSACTIONS
 from services.topology.records import JournalPhase
 from tests.operated import operating
 from tests.recovery_world import follows
-from tests.replica_setup import (
-    channel,
-    dialect,
-    locally,
-    replicate,
-    semi_sync,
-    stop_acknowledging,
-)
+from tests.replica_setup import channel, dialect, locally, replicate, semi_sync, stop_acknowledging
 from tests.servers import connect, wait_until
 from tests.taking_over import take_over
 from tests.writing_client import writing

@@ -6,12 +6,7 @@ import json
 from dataclasses import replace
 
 from services.config import Settings
-from services.execution.journalled_plan import (
-    plan_entry,
-    plans_in,
-    steps_from_json,
-    steps_to_json,
-)
+from services.execution.journalled_plan import plan_entry, plans_in, steps_from_json, steps_to_json
 from services.execution.saved_state import state_from_json, state_to_json
 from services.lifecycle.environments import dry_run_environment
 from services.planning.plan import SemiSync, StepKind

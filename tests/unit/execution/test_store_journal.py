@@ -12,9 +12,11 @@ import pytest
 
 from services.election.lease_election import LeaseElection
 from services.execution.store_journal import StoreJournal
+from services.lifecycle.facts import facts_in
 from services.store.errors import StaleTermError, StoreFullError
 from services.store.store import Store
 from services.topology.keys import InstanceKey
+from services.topology.notes import Note, NoteCode
 from services.topology.records import AnalysisEntry, JournalEntry, JournalPhase, Recovery
 
 UID = "1:x"
@@ -112,3 +114,13 @@ async def test_what_is_said_after_the_end_is_kept_too(store: Store) -> None:
     in_time, late = [step.message for step in await store.journal.steps(UID)]
     assert in_time.startswith("in time [+")
     assert late == "late"
+
+
+async def test_the_facts_of_a_note_are_read_back_whatever_its_sentence(store: Store) -> None:
+    journal = StoreJournal(store, UID, 1)
+    await journal.note(Note.of(NoteCode.EVIDENCE, "any wording", text="connection refused"))
+    await journal.note("candidate db2 is a plain line")
+    await journal.close()
+    (found,) = await store.journal.open_recoveries()
+    (fact,) = facts_in(found.recovery, found.journal, await store.journal.steps(UID))
+    assert (fact.code, fact.fields) == (NoteCode.EVIDENCE, {"text": "connection refused"})

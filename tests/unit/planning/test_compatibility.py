@@ -6,11 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from services.planning.compatibility import (
-    ReplicationPolicy,
-    why_not_replicate,
-    why_not_replicate_by_gtid,
-)
+from services.planning.compatibility import ReplicationPolicy, why_not_replicate, why_not_replicate_by_gtid
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from tests.unit.api.memory_node import R1, M, master, replica
