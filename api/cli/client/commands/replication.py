@@ -106,8 +106,8 @@ _CONTROL = (
     ),
 )
 
-_FORCIBLE = {one.name for one in _MOVES} - {"rejoin"} | {"restart-replica"}
+_FORCIBLE = {one.names[0] for one in _MOVES} - {"rejoin"} | {"restart-replica"}
 
 REPLICATION = tuple(
-    replace(one, flags=("force",)) if one.name in _FORCIBLE else one for one in (*_MOVES, *_CONTROL)
+    replace(one, flags=("force",)) if one.names[0] in _FORCIBLE else one for one in (*_MOVES, *_CONTROL)
 )
