@@ -1,4 +1,4 @@
-"""A topology on two hosts: the master in one namespace, its replicas in another."""
+"""A topology in network namespaces: one for the master, and one for all replicas or for each."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from services.sandbox.accounts import account_statements
 from services.sandbox.binaries import Mysqld
 from services.sandbox.processes import Child, spawn
 from services.sandbox.server import MySQLServer
@@ -56,23 +55,14 @@ class HostedTopology(MySQLTopology):
         endings: ExitStack,
         *,
         master: Namespace,
-        replicas: Namespace,
+        replicas: Namespace | Sequence[Namespace],
     ) -> None:
         super().__init__(mysqld, short_directory(), spec, die_with_parent=True)
-        self._hosts = {True: master, False: replicas}
+        each = [replicas] * spec.servers if isinstance(replicas, Namespace) else replicas
+        self._hosts = {"master": master, **{f"replica{number}": one for number, one in enumerate(each, 1)}}
         endings.callback(self.stop)
 
-    def _make(self, name: str) -> MySQLServer:
-        is_master = name == "master"
-        server = _HostedServer(
-            self._hosts[is_master],
-            self._mysqld,
-            self.folder / name,
-            self._options(is_master=is_master),
-            die_with_parent=True,
+    def _new_server(self, name, options):
+        return _HostedServer(
+            self._hosts[name], self._mysqld, self.folder / name, options, die_with_parent=True
         )
-        with self._making:
-            self._made.append(server)
-        server.start()
-        server.execute(*account_statements(self.accounts, self.flavour.grants))
-        return server

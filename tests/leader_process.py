@@ -38,7 +38,8 @@ from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
 from services.mysql.poll import PolledServer
 from services.mysql.session import ActingSession, Mandate
-from services.operations.deposed_masters import DeposedMasters
+from services.operations.returning_servers import ReturningServers
+from services.operations.self_healing import SelfHealing
 from services.operations.service import OperationService
 from services.planning.rejoin import REJOIN
 from services.planning.request import OperationRequest
@@ -261,7 +262,7 @@ async def lead(order: Order) -> Report:
         if order.rejoins:
             events.said.append(f"taken up: {_state(await events.poll(order.failed))}")
             await _rejoin(
-                order, DeposedMasters(store, lambda: settings, events, operator, _spawn), events, mandate
+                order, SelfHealing(coordinator, lambda: settings, operator, _spawn).returning, events, mandate
             )
         elif await _master(store) == order.failed:
             view = await actionable_view(order)
@@ -298,7 +299,7 @@ async def _complete_what_is_open(store: Store, coordinator: Coordinator) -> None
 
 
 async def _rejoin(
-    order: Order, deposed: DeposedMasters, events: Events, mandate: Callable[[], Mandate | None]
+    order: Order, deposed: ReturningServers, events: Events, mandate: Callable[[], Mandate | None]
 ) -> None:
     """As the Leader does with a deposed master that answers: it is closed first."""
     acting = mandate()

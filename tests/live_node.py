@@ -19,7 +19,7 @@ from services.inventory.inventory import Inventory
 from services.inventory.store_sync import StoreSync
 from services.lifecycle.cluster_view import ClusterView
 from services.mysql.watcher import Watcher, WatchPolicy
-from services.operations.deposed_masters import DeposedMasters
+from services.operations.self_healing import SelfHealing
 from services.operations.service import OperationService
 from services.policies.polling import inventory_policy, login, watch_policy
 from services.recovery.coordinator import Coordinator
@@ -68,13 +68,10 @@ class LiveNode:
         self._store_sync = StoreSync(store, self.inventory, self.event)
         self._store_sync.acts = True
         self._tasks: set[asyncio.Task[None]] = set()
-        self.deposed = DeposedMasters(
-            store,
-            lambda: self.settings,
-            self,
-            OperationService(self.coordinator),
-            self._spawn,
+        self.healing = SelfHealing(
+            self.coordinator, lambda: self.settings, OperationService(self.coordinator), self._spawn
         )
+        self.deposed = self.healing.returning
         self._watchers: dict[InstanceKey, Watcher] = {}
 
     async def start(self) -> None:
@@ -138,6 +135,7 @@ class LiveNode:
     def judge(self) -> None:
         for view in self.views():
             self.coordinator.consider(view)
+            self.healing.consider(view, self.mandate)
 
     def views(self) -> list[ClusterView]:
         now = time.monotonic()

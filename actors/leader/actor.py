@@ -28,6 +28,7 @@ from services.host.process_lock import ProcessLock
 from services.lifecycle.cluster_view import ClusterView
 from services.lifecycle.errors import ChangeRefusedError, TryAgainError
 from services.planning.operation import OperationResult
+from services.planning.rebuild import REBUILD
 from services.planning.request import OperationRequest
 from services.publish.key_values import KeyValueError
 from services.publish.masters import PublishedMaster
@@ -126,7 +127,7 @@ class LeaderActor:
 
         Returns why nothing is done about the other problems there.
         """
-        return self._started.coordinator.consider(view) if self._started is not None else ()
+        return self._started.consider(view) if self._started is not None else ()
 
     async def fence_deposed(self, instance: Instance) -> None:
         """As `RunningLeader.fence_deposed`."""
@@ -169,13 +170,13 @@ class LeaderActor:
         def view_of(others: tuple[InstanceKey, ...]) -> Awaitable[ClusterView]:
             return running.observer.fresh_view_of(request.key, (*named, *others))
 
-        is_about_deposed = await stored(running.deposed.is_about_one(request))
-        # It goes on when the caller has gone.
-        work = asyncio.ensure_future(
-            running.deposed.rejoin(request, mandate, dry_run=dry_run)
-            if is_about_deposed
-            else running.operations.run(request, mandate, view_of, dry_run=dry_run)
-        )
+        if request.name == REBUILD:
+            operation = running.healing.rebuilds.request(request, mandate, dry_run=dry_run)
+        elif await stored(running.healing.returning.is_about_one(request)):
+            operation = running.healing.returning.rejoin(request, mandate, dry_run=dry_run)
+        else:
+            operation = running.operations.run(request, mandate, view_of, dry_run=dry_run)
+        work = asyncio.ensure_future(stored(operation))  # it goes on when the caller has gone
         self._operations.add(work)
         work.add_done_callback(self._operations.discard)
         try:

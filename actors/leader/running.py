@@ -22,11 +22,12 @@ from services.host.clock import boottime
 from services.lifecycle.cluster_view import ClusterView
 from services.node.incidents import IncidentReporter
 from services.node.publishing import Publishing
-from services.operations.deposed_masters import DeposedMasters
+from services.operations.self_healing import SelfHealing
 from services.operations.service import OperationService
 from services.policies.key_values import publishes_masters
 from services.policies.webhooks import webhook_policy
 from services.recovery.coordinator import Coordinator
+from services.recovery.reason_events import NotRecovered
 from services.store.backend import backend_of
 from services.store.errors import StoreError
 from services.store.store import Store
@@ -78,7 +79,7 @@ class RunningLeader:
             acts=lambda: self._acts,
             report=lambda text: links.events.report("masters", text, NO_KEY, ""),
         )
-        self.observer = RecoveryObserver(links, settings, self._consider, self.publishing.proxysql.promoted)
+        self.observer = RecoveryObserver(links, settings, self.consider, self.publishing.proxysql.promoted)
         self._member_views = member_views_of(election, settings, self.observer.disputed)
         self.coordinator = Coordinator(
             store,
@@ -99,7 +100,7 @@ class RunningLeader:
             acts=lambda: self._acts,
             node=spec.hostname,
         )
-        self.deposed = DeposedMasters(store, settings, self.observer, self.operations, periodic.spawn)
+        self.healing = SelfHealing(self.coordinator, settings, self.operations, periodic.spawn)
 
     @classmethod
     async def open(
@@ -151,8 +152,9 @@ class RunningLeader:
     def _acts(self) -> bool:
         return self.election_loop.mandate() is not None
 
-    def _consider(self, view: ClusterView) -> None:
-        self.coordinator.consider(view)
+    def consider(self, view: ClusterView) -> NotRecovered:
+        reasons, mandate = self.coordinator.consider(view), self.election_loop.mandate()
+        return reasons if mandate is None else (*reasons, *self.healing.consider(view, mandate))
 
     def _elected(self, held: Leadership) -> None:
         self.coordinator.elected(earlier_for=held.earlier_until - boottime())
@@ -172,7 +174,7 @@ class RunningLeader:
         """Make a deposed master that answers read-only, first of all (rule 12 of docs/recovery.md)."""
         mandate = self.election_loop.mandate()
         if mandate is not None:
-            await self.deposed.answered(instance, mandate)
+            await self.healing.returning.answered(instance, mandate)
 
     # periodic work
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Iterator, Mapping
 from typing import Any
 
 from actors.clients import LeaderClient
@@ -14,7 +14,11 @@ from services.analysis.excluded_clusters import uncovered
 from services.inventory.inventory import Inventory
 from services.lifecycle.cluster_view import ClusterView
 from services.planning.acknowledgers import still_connected
+from services.planning.durability import due_plans
+from services.planning.rejoin import stranded_replicas
 from services.requests.errors import NodeError
+from services.topology.durability import awaits_reopening
+from services.topology.durability_record import NO_RECORD
 from services.topology.earlier_failover import possible_successors
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
@@ -120,7 +124,8 @@ class Findings:
         self._report_codes(cluster, wrong)
         master = topology.instances.get(cluster.master_key)
         of_master = next((f for f in wrong if f.analyzed_instance_key == cluster.master_key), None)
-        self._report_semi_sync(cluster, master, of_master)
+        is_managed = inventory.policy.analysis.durability(cluster.name, cluster.alias).is_managed
+        self._report_semi_sync(cluster, master, of_master, is_managed=is_managed)
         urgent: _Urgent = tuple(
             (f.analyzed_instance_key, f.analysis) for f in wrong if f.actionable or f.is_detected
         )
@@ -130,6 +135,7 @@ class Findings:
         if master is not None and master.departures:
             absent = still_connected(master, topology.replicas_of(master.key))
             urgent = (*urgent, *((one.key, "absent") for one in absent))
+        urgent = (*urgent, *_to_heal(cluster, topology, inventory.policy.analysis))
         reported_at, reported = self._urgent.get(cluster.name, (0.0, ()))
         if urgent == reported and (not urgent or now - reported_at < _REMIND_SECONDS):
             return
@@ -171,7 +177,12 @@ class Findings:
             self._event("analysis", message, key, cluster.name)
 
     def _report_semi_sync(
-        self, cluster: Cluster, master: Instance | None, finding: ReplicationAnalysis | None
+        self,
+        cluster: Cluster,
+        master: Instance | None,
+        finding: ReplicationAnalysis | None,
+        *,
+        is_managed: bool,
     ) -> None:
         """Report when the master's semi-sync settings begin to lose writes, and when that is fixed."""
         self._waiting.discard(cluster.name)
@@ -186,7 +197,8 @@ class Findings:
             if self._semi_sync.waits(master.key):
                 self._waiting.add(cluster.name)
             return
-        message = f"{AnalysisCode.SEMI_SYNC_NOT_LOSSLESS}: {gap}"
+        code = AnalysisCode.DURABILITY_POLICY_NOT_MET if is_managed else AnalysisCode.SEMI_SYNC_NOT_LOSSLESS
+        message = f"{code}: {gap}"
         if not gap:
             now = f"{_LOSSLESS} again" if state else "disabled, and was enabled before"
             message = f"{master.key}: semi-sync is {now}"
@@ -198,6 +210,25 @@ class Findings:
             reasons = await self._leader.consider(packed(view))
             others = {key: why for key, why in self.not_acted_upon.items() if view.instance(key) is None}
             self.not_acted_upon = {**others, **dict(reasons)}
+
+
+def _to_heal(
+    cluster: Cluster, topology: Topology, policy: AnalysisPolicy
+) -> Iterator[tuple[InstanceKey, str]]:
+    """What `services.operations.self_healing` has to see."""
+    if policy.returns_replicas:
+        yield from ((one.key, "lost") for one in stranded_replicas(cluster, topology.instances_of(cluster)))
+    master, durability = (
+        topology.instances.get(cluster.master_key),
+        policy.durability(cluster.name, cluster.alias),
+    )
+    if master is None or cluster.is_fragment or not (durability.is_managed or master.durability != NO_RECORD):
+        return
+    if awaits_reopening(master):
+        yield master.key, "restarted"
+    yield from (
+        (master.key, plan.name) for plan in due_plans(master, topology.instances_of(cluster), durability)
+    )
 
 
 def view_of(inventory: Inventory, key: InstanceKey) -> ClusterView | None:

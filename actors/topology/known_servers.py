@@ -128,7 +128,7 @@ class KnownServers:
             cluster = self.now().cluster_of(key)
             self._event("check", note, key, cluster.name if cluster is not None else "")
         if deposed := self.store_sync.clusters.deposed_keys:
-            for instance in (*changes.polled, *changes.moved):
+            for instance in (*changes.polled, *changes.moved, *changes.blocked):
                 if instance.key in deposed:
                     self._spawn(self._fence_deposed(instance))
         if changes.affects_analysis:

@@ -10,7 +10,7 @@ from services.sandbox.topology import TopologySpec
 __all__ = ["add_sandbox_options", "given_options", "sandbox_image", "sandbox_spec"]
 
 _REPLICAS = 3
-_NAMES = ("replicas", "intermediate", "semi_sync", "image")
+_NAMES = ("replicas", "intermediate", "semi_sync", "self_healing", "image")
 
 
 def add_sandbox_options(parser: argparse._ActionsContainer) -> None:
@@ -25,6 +25,12 @@ def add_sandbox_options(parser: argparse._ActionsContainer) -> None:
         "--semi-sync",
         action=argparse.BooleanOptionalAction,
         help="lossless semi-synchronous replication, one acknowledgement (yes, if there is a replica)",
+    )
+    parser.add_argument(
+        "--self-healing",
+        action="store_true",
+        default=None,
+        help="orchestray manages semi-sync, and rejoins or rebuilds a restarted master",
     )
     parser.add_argument(
         "--image", metavar="IMAGE", help=f"for docker: an image with MySQL 8.4 or newer ({DEFAULT_IMAGE})"
@@ -43,7 +49,8 @@ def sandbox_spec(arguments: argparse.Namespace) -> TopologySpec:
     return TopologySpec(
         replicas=replicas,
         below_last=int(bool(arguments.intermediate)),
-        semi_sync="lossless" if semi_sync else None,
+        semi_sync="lossless" if semi_sync and not arguments.self_healing else None,
+        self_healing=bool(arguments.self_healing),
     )
 
 

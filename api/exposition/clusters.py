@@ -11,6 +11,7 @@ from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.config import Settings
 from services.inventory.policy import MISSED_POLLS
 from services.node.interface import Node
+from services.planning.survival import Outcome
 from services.recovery.outlook import Outlook
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.tree import Cluster, Topology
@@ -38,6 +39,20 @@ def cluster_families(node: Node, outlooks: Collection[Outlook]) -> Iterator[Metr
             held_back[labels[outlook.supposed.cluster.name], why.kind] = 1.0
     meaning = "1 for clusters whose master would not be replaced if it died now, with the main reason."
     yield gauges("orchestray_recovery_held_back", meaning, ("cluster", "reason"), held_back)
+    yield _survival(outlooks, labels, len(topology.instances))
+
+
+def _survival(outlooks: Collection[Outlook], labels: Mapping[str, str], servers: int) -> Metric:
+    """In a large fleet, only the losses that need a human are listed."""
+    found = {
+        (labels[outlook.supposed.cluster.name], one.kind, one.lost, one.outcome.value): 1.0
+        for outlook in outlooks
+        if not outlook.supposed.cluster.is_fragment and labels[outlook.supposed.cluster.name] != OTHERS
+        for one in outlook.survival
+        if servers <= REPLICAS_MAX or one.outcome is Outcome.NEEDS_HUMAN
+    }
+    meaning = "1 for the outcome that the loss of a server or data centre would have now."
+    return gauges("orchestray_loss_outcome", meaning, ("cluster", "kind", "lost", "outcome"), found)
 
 
 def _labels(topology: Topology) -> Mapping[str, str]:

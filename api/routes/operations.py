@@ -22,6 +22,7 @@ from api.wire.recoveries import recovery_to_wire
 from services.planning.control import CONTROLS
 from services.planning.operation import OperationResult
 from services.planning.plan import MOVING
+from services.planning.rebuild import REBUILD
 from services.planning.request import FORCED_TAKEOVERS, FORCIBLE, TAKEOVERS, OperationRequest
 from services.planning.takeover import ACCEPT_LOSS, END_TRANSACTIONS
 from services.topology.coordinates import BinlogCoordinates
@@ -177,7 +178,7 @@ for _name, _path, _reply, _type, _what in (
     ("move-below", _SIBLING, _instance, INSTANCE_TYPE, "Have a replica replicate from a sibling"),
     ("move-below-gtid", _PAIR, _instance, INSTANCE_TYPE, "Have a replica replicate from another, by GTID"),
     ("move-equivalent", _PAIR, _instance, INSTANCE_TYPE, "Have an instance replicate from another"),
-    ("rejoin", _ONE, _instance, INSTANCE_TYPE, "Have a deposed master replicate from its successor"),
+    ("rejoin", _ONE, _instance, INSTANCE_TYPE, "Re-point a deposed master or a lost replica"),
     ("make-co-master", _ONE, _instance, INSTANCE_TYPE, "Have the source of a replica replicate from it, too"),
     (
         "make-local-master", _ONE, _instance, INSTANCE_TYPE,
@@ -204,6 +205,35 @@ async def master_equivalent(call: ToCall, host: str, port: str, log_file: str, l
     found = equivalent_places(call.topology.instances.values(), (call.key(host, port), place))
     details = [{"Key": key_to_wire(key), "Coordinates": COORDINATES.encode(at)} for key, at in found]
     return call.ok(f"Found {len(found)} equivalent coordinates", details)
+
+
+def _rebuilding(call: Call, request: OperationRequest, result: OperationResult) -> Response:
+    assert result.recovery is not None
+    uid = result.recovery.uid
+    message = (
+        f"rebuilding {request.key} from {result.plan.successor}; progress: orchestray -c operation --uid "
+        f"{uid}"
+    )
+    return call.ok(message, uid)
+
+
+@route(
+    changes,
+    f"{REBUILD}/{_ONE}",
+    f"{REBUILD}/{_ONE}/:donor_host/:donor_port",
+    reply=Enveloped(Union[str, Plan]),  # noqa: UP007
+    query={**_DRY_RUN, "confirm": Parameter("true: delete all data on the server")},
+)
+async def rebuild(call: ToCall) -> Response:
+    """Begin to replace a server's data with a donor's, and make it a replica. Returns the operation's uid."""
+    key, host = call.key(call.param("host"), call.param("port")), call.param("donor_host")
+    donor = call.key(host, call.param("donor_port")) if host else NO_KEY
+    if host and key not in call.topology.instances and (found := await call.node.discover(key)) is not None:
+        key = found.key
+    request = OperationRequest(
+        name=REBUILD, key=key, other=donor, force=call.query("confirm") == "true", by=call.owner
+    )
+    return await _operate(call, request, _rebuilding)
 
 
 # takeovers

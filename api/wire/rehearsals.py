@@ -17,6 +17,7 @@ from services.planning.loss import Loss
 from services.planning.plan import Plan, Ranked, Refusal
 from services.recovery.outlook import Hindrance, Outlook
 from services.store.times import seconds_until, utc_now
+from services.topology.durability_record import NO_RECORD
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.tree import Topology
@@ -84,6 +85,25 @@ class Improvement(TypedDict):
     Detail: str
 
 
+class SupposedLoss(TypedDict):
+    Kind: str
+    """server or data-center."""
+    Lost: str
+    Outcome: str
+    """writes-continue, automatic-failover or needs-human."""
+    Detail: str
+    Fix: str
+
+
+class DurabilityState(TypedDict):
+    Policy: str
+    Protection: str
+    """unrecorded, pending, protected or suspended."""
+    Replicas: list[Key]
+    """Those recorded as able to acknowledge."""
+    WaitCount: int
+
+
 class Rehearsal(TypedDict):
     """What would happen if the master died now."""
 
@@ -113,6 +133,9 @@ class Rehearsal(TypedDict):
     """What would be lost; if nobody takes over, why."""
     Better: list[Improvement]
     """What would make the outcome better."""
+    Survival: list[SupposedLoss]
+    """For each reachable server, the master first, and then for each data centre."""
+    Durability: DurabilityState
 
 
 class ClusterOutlook(TypedDict):
@@ -134,6 +157,7 @@ class ClusterOutlook(TypedDict):
 def rehearsal_to_wire(outlook: Outlook, topology: Topology, names: Names) -> Rehearsal:
     """``topology`` is the one that it was made for."""
     supposed = outlook.supposed
+    record = supposed.master.durability if supposed.master is not None else NO_RECORD
     short = succession_of(outlook, topology, names, utc_now())
     cluster, rehearsal = supposed.cluster, supposed.rehearsal
     decided = rehearsal.decided if rehearsal is not None else None
@@ -165,6 +189,22 @@ def rehearsal_to_wire(outlook: Outlook, topology: Topology, names: Names) -> Reh
         "Headline": verdict(short),
         "LossSentence": losing(outlook, short),
         "Better": named(tuple(improvements(outlook, short, topology, names))),
+        "Survival": [
+            {
+                "Kind": one.kind,
+                "Lost": one.lost,
+                "Outcome": one.outcome.value,
+                "Detail": one.detail,
+                "Fix": one.fix,
+            }
+            for one in outlook.survival
+        ],
+        "Durability": {
+            "Policy": supposed.durability_policy,
+            "Protection": record.protection.value,
+            "Replicas": list(map(key_to_wire, record.replicas)),
+            "WaitCount": record.wait_count,
+        },
     }
 
 

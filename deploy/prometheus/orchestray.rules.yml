@@ -54,6 +54,14 @@ groups:
           summary: "{{ $labels.code }} in {{ $labels.cluster }}"
           description: "It is not being recovered, or the recovery fails. /api/replication-analysis has the reasons."
 
+      - alert: MySQLMasterUnprotected
+        expr: max by (job, cluster) (orchestray_problems{code="UnprotectedMasterStructureWarning"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "The master of {{ $labels.cluster }} commits without a replica"
+          description: "Automatic failover is off until a replica has caught up. Start, fix or rebuild one."
+
       - alert: MySQLRecovered
         expr: max by (job, type, result) (orchestray_recoveries_unacknowledged) > 0
         labels:

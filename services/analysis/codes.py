@@ -69,6 +69,10 @@ class AnalysisCode(str, Enum):
     WRITABLE_REPLICA = "WritableReplicaStructureWarning"  # ours
     COMMITS_BLOCKED = "SemiSyncCommitsBlockedStructureWarning"  # ours
     LOST_REPLICA = "LostReplicaStructureWarning"  # ours
+    UNPROTECTED_MASTER = "UnprotectedMasterStructureWarning"  # ours
+    DURABILITY_POLICY_NOT_MET = "DurabilityPolicyNotMetStructureWarning"  # ours
+    APPLIER_BLOCKED = "SemiSyncBlocksReplicaStructureWarning"  # ours
+    EVENTS_ON_REPLICA = "ScheduledEventsOnReplicaStructureWarning"  # ours
     DEPOSED_MASTER = "DeposedMasterStructureWarning"  # ours
 
     def __str__(self) -> str:

@@ -40,5 +40,5 @@ def left_behind(replica: Instance) -> str:
         return ""
     return (
         f"{replica.key} was lost in a failover and serves stale data; the audit of that recovery has the "
-        "cause: fix it and relocate the replica to the new master, or rebuild it"
+        f"cause: fix it and run `orchestray -c rejoin -i {replica.key}`, or rebuild it"
     )

@@ -5,11 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from services.topology.durability import UNMANAGED, DurabilityPolicy
+
 __all__ = ["AnalysisPolicy"]
 
 
 def _no_cluster(_name: str, _alias: str) -> bool:
     return False
+
+
+def _unmanaged(_name: str, _alias: str) -> DurabilityPolicy:
+    return UNMANAGED
 
 
 def _no_host(_hostname: str) -> bool:
@@ -36,6 +42,9 @@ class AnalysisPolicy:
     recovers_intermediate_master: Callable[[str, str], bool] = _no_cluster
     reports_deposed: Callable[[str, str], bool] = _no_cluster
     """Whether a deposed master of a cluster that answers is a finding (``RejoinPolicy``)."""
+    returns_replicas: bool = False
+    """Whether replicas that missed a failover are re-pointed in any cluster (``RejoinPolicy``)."""
+    durability: Callable[[str, str], DurabilityPolicy] = _unmanaged
     processing_node_hostname: str = ""
     processing_node_token: str = ""
 

@@ -9,11 +9,11 @@ from datetime import datetime, timezone
 from services.analysis.codes import AnalysisCode, Emergency, RecoveryKind
 from services.analysis.evidence import as_reason, weigh
 from services.analysis.facts import Facts, observe
+from services.analysis.gaps import gaps_of
 from services.analysis.living_masters import more_exact
-from services.analysis.outages import left_behind, way_out
+from services.analysis.outages import way_out
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.problems import NO_PROBLEM, Problem, as_disputed, problem_of
-from services.analysis.semi_sync import blocked_commits, semi_sync_gap
 from services.analysis.severity import Severity, severity_of
 from services.analysis.structure import structure_problems_of
 from services.topology.ancestry import is_unread
@@ -21,7 +21,6 @@ from services.topology.coordinates import BinlogCoordinates
 from services.topology.fast_pickle import fast_pickle
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import InstanceKey
-from services.topology.rejoining import way_back
 from services.topology.tree import Topology
 
 __all__ = [
@@ -33,6 +32,11 @@ __all__ = [
     "seconds_after_downtime",
 ]
 
+_OF_SEMI_SYNC = (
+    AnalysisCode.SEMI_SYNC_NOT_LOSSLESS,
+    AnalysisCode.UNPROTECTED_MASTER,
+    AnalysisCode.DURABILITY_POLICY_NOT_MET,
+)
 _NOTHING: Mapping[InstanceKey, tuple[str, ...]] = {}
 
 
@@ -141,38 +145,6 @@ class ReplicationAnalysis:
         return self.analysis.value
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Gaps:
-    """Structure findings with a description each, "" if there is none."""
-
-    privileges: str
-    semi_sync: str
-    writable: str
-    deposed: str
-    lost: str
-    blocked: str
-
-    @property
-    def texts(self) -> tuple[str, ...]:
-        return tuple(
-            filter(
-                None, (self.privileges, self.semi_sync, self.writable, self.deposed, self.lost, self.blocked)
-            )
-        )
-
-    @property
-    def codes(self) -> tuple[AnalysisCode, ...]:
-        found = (
-            (self.privileges, AnalysisCode.MISSING_PRIVILEGES),
-            (self.semi_sync, AnalysisCode.SEMI_SYNC_NOT_LOSSLESS),
-            (self.writable, AnalysisCode.WRITABLE_REPLICA),
-            (self.deposed, AnalysisCode.DEPOSED_MASTER),
-            (self.lost, AnalysisCode.LOST_REPLICA),
-            (self.blocked, AnalysisCode.COMMITS_BLOCKED),
-        )
-        return tuple(code for gap, code in found if gap)
-
-
 def analyze(
     topology: Topology,
     policy: AnalysisPolicy,
@@ -222,22 +194,15 @@ def analyze_instances(
         )
         failed_witness = instance.key in failed_witnesses
         facts = observe(instance, replicas, policy, failed_witness=failed_witness)
-        gaps = _Gaps(
-            privileges=_privilege_gap(instance, topology, policy),
-            semi_sync=semi_sync_gap(facts) if topology.is_live else "",
-            writable=_writable_gap(instance, topology, policy),
-            deposed=_deposed_gap(instance, topology, policy),
-            blocked=_blocked_gap(facts, topology),
-            lost=left_behind(instance) if topology.is_live else "",
-        )
-        if policy.reduce_analysis_count and not gaps.codes and _is_reduced_away(facts):
+        gaps = gaps_of(facts, topology, policy)
+        if policy.reduce_analysis_count and not gaps and _is_reduced_away(facts):
             continue
         problem, structure = more_exact(problem_of(facts), facts), structure_problems_of(facts)
         if instance.key in disputed:
             problem = as_disputed(problem, disputed[instance.key])
-        if gaps.deposed:  # it is read-only on purpose
+        if AnalysisCode.DEPOSED_MASTER in gaps:  # it is read-only on purpose
             structure = tuple(code for code in structure if code is not AnalysisCode.NO_WRITEABLE_MASTER)
-        structure = (*structure, *gaps.codes)
+        structure = (*structure, *gaps)
         if problem is not NO_PROBLEM or structure or include_no_problem:
             yield _entry(
                 facts,
@@ -258,53 +223,6 @@ def _is_not_known_yet(instance: Instance, topology: Topology) -> bool:
     return is_only_a_name or instance.last_check_outcome is CheckOutcome.UNKNOWN
 
 
-def _privilege_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> str:
-    """What would make an automatic recovery fail; "" in clusters that are not recovered automatically."""
-    cluster = topology.cluster_of(instance.key)
-    if not instance.lacking_privileges or cluster is None:
-        return ""
-    filters = policy.recovers_master, policy.recovers_intermediate_master
-    if not any(recovers(cluster.name, cluster.alias) for recovers in filters):
-        return ""
-    return f"a recovery can fail at {instance.key}: the account lacks {instance.lacking_privileges}"
-
-
-def _writable_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> str:
-    """A former master that restarted with the option file of one; "" where no master is replaced."""
-    is_ordinary = instance.is_replica and not instance.is_co_master and not instance.is_group_member
-    if instance.read_only or not is_ordinary or instance.is_downtimed or not instance.is_last_check_valid:
-        return ""
-    cluster = topology.cluster_of(instance.key)
-    if cluster is None or not policy.recovers_master(cluster.name, cluster.alias):
-        return ""
-    return (
-        f"{instance.key} is a replica and takes writes: close it (`orchestray -c set-read-only -i "
-        f"{instance.key}`), and write read_only = ON into its option file"
-    )
-
-
-def _blocked_gap(facts: Facts, topology: Topology) -> str:
-    """Not for a deposed master: its commits must stay blocked."""
-    cluster = topology.cluster_of(facts.instance.key)
-    is_master = cluster is not None and not cluster.is_fragment and cluster.master_key == facts.instance.key
-    return blocked_commits(facts) if is_master and topology.is_live else ""
-
-
-def _deposed_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> str:
-    """How a deposed master that answers can come back; "" where that is not to be reported."""
-    fragment = topology.cluster_of(instance.key)
-    if fragment is None or not fragment.is_fragment or fragment.master_key != instance.key:
-        return ""
-    if not fragment.id or not instance.is_last_check_valid or instance.is_replica:
-        return ""
-    for cluster in topology.clusters:
-        if cluster.id == fragment.id and not cluster.is_fragment:
-            master = topology.instances.get(cluster.master_key)
-            if master is not None and policy.reports_deposed(cluster.name, cluster.alias):
-                return way_back(instance, master)
-    return ""
-
-
 def _is_reduced_away(facts: Facts) -> bool:
     return facts.count_replicas == 0 and facts.is_valid and not facts.is_failing_to_connect
 
@@ -318,7 +236,7 @@ def _entry(
     facts: Facts,
     problem: Problem,
     structure: tuple[AnalysisCode, ...],
-    gaps: _Gaps,
+    gaps: Mapping[AnalysisCode, str],
     *,
     topology: Topology,
     policy: AnalysisPolicy,
@@ -352,7 +270,7 @@ def _entry(
         replicas=tuple(replica.key for replica in facts.replicas),
         is_failing_to_connect_to_master=facts.is_failing_to_connect,
         analysis=problem.code,
-        description="; ".join(gaps.texts) if gaps.texts and problem is NO_PROBLEM else problem.description,
+        description="; ".join(gaps.values()) if gaps and problem is NO_PROBLEM else problem.description,
         structure_analysis=structure,
         is_downtimed=instance.is_downtimed,
         is_replicas_downtimed=is_replicas_downtimed,
@@ -383,13 +301,13 @@ def _entry(
         max_replica_gtid_errant=facts.max_gtid_errant,
         is_read_only=instance.read_only,
         actionable=verdict.actionable,
-        reasons=(*verdict.reasons, *problem.facts, *gaps.texts, *filter(None, [way])),
+        reasons=(*verdict.reasons, *problem.facts, *gaps.values(), *filter(None, [way])),
         obstacles=verdict.obstacles,
         severity=severity_of(problem.code, structure),
         emergency=problem.emergency,
         is_detected=problem.is_detected and not instance.maintenance,
         recovery=problem.recovery,
-        semi_sync_gap=gaps.semi_sync,
+        semi_sync_gap="; ".join(text for code, text in gaps.items() if code in _OF_SEMI_SYNC),
     )
 
 

@@ -9,8 +9,11 @@ from services.analysis.facts import Facts
 from services.topology.instance import CheckOutcome
 from services.topology.lossless import shortcomings, too_few_acknowledge
 from services.topology.merging import has_lossless_settings
+from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES
 
-__all__ = ["blocked_commits", "semi_sync_gap"]
+__all__ = ["blocked_applier", "blocked_commits", "semi_sync_gap"]
+
+_DEFAULT_TIMEOUT_MS = 10_000
 
 
 def semi_sync_gap(facts: Facts) -> str:
@@ -52,6 +55,28 @@ def blocked_commits(facts: Facts) -> str:
         return ""
     wanted, clients = master.awaited_acknowledgements, _connected_at_most(facts)
     return too_few_acknowledge(master.key, wanted, clients) if clients < wanted else ""
+
+
+def blocked_applier(facts: Facts) -> str:
+    """For a replica whose SQL thread waits for acknowledgements that cannot come; otherwise ""."""
+    replica = facts.instance
+    waits = replica.semi_sync_master_enabled and replica.semi_sync_master_status  # OFF after a timeout
+    logs = replica.log_bin_enabled and replica.log_replica_updates_enabled
+    if not (
+        facts.is_valid and replica.is_replica and waits and logs and replica.semi_sync_master_wait_no_replica
+    ):
+        return ""
+    is_brief = replica.semi_sync_master_timeout_ms <= _DEFAULT_TIMEOUT_MS
+    if is_brief or _connected_at_most(facts) >= replica.awaited_acknowledgements:
+        return ""
+    name = (NEW_NAMES if replica.semi_sync_master_new_names else OLD_NAMES).source_enabled
+    can_persist = not replica.is_mariadb and not replica.version.startswith("5.")
+    persisted = f" and run RESET PERSIST IF EXISTS {name}" if can_persist else ""
+    return (
+        f"the SQL thread of {replica.key} hangs at each commit, because {name} is ON there and too few "
+        f"replicas acknowledge: run `orchestray -c disable-semi-sync-master -i {replica.key}`, then remove "
+        f"the setting from its option file{persisted}"
+    )
 
 
 def _connected_at_most(facts: Facts) -> int:

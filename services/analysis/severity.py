@@ -36,6 +36,10 @@ _ENDANGERING = frozenset(
         AnalysisCode.MISSING_PRIVILEGES,
         AnalysisCode.NO_WRITEABLE_MASTER,
         AnalysisCode.COMMITS_BLOCKED,
+        AnalysisCode.UNPROTECTED_MASTER,
+        AnalysisCode.DURABILITY_POLICY_NOT_MET,
+        AnalysisCode.APPLIER_BLOCKED,
+        AnalysisCode.EVENTS_ON_REPLICA,
     }
 )
 

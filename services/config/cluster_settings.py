@@ -14,7 +14,7 @@ from services.config.values import FrozenMap
 if TYPE_CHECKING:
     from services.config.settings import EffectiveSettings, Settings
 
-__all__ = ["BY_CLUSTER", "ClusterValues", "settings_for"]
+__all__ = ["BY_CLUSTER", "ClusterValues", "settings_for", "values_in_use"]
 
 BY_CLUSTER = frozenset(
     {
@@ -32,7 +32,8 @@ BY_CLUSTER = frozenset(
         "RecoverLockedSemiSyncMaster", "RejoinPolicy", "ReplaceLivingMasterAfterSeconds",
         "PreGracefulTakeoverProcesses", "PostGracefulTakeoverProcesses", "PostTakeMasterProcesses",
         "HookTimeoutSeconds", "PreFailoverProcessesTimeoutSeconds", "HookAsyncTimeoutSeconds",
-        "HookOutputBytes",
+        "HookOutputBytes", "DurabilityPolicy", "OnLastReplicaLost", "MoveScheduledEvents",
+        "PreRebuildProcesses", "RebuildProcesses", "RebuildTimeoutSeconds",
         "FailRecoveryOnFailedPostFailoverProcesses",
         "ProxySQLAdminAddress", "ProxySQLWriterHostgroup", "ProxySQLReaderHostgroup", "ProxySQLHostgroups",
         "ProxySQLPreFailoverAction", "ProxySQLDrainMilliseconds",
@@ -78,6 +79,11 @@ def settings_for(settings: Settings, name: str, alias: str) -> EffectiveSettings
     for entry in matching_filters(settings.ClusterSettings, name, alias):
         values.update(settings.ClusterSettings[entry])
     return cast("EffectiveSettings", _with(settings, FrozenMap(values)) if values else settings)
+
+
+def values_in_use(settings: Settings, key: str) -> set[Any]:
+    """The global value of a key, and those of all clusters."""
+    return {getattr(settings, key), *(one[key] for one in settings.ClusterSettings.values() if key in one)}
 
 
 @lru_cache(maxsize=256)

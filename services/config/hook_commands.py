@@ -16,6 +16,8 @@ HOOK_KEYS = (
     "OnFailureDetectionProcesses",
     "PreFailoverProcesses",
     "FenceProcesses",
+    "PreRebuildProcesses",
+    "RebuildProcesses",
     "PostMasterFailoverProcesses",
     "PostIntermediateMasterFailoverProcesses",
     "PostFailoverProcesses",

@@ -160,11 +160,32 @@ class RecoveryKeys(TopologyKeys):
         own=True,
     )
     RejoinPolicy: str = key(
-        Choice("none", "report", "auto"),
+        Choice("none", "report", "auto", "rebuild"),
         "none",
-        "what becomes of a deposed master that answers again and is read-only: `report` says whether it can "
-        "replicate from the new master, `auto` also has it do so if it has no transactions of its own",
+        "for a deposed master that is back: `report` says whether it can replicate from the new master; "
+        "`auto` re-points it, and replicas that missed the failover, unless they have extra transactions; "
+        "`rebuild` also replaces their data if those were never acknowledged",
         own=True,
+    )
+    DurabilityPolicy: str = key(
+        Choice("unmanaged", "lossless", "cross-zone"),
+        "unmanaged",
+        "`lossless`: orchestray sets and restores semi-sync, and makes a restarted master writable; "
+        "`cross-zone`: the same, but only replicas outside the master's data centre acknowledge",
+        own=True,
+    )
+    OnLastReplicaLost: str = key(
+        Choice("block", "continue"),
+        "block",
+        "under a `DurabilityPolicy`, when no replica can acknowledge: commits wait, or the master continues "
+        "without automatic failover",
+        own=True,
+    )
+    MoveScheduledEvents: bool = key(
+        FLAG, False, "enable the old master's scheduled events on the new one; needs `EVENT`", own=True
+    )
+    RebuildTimeoutSeconds: int = key(
+        POSITIVE, 86400, "time limit for the copy of a rebuild, and for each of its hooks", own=True
     )
     PromotionIgnoreHostnameFilters: tuple[str, ...] = key(HOST_FILTERS, (), "servers that are not promoted")
     PreventCrossDataCenterMasterFailover: bool = key(
@@ -234,6 +255,12 @@ class RecoveryKeys(TopologyKeys):
         True,
         "a failure of `FenceProcesses` undoes the recovery; `false`: it is noted, and the recovery goes on",
         own=True,
+    )
+    PreRebuildProcesses: tuple[str, ...] = key(
+        TEXTS, (), "before a rebuild deletes a server's data; a failure vetoes it", own=True
+    )
+    RebuildProcesses: tuple[str, ...] = key(
+        TEXTS, (), "copy a donor's data to a server, in place of CLONE: for MariaDB and MySQL 5.7", own=True
     )
     PostMasterFailoverProcesses: tuple[str, ...] = key(TEXTS, (), "after a master was replaced")
     PostFailoverProcesses: tuple[str, ...] = key(TEXTS, (), "after those")

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+
 from services.execution.fencing import accounts_not_bound, fence, is_fenced
 from services.execution.relay_logs import executed_on
+from services.execution.scheduled_events import set_scheduler
 from services.mysql.connection import Connection, Login
 from services.mysql.dialect import Dialect
-from services.mysql.errors import MySQLError
+from services.mysql.errors import MySQLError, StatementError
 from services.mysql.session import ActingSession, Mandate, MandateOverError
 from services.store.store import Store
 from services.store.times import utc_now
@@ -21,11 +24,18 @@ __all__ = ["fence_deposed"]
 _ASK_SECONDS = 1.0
 
 
-async def fence_deposed(instance: Instance, login: Login, mandate: Mandate, store: Store) -> str:
+async def fence_deposed(
+    instance: Instance,
+    login: Login,
+    mandate: Mandate,
+    store: Store,
+    examine: Callable[[ActingSession, str], Awaitable[None]] | None = None,
+) -> str:
     """Make it read-only and end its client sessions, if it accepts writes.
 
     Returns the text of an event, "" if there is no news. Transactions that its successor does not have are
-    reported once, and added to the audit of the recovery that deposed it. Raises StoreError.
+    reported once, and added to the audit of the recovery that deposed it. At the first contact, ``examine``
+    gets the session and that recovery's uid. Raises StoreError.
     """
     deposed = [one for one in await store.clusters.deposed_masters() if one.key == instance.key]
     if not deposed:
@@ -38,7 +48,9 @@ async def fence_deposed(instance: Instance, login: Login, mandate: Mandate, stor
         try:
             if not is_fenced(instance):
                 await fence(session, step="deposed")
-            findings = await accounts_not_bound(session)
+            findings = (*await _stop_events(instance, session), *await accounts_not_bound(session))
+            if first and examine is not None:
+                await examine(session, deposed[-1].recovery_uid)
             executed = await executed_on(session)
         finally:
             await session.close()
@@ -55,6 +67,19 @@ async def fence_deposed(instance: Instance, login: Login, mandate: Mandate, stor
         await store.clusters.seen_again(one.cluster_id, instance.key, utc_now())
         await store.journal.add_step(one.recovery_uid, text, at=utc_now())
     return text
+
+
+async def _stop_events(instance: Instance, session: ActingSession) -> tuple[str, ...]:
+    if not instance.events_may_ignore_read_only:
+        return ()
+    try:
+        await set_scheduler(session, "OFF", step="deposed")
+    except StatementError as error:
+        return (
+            "its scheduled events can still write: run SET GLOBAL event_scheduler = OFF there "
+            f"({error.text})",
+        )
+    return ("its event scheduler is stopped",)
 
 
 async def _loss(

@@ -18,6 +18,7 @@ from services.mysql.connection import Login
 from services.mysql.errors import ConnectError
 from services.mysql.session import ActingSession, Mandate
 from services.planning.plan import Step
+from services.topology.durability_record import DurabilityRecord
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import JournalEntry, JournalPhase
@@ -58,6 +59,7 @@ class Timing:
     switch: float = 1.0  # then, until the new master has executed everything
     connect_replica: float = 5.0  # a re-pointed receiver until it receives
     connect_in_switch: float = 0.6  # the same while no server is writable
+    copy: float = 86400.0  # of a rebuild (RebuildTimeoutSeconds)
     poll: float = 0.005  # first pause between two checks of a condition; grows tenfold at most
 
 
@@ -173,6 +175,10 @@ def _nobody_held(_old: InstanceKey, _new: InstanceKey) -> AbstractAsyncContextMa
     return nullcontext()
 
 
+async def _no_store(master: InstanceKey, _record: DurabilityRecord) -> None:
+    raise AssertionError(f"there is no store for the record of {master}")
+
+
 async def _no_account(_replica: ActingSession) -> ReplicationAccount | None:
     return None
 
@@ -200,6 +206,9 @@ class Environment:
     """The facts for the hooks of this recovery, for a later term; "" if it is to run none."""
     is_master: Callable[[InstanceKey], Awaitable[bool]] = _is_not
     """Whether the store has this server as the cluster's master by now."""
+    store_durability: Callable[[InstanceKey, DurabilityRecord], Awaitable[None]] = _no_store
+    copy_by_hook: Callable[[Step], Awaitable[str]] | None = None
+    """Runs RebuildProcesses; gives why they failed, "" if they did not."""
     replication_account: Callable[[ActingSession], Awaitable[ReplicationAccount | None]] = _no_account
     """Gives the account by which that replica reads from its source."""
     hold_clients: Callable[[InstanceKey, InstanceKey], AbstractAsyncContextManager[None]] = _nobody_held

@@ -67,6 +67,7 @@ async def copy_channel(step: Step, env: Environment, model: InstanceKey, to: Ins
 async def _create(step: Step, env: Environment, model: InstanceKey) -> None:
     template = await copy_channel(step, env, model, step.instance)
     assert template.account is not None
+    env.sessions.name_channel(step.instance, template.name)
     session = await env.sessions.on(step.instance)
     if step.semi_sync_replica:
         await semi_sync_replica_on(step, session)

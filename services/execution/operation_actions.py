@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
-from services.execution import channel_changes, control_actions, undoing
+from services.execution import (
+    channel_changes,
+    control_actions,
+    durability,
+    rebuilding,
+    scheduled_events,
+    undoing,
+)
 from services.execution.actions import ACTIONS, Action
 from services.execution.following import follow
 from services.execution.living_master import close_master
 from services.execution.moving import move
 from services.execution.moving_by_position import move_below, move_up
-from services.execution.rejoining import rejoin
+from services.execution.rejoining import check_no_extra, rejoin
 from services.execution.retrieved import execute_retrieved
 from services.execution.single_transactions import forget_errant, inject_empty, skip_transaction
 from services.execution.switching import switch
@@ -49,6 +56,16 @@ ALL_ACTIONS: dict[StepKind, Action] = {
     StepKind.FLUSH_LOGS: control_actions.flush_logs,
     StepKind.PURGE_LOGS: control_actions.purge_logs,
     StepKind.KILL_QUERY: control_actions.kill_query,
+    StepKind.STOP_SCHEDULER: scheduled_events.stop_scheduler,
+    StepKind.START_SCHEDULER: scheduled_events.start_scheduler,
+    StepKind.ENABLE_EVENTS: scheduled_events.enable_events,
+    StepKind.CHECK_NO_EXTRA: check_no_extra,
+    StepKind.CHECK_REBUILD: rebuilding.check_rebuild,
+    StepKind.COPY_DATA: rebuilding.copy_data,
+    StepKind.AWAIT_RESTART: rebuilding.await_restart,
+    StepKind.RECORD_DURABILITY: durability.record_durability,
+    StepKind.AWAIT_REPLICAS: durability.await_replicas,
+    StepKind.CONFIRM_BLOCKED: durability.confirm_blocked,
     StepKind.RESTORE_WRITES: undoing.restore_writes,
     StepKind.RESTORE_SEMI_SYNC_SOURCE: undoing.restore_semi_sync_source,
     StepKind.RESTORE_SEMI_SYNC_REPLICA: undoing.restore_semi_sync_replica,

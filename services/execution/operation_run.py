@@ -21,6 +21,7 @@ from services.execution.results import OperationOutcome
 from services.execution.source_names import names_of
 from services.mysql.errors import ConnectError, LostError, MySQLError
 from services.planning.acknowledgements import first_shortage
+from services.planning.durability import DURABILITY_OPERATIONS
 from services.planning.operation import OperationPlan
 from services.planning.plan import MOVING, NOT_REPEATED, Step, StepKind, stages_of
 from services.topology.instance import Instance
@@ -30,6 +31,7 @@ from services.topology.records import JournalEntry, JournalPhase
 __all__ = ["OperationRun"]
 
 _ROLLBACK_KIND = "rollback"
+_NOT_ATOMIC = frozenset({StepKind.RESTART_RECEIVER, StepKind.RELEASE_WRITES})
 
 
 def _never() -> str:
@@ -78,14 +80,20 @@ class OperationRun:
         self._begun, done, switch = having(JournalPhase.INTENT), having(JournalPhase.DONE), plan.switch
         if any(entry.kind == _ROLLBACK_KIND for entry in entries):
             return await self._roll_back("it was interrupted during its rollback")
+        if plan.name in DURABILITY_OPERATIONS:
+            unfinished = [step for step in self._begun if step not in done and step.kind in _NOT_ATOMIC]
+            return replace(
+                await self._through(plan, unfinished), error="it was interrupted, and is planned again"
+            )
         if switch is not None:
             if switch in done or (switch in self._begun and await self._may_have_switched(switch)):
                 return await self._complete(plan, switch)
-            if await self._is_read_only(switch.source) is None:
-                return await self._roll_back(
-                    f"it was interrupted, and {switch.source} does not answer any more"
-                )
-            return await self._roll_back("it was interrupted before the new master was open")
+            is_gone = await self._is_read_only(switch.source) is None
+            return await self._roll_back(
+                f"it was interrupted, and {switch.source} does not answer any more"
+                if is_gone
+                else "it was interrupted before the new master was open"
+            )
         if any(step.kind is StepKind.REJOIN and step not in done for step in plan.steps):
             done = []  # the old master may have restarted meanwhile, and take writes again
         left = [step for step in plan.steps if step not in done and step.kind not in NOT_REPEATED]
@@ -174,6 +182,9 @@ class OperationRun:
             return False
 
     async def _roll_back(self, why: str) -> OperationOutcome:
+        if self.plan is not None and self.plan.name in DURABILITY_OPERATIONS:
+            await self._executor.flush()  # every prefix is safe, and undoing one may not be
+            return OperationOutcome(error=why)
         self._stop_reason, before = _never, self._env.before
         await self._executor.flush([self._env.entry(_ROLLBACK_KIND, why)])
         moved = (before[step.instance] for step in self._begun if step.kind in (*MOVING, StepKind.SWITCH))

@@ -42,9 +42,14 @@ _ABILITIES = {
     StepKind.RELEASE_WRITES: (Ability.RELOAD,),
     StepKind.FLUSH_LOGS: (Ability.RELOAD,),
     StepKind.PURGE_LOGS: (Ability.PURGE,),
+    StepKind.STOP_SCHEDULER: (Ability.SCHEDULER,),
+    StepKind.ENABLE_EVENTS: (Ability.EVENTS,),
     StepKind.KILL_QUERY: (Ability.KILL,),
 }
 """On the step's own server. All other kinds need ``Ability.REPLICATION``."""
+_SCHEDULER_HINT = (
+    "; or run SET GLOBAL event_scheduler = OFF there, because scheduled events can write despite read_only"
+)
 _NEED_APPLIER = frozenset(
     {
         StepKind.SWITCH, StepKind.MOVE_BELOW, StepKind.MOVE_UP, StepKind.RESTART_APPLIER,
@@ -108,7 +113,8 @@ class _Checks:
         if key not in self._grants:
             self._grants[key] = await (await self._env.sessions.on(key)).read(SHOW_GRANTS)
         if missing := missing_privileges(self._servers[key].version, self._grants[key], abilities):
-            raise StepFailedError(step, f"on {key}, orchestray's account lacks {missing}")
+            hint = _SCHEDULER_HINT if step.kind is StepKind.STOP_SCHEDULER else ""
+            raise StepFailedError(step, f"on {key}, orchestray's account lacks {missing}{hint}")
 
     async def _appliers(self, step: Step) -> None:
         server, is_move = self._servers[step.instance], step.kind is StepKind.MOVE

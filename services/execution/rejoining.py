@@ -1,16 +1,16 @@
-"""Making a deposed master a replica of its successor."""
+"""Makes a deposed master, a lost replica or a rebuilt server a replica of the cluster's master."""
 
 from __future__ import annotations
 
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
 from services.execution.following import follow
-from services.execution.relay_logs import executed_on, read_text
+from services.execution.relay_logs import channel_and_executed, executed_on, read_text, retrieved_by
 from services.planning.plan import Step
 from services.topology.keys import InstanceKey
 from services.topology.rejoining import forgotten
 
-__all__ = ["rejoin"]
+__all__ = ["check_no_extra", "rejoin"]
 
 
 async def rejoin(step: Step, env: Environment) -> None:
@@ -30,3 +30,17 @@ async def rejoin(step: Step, env: Environment) -> None:
     if reason:
         raise StepFailedError(step, reason)
     await follow(step, env, like=InstanceKey.parse(step.argument))
+
+
+async def check_no_extra(step: Step, env: Environment) -> None:
+    """Neither executed nor in its relay log, beyond what ``source`` has and ``gtid_set`` allows."""
+    session = await env.sessions.on(step.instance)
+    channel, held = await channel_and_executed(session)
+    if channel is not None:
+        held = held | read_text(session, retrieved_by(channel))
+    if (
+        extra := held
+        - await executed_on(await env.sessions.on(step.source))
+        - read_text(session, step.gtid_set)
+    ):
+        raise StepFailedError(step, f"it has {extra}, which {step.source} lacks")

@@ -21,7 +21,7 @@ from services.mysql.session import ActingSession
 from services.planning.plan import Step
 from services.topology.keys import NO_KEY
 
-__all__ = ["release_writes"]
+__all__ = ["commit_counters", "release_writes"]
 
 _STUCK_SECONDS = 0.2
 _COUNTERS = (
@@ -51,12 +51,20 @@ async def release_writes(step: Step, env: Environment) -> None:
         await master.act(f"FLUSH {what}", step=str(step.number))
 
 
+async def commit_counters(master: ActingSession) -> tuple[int, int]:
+    """How many sessions wait for an acknowledgement, and how many commits have had one."""
+    waiting, acknowledged = (
+        sum(int(row["Value"]) for row in rows) for rows in await master.read_all(*_COUNTERS)
+    )
+    return waiting, acknowledged
+
+
 async def _is_stuck(env: Environment, master: ActingSession) -> bool:
     deadline, first = time.monotonic() + _STUCK_SECONDS, None
     while True:
-        waiting, acknowledged = await master.read_all(*_COUNTERS)
-        first = first or acknowledged
-        if acknowledged != first or not any(int(row["Value"]) for row in waiting):
+        waiting, acknowledged = await commit_counters(master)
+        first = acknowledged if first is None else first
+        if acknowledged != first or not waiting:
             return False
         if time.monotonic() > deadline:
             return True

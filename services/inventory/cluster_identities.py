@@ -21,6 +21,7 @@ from services.store.clusters import ClusterRecord
 from services.store.errors import StoreError
 from services.store.store import Store
 from services.store.times import utc_now
+from services.topology.aliases import REBUILDING
 from services.topology.external_changes import another_master, has_rejoined
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import AuditEntry, DeposedMaster, ReportEvent
@@ -122,7 +123,10 @@ class ClusterIdentities:
             new = [
                 root
                 for root in roots
-                if root in topology.instances and topology.instances[root].seen_at and root not in identified
+                if root in topology.instances
+                and topology.instances[root].seen_at
+                and root not in identified
+                and topology.instances[root].downtime_reason != REBUILDING
             ]
             if not new:
                 return
@@ -160,11 +164,31 @@ class ClusterIdentities:
                 continue
             if has_rejoined(topology, one.key, record.master_key):
                 await self._end_deposal(one, record.master_key)
+        for record in list(self._records.values()):
+            if self._has_merged(record, topology):
+                await self._forget(record, "its master has become a replica in another cluster")
         for cluster in topology.clusters:
             record = self._records.get(cluster.id)
             master = another_master(topology, cluster, record.master_key) if record is not None else None
             if record is not None and master is not None and master not in self.deposed_keys:
                 await self._change_master(record, master)
+
+    def _has_merged(self, record: ClusterRecord, topology: Topology) -> bool:
+        """Such a record would claim the other cluster when its server is promoted or deposed there.
+
+        One with an alias or a history stays, for the day on which the clusters are split again.
+        """
+        cluster = topology.cluster_of(record.master_key)
+        if (
+            cluster is None
+            or cluster.id == record.id
+            or cluster.is_fragment
+            or record.alias
+            or record.promoted_at
+        ):
+            return False
+        is_leaf = not topology.replicas_of(record.master_key)
+        return is_leaf and has_rejoined(topology, record.master_key, cluster.master_key)
 
     async def _end_deposal(self, deposed: DeposedMaster, master: InstanceKey) -> None:
         message = f"{deposed.key} replicates from {master} and is read-only: it is not deposed any more"
@@ -219,15 +243,17 @@ class ClusterIdentities:
             return
         topology = self._inventory.topology(now)
         for record in self._empty.over(self._records.values(), topology, now, seconds):
-            await self._store.clusters.forget(record.id)
-            await self._aliases.forget(record.id)
-            del self._records[record.id]
-            message = (
-                f"cluster {record.alias or record.master_key} is forgotten: none of its servers is known"
-            )
-            await self._store.audit.add(AuditEntry(at=utc_now(), type="forget-cluster", message=message))
-            self._event("forgotten", message, NO_KEY, "")
-            self._publish()
+            await self._forget(record, "none of its servers is known")
+
+    async def _forget(self, record: ClusterRecord, why: str) -> None:
+        await self._store.clusters.forget(record.id)
+        await self._aliases.forget(record.id)
+        self._promotions += 1  # so that an earlier reading of the store does not bring it back
+        self._records.pop(record.id, None)
+        message = f"cluster {record.alias or record.master_key} is forgotten: {why}"
+        await self._store.audit.add(AuditEntry(at=utc_now(), type="forget-cluster", message=message))
+        self._event("forgotten", message, NO_KEY, "")
+        self._publish()
 
     def _publish(self) -> None:
         """Have the inventory derive its clusters from these identities."""

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from services.inventory.inventory import Inventory
+from services.store.durability import Records
 from services.store.registrations import RegistrationStore
 from services.store.times import seconds_until, shifted
+from services.topology.durability_record import NO_RECORD
 from services.topology.instance import Instance
 from services.topology.registration_records import CandidateRule, Downtime, HostnameUnresolve, Maintenance
 
@@ -35,6 +37,8 @@ class CurrentRegistrations:
     downtimes: tuple[Downtime, ...] = ()
     maintenances: tuple[Maintenance, ...] = ()
     unresolves: tuple[HostnameUnresolve, ...] = ()
+    durability: Mapping[str, Records] = field(default_factory=dict)
+    """By cluster id."""
 
     @classmethod
     async def read(cls, store: RegistrationStore, now: str) -> CurrentRegistrations:
@@ -54,7 +58,8 @@ class CurrentRegistrations:
         maintenances = {resolve(one.key): one for one in self.maintenances if one.ends_at > now}
         names = {one.hostname: one.unresolved_hostname for one in self.unresolves if one.expires_at > now}
         inventory.claim_names({unresolved: host for host, unresolved in names.items()})
-        keys = {*rules, *downtimes, *maintenances, *inventory.registered}
+        records = self._durability_of_masters(inventory)
+        keys = {*records, *rules, *downtimes, *maintenances, *inventory.registered}
         if names:
             keys.update(key for key in inventory.instances if key.hostname in names)
         for key in keys & inventory.instances.keys():
@@ -65,11 +70,21 @@ class CurrentRegistrations:
                 **_downtime(downtimes.get(key)),
                 "maintenance": f"{maintenance.owner}: {maintenance.reason}" if maintenance else "",
                 "unresolved_hostname": names.get(key.hostname, ""),
+                "durability": records.get(key, NO_RECORD),
             }
             has_begun = instance.downtimed_at is not None  # the store does not keep that
             if _differs(instance, wanted) or has_begun != (key in downtimes):
                 began = _began(downtimes[key]) if key in downtimes else None
                 inventory.set_registered(key, **wanted, downtimed_at=began)
+
+    def _durability_of_masters(self, inventory: Inventory) -> Records:
+        return {
+            key: record
+            for cluster_id, records in self.durability.items()
+            for key, record in records.items()
+            if (cluster := inventory.topology(time.monotonic()).cluster_of(key)) is not None
+            and (cluster.id, cluster.master_key, cluster.is_fragment) == (cluster_id, key, False)
+        }
 
 
 def _differs(instance: Instance, wanted: Mapping[str, object]) -> bool:

@@ -15,10 +15,12 @@ from typing import Any
 
 from services.topology.channel import Channel
 from services.topology.departure import Departure, DepartureCause
+from services.topology.durability_record import Protection
 from services.topology.instance import CheckOutcome, Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.poll_reports import MOVING_FIELDS
 from services.topology.reported_replica import ReportedReplica
+from services.topology.scheduled_event import ScheduledEvent
 
 __all__ = ["instance_from_json", "instance_to_json", "lasting_facts"]
 
@@ -36,6 +38,7 @@ _ENUMS: dict[str, type[Enum]] = {
     "receiver_state": ThreadState,
     "applier_state": ThreadState,
     "last_check_outcome": CheckOutcome,
+    "protection": Protection,
     "cause": DepartureCause,
 }
 _STORED = tuple(field.name for field in fields(Instance) if field.name not in _NOT_STORED)
@@ -43,6 +46,7 @@ _DEFAULTS = Instance(key=InstanceKey("", 0))
 _LISTED: dict[str, Any] = {
     "channels": Channel(),
     "registered_replicas": ReportedReplica(),
+    "scheduled_events": ScheduledEvent(),
     "departures": Departure(),
 }
 """Tuples of data classes; all other tuples hold instance keys."""

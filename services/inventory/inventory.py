@@ -24,6 +24,7 @@ from services.inventory.poll_changes import (
 from services.inventory.semi_sync_tracker import SemiSyncTracker
 from services.planning.acknowledgers import after_promotion
 from services.topology.change_log import ChangeLog
+from services.topology.commit_wait import lacks_acknowledgement
 from services.topology.earlier_failover import origins_of
 from services.topology.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.topology.keys import InstanceKey
@@ -246,6 +247,7 @@ class Inventory(NamedInstances):
         renamed: list[tuple[InstanceKey, InstanceKey]] = []
         poll_now: set[InstanceKey] = set()
         polled: list[Instance] = []
+        blocked: list[Instance] = []
         messages: list[tuple[InstanceKey, str]] = []
         affects_analysis = False
         for reported in observations:
@@ -275,6 +277,8 @@ class Inventory(NamedInstances):
             if seen.instance is not None:
                 polled.append(merged)
                 discovered |= self._add_linked(merged, now)
+            elif merged.may_await_acknowledgement and lacks_acknowledgement(merged.commit_wait):
+                blocked.append(merged)
         changes = Changes(
             discovered=frozenset(discovered),
             dropped=frozenset(dropped),
@@ -282,6 +286,7 @@ class Inventory(NamedInstances):
             poll_now=frozenset(poll_now),
             affects_analysis=affects_analysis or bool(discovered) or bool(renamed),
             polled=tuple(polled),
+            blocked=tuple(blocked),
             messages=tuple(messages),
         )
         return self.semi_sync.settle(changes, now)

@@ -9,6 +9,7 @@ from types import MappingProxyType
 from services.analysis.live_analysis import LiveAnalysis
 from services.analysis.policy import AnalysisPolicy
 from services.inventory.poll_changes import partial_failure
+from services.topology.durability_record import Protection
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.live_topology import LiveTopology
@@ -87,4 +88,5 @@ def _is_registered(instance: Instance) -> bool:
         or instance.promotion_rule != "neutral"
         or instance.maintenance
         or instance.unresolved_hostname
+        or instance.durability.protection is not Protection.UNRECORDED
     )

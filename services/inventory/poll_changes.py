@@ -36,6 +36,8 @@ class Changes:
     affects_analysis: bool = False
     polled: tuple[Instance, ...] = ()
     """Servers that answered, as they are known now."""
+    blocked: tuple[Instance, ...] = ()
+    """Servers whose polls hang behind commits that wait for a semi-sync replica."""
     moved: tuple[Instance, ...] = ()
     """Servers that are as they were, but for positions, times and the like."""
     messages: tuple[tuple[InstanceKey, str], ...] = ()
@@ -59,6 +61,7 @@ def has_changed_state(known: Instance, merged: Instance) -> bool:
         known.master_key != merged.master_key
         or known.receiver_state is not merged.receiver_state
         or known.applier_state is not merged.applier_state
+        or known.commit_wait != merged.commit_wait
         or known.read_only is not merged.read_only
         or known.last_check_outcome is not merged.last_check_outcome
     )

@@ -170,6 +170,7 @@ class StoreSync:
         self._notice_another_store(await self._store.database.writes())
         clusters = await self.clusters.read()
         registrations = await CurrentRegistrations.read(self._store.registrations, utc_now())
+        registrations = replace(registrations, durability=await self._store.durability.load())
         if self.acts:
             topology = self._inventory.topology(time.monotonic())
             lasting = await lift_or_renew(

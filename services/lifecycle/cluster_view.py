@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Protocol
 
 from services.analysis import ReplicationAnalysis
+from services.store.durability import Records
+from services.topology.durability_record import NO_RECORD
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.tree import Cluster
@@ -32,6 +34,16 @@ class ClusterView:
 
     def replicas_of(self, key: InstanceKey) -> tuple[Instance, ...]:
         return tuple(instance for instance in self.instances if instance.master_key == key)
+
+    def with_durability(self, records: Records) -> ClusterView:
+        """With the store's records, which can be newer than those in the topology."""
+        instances = (
+            one
+            if one.durability == (record := records.get(one.key, NO_RECORD))
+            else replace(one, durability=record)
+            for one in self.instances
+        )
+        return replace(self, instances=tuple(instances))
 
 
 class FreshViews(Protocol):

@@ -121,6 +121,7 @@ class Environments:
             depose=depose,
             hand_over=hand_over,
             is_master=is_master,
+            store_durability=partial(self.store.durability.put, entry.cluster_id, term=mandate.term),
             hold_clients=partial(self.clients.held, entry.cluster_id, note=journal.note),
             detach_lost=settings.DetachLostReplicasAfterMasterFailover,
             waits=Waits(report_wait),

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from services import VERSION
@@ -18,6 +18,7 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen
 from services.planning.master_recovery import plan_promotion
 from services.planning.plan import Cause, Plan, Ranked, Refusal, RefusalCode, Step
+from services.topology.durability import DurabilityPolicy
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import JournalEntry
@@ -114,6 +115,7 @@ def _decision(decision: Decision) -> dict[str, Any]:
         "why": _reasons(frozen.why),
         "policy": {
             **{name: getattr(policy, name) for name in _FLAGS},
+            "durability": asdict(policy.durability),
             "designated": _pair(policy.designated),
             "ignored": [_pair(one.key) for one in frozen.reachable if policy.ignores(one.key)],
             "undrainable": list(map(_pair, sorted(policy.undrainable))),
@@ -190,6 +192,7 @@ def _decision_from(values: Mapping[str, Any]) -> RecordedDecision:
         policy=PromotionPolicy(
             **{name: policy[name] for name in _FLAGS if name in policy},
             ignores=ignored.__contains__,
+            durability=DurabilityPolicy(**policy.get("durability", {})),
             designated=_key(policy["designated"]),
             undrainable=frozenset(map(_key, policy["undrainable"])),
             unusable_sources=frozenset(map(_key, policy.get("unusable_sources", ()))),

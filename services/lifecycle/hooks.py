@@ -39,7 +39,14 @@ from services.topology.cluster import Cluster
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import AuditEntry, JournalEntry, JournalPhase, Recovery, ReportEvent
 
-__all__ = ["GRACEFUL_TAKEOVER", "TAKE_MASTER", "HooksOfRecovery", "RecoveryHooks", "facts_of"]
+__all__ = [
+    "GRACEFUL_TAKEOVER",
+    "TAKE_MASTER",
+    "HooksOfRecovery",
+    "RecoveryHooks",
+    "facts_of",
+    "while_leading",
+]
 
 POST_HOOKS_KIND = "post-hooks"
 """Kind of the journal entries for hooks after a recovery: that they are to be run, and that they were."""
@@ -110,7 +117,7 @@ def facts_of(view: ClusterView, finding: ReplicationAnalysis, *, uid: str = "", 
     )
 
 
-def _while_leading(mandate: Mandate, stop_reason: StopReason) -> StopReason:
+def while_leading(mandate: Mandate, stop_reason: StopReason) -> StopReason:
     """Also a reason: the term is over. The next one begins the recovery again, with its hooks."""
     over_since = math.inf
 
@@ -156,7 +163,7 @@ class HooksOfRecovery:
                 self._succeeded_by(successor) if kind is HookKind.PRE_GRACEFUL_TAKEOVER else self._facts,
                 self._env.journal.note,
                 to_the_end=False,
-                stop_reason=_while_leading(self._env.mandate, stop_reason),
+                stop_reason=while_leading(self._env.mandate, stop_reason),
             )
             if failures:
                 return "; ".join(failures)
@@ -170,6 +177,13 @@ class HooksOfRecovery:
             HookKind.FENCE, facts, self._env.journal.note, to_the_end=to_the_end
         )
         return "; ".join(failures)
+
+    async def copy(self, donor: InstanceKey, stop_reason: StopReason) -> str:
+        """The same for RebuildProcesses."""
+        facts, note = self._facts.with_donor(donor.hostname, donor.port), self._env.journal.note
+        return "; ".join(
+            await self._runner.run(HookKind.REBUILD, facts, note, to_the_end=False, stop_reason=stop_reason)
+        )
 
     async def facts_after(self, result: RecoveryResult) -> HookContext | None:
         """The facts for the hooks after the recovery; None if there are none, or they have been started."""

@@ -67,4 +67,4 @@ class CommitLook:
 
 def takes_writes(instance: Instance) -> bool:
     """It is the master of others, and open."""
-    return bool(instance.replicas) and not instance.read_only
+    return (bool(instance.replicas) or instance.semi_sync_master_enabled) and not instance.read_only

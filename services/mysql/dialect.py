@@ -317,6 +317,7 @@ _COMMON = {
     "server_id": "@@global.server_id",
     "read_only": "@@global.read_only",
     "binlog_format": "@@global.binlog_format",
+    "event_scheduler": "@@global.event_scheduler",
 }
 _ORACLE = {
     **_COMMON,
@@ -345,6 +346,7 @@ _SETTINGS = {
     "relay_log_recovery": "@@global.relay_log_recovery",
     "sync_relay_log": "@@global.sync_relay_log",
     "sync_binlog": "@@global.sync_binlog",
+    "server_time": "UNIX_TIMESTAMP()",
 }
 _ORACLE_SETTINGS = {**_SETTINGS, "server_uuid": "@@global.server_uuid"}
 _MARIADB_EXECUTED = "CONCAT_WS(',', @@global.gtid_binlog_state, @@global.gtid_slave_pos)"

@@ -17,12 +17,13 @@ from services.mysql.column_values import named_values, text
 from services.mysql.connection import Row
 from services.mysql.instance_from_rows import apply_group, apply_semi_sync, apply_settings, apply_variables
 from services.mysql.poll_queries import STRICT_MODE, Topic
-from services.mysql.privileges import missing_privileges
+from services.mysql.privileges import is_granted, missing_privileges
 from services.mysql.replica_discovery import discovered_replicas, registered_replicas
 from services.topology.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.topology.instance import Instance
 from services.topology.instance_fields import with_fields
 from services.topology.keys import InstanceKey
+from services.topology.scheduled_event import ScheduledEvent
 
 __all__ = ["Answers", "DiscoveryPolicy", "binlog_start_of", "instance_of", "with_log"]
 
@@ -40,6 +41,10 @@ class DiscoveryPolicy:
     needs."""
     has_credentials: bool = False
     """A query in the configuration returns replication credentials."""
+    watches_events: bool = False
+    """Read the scheduled events at every poll, and not only once a minute."""
+    watches_acknowledgements: bool = False
+    """Notice within seconds that commits wait for a semi-sync replica."""
 
     def ignores_user(self, user: str) -> bool:
         return bool(user) and any(re.search(pattern, user) for pattern in self.ignored_users)
@@ -67,7 +72,13 @@ def instance_of(
         uptime = _only_uptime(before.get(Topic.STATUS, []), answers[Topic.STATUS])
         if uptime is not None:  # the usual poll
             return with_fields(instance, {"uptime_seconds": uptime})
-    return _with_answers(instance, answers, set(Topic) if last is None else new, policy)
+    instance = _with_answers(instance, answers, set(Topic) if last is None else new, policy)
+    if Topic.EVENTS in new:
+        events = sorted(ScheduledEvent(row["db"], row["name"]) for row in answers[Topic.EVENTS])
+        instance = with_fields(instance, {"scheduled_events": tuple(events)})
+    if last is None and (now := answers[Topic.SETTINGS][0].get("server_time")):
+        instance = with_fields(instance, {"started_at": int(now) - instance.uptime_seconds})
+    return instance
 
 
 def _with_answers(
@@ -155,6 +166,7 @@ def _rights(version: str, answers: Answers, policy: DiscoveryPolicy) -> dict[str
     )
     return {
         "replication_credentials_available": policy.has_credentials or kept,
+        "sees_all_events": is_granted("EVENT", answers.get(Topic.GRANTS, [])),
         "lacking_privileges": "; ".join(filter(None, lacking)),
     }
 

@@ -34,6 +34,7 @@ def apply_variables(instance: Instance, row: Row) -> Instance:
             "read_only": flag(row["read_only"]),
             "super_read_only": flag(row.get("super_read_only", 0)),
             "binlog_format": text(row.get("binlog_format")),
+            "event_scheduler": row.get("event_scheduler") == "ON",
             "gtid_mode": text(row.get("gtid_mode")),
             "executed_gtid_set": in_one_line(row.get("gtid_executed")),
             "gtid_purged": in_one_line(row.get("gtid_purged")),

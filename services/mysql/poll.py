@@ -13,7 +13,7 @@ from services.mysql.errors import StatementError
 from services.mysql.instance_from_answers import DiscoveryPolicy, instance_of, with_log
 from services.mysql.instance_from_rows import apply_semi_sync, apply_settings, apply_variables
 from services.mysql.poll_queries import READER_COUNTS, PollQuery, Topic, poll_queries
-from services.mysql.semi_sync_heartbeat import heartbeat_query, shows_change
+from services.mysql.semi_sync_heartbeat import AcknowledgementWatch, heartbeat_query, shows_change
 from services.mysql.text_protocol import Result
 from services.mysql.worker_errors import WorkerErrors
 from services.topology.channel import GROUP_CHANNELS
@@ -65,6 +65,7 @@ class PolledServer:
         self._all_at = float("-inf")
         self._worker_errors = WorkerErrors()
         self._beat: list[Result] = []
+        self._acknowledgements = AcknowledgementWatch()
         self._readers: list[str] = []
         self._readers_moved = True
         """At this poll or the last: one that had just connected may not have read the log yet."""
@@ -105,7 +106,7 @@ class PolledServer:
             for each in self._queries
             if everything
             or not (
-                each.is_rare
+                (each.is_rare and not (each.topic is Topic.EVENTS and self._watches_events))
                 or (each.follows_readers and not with_readers)
                 or (self._refusals and each.topic in self._refusals)
             )
@@ -126,6 +127,16 @@ class PolledServer:
         instance = instance_of(self.connection.key, self._answers, self._policy, self._last)
         self._last = self._answers.copy(), instance
         return instance
+
+    @property
+    def _watches_events(self) -> bool:
+        """Where a failover has to know them: to move them, or to stop them on MariaDB."""
+        known = self._last[1] if self._last is not None else None
+        if known is None or known.read_only:
+            return bool(known and known.scheduled_events)
+        return self._policy.watches_events or (
+            known.is_mariadb and known.event_scheduler and known.sees_all_events
+        )
 
     async def _update(self, due: list[PollQuery], timeout: float) -> None:
         try:
@@ -173,9 +184,12 @@ class PolledServer:
             await self.connection.ping(timeout=timeout)
             return False
         self._beat = await self.connection.query_texts(
-            heartbeat_query(known), timeout=timeout, known=self._beat
+            heartbeat_query(known, counts_commits=self._policy.watches_acknowledgements),
+            timeout=timeout,
+            known=self._beat,
         )
-        return shows_change(known, [result.rows for result in self._beat])
+        results = [result.rows for result in self._beat]
+        return self._acknowledgements.have_just_stalled(results) or shows_change(known, results)
 
     async def _run(self, queries: Sequence[PollQuery], timeout: float) -> dict[Topic, list[Row]]:
         """All in one round trip."""

@@ -34,6 +34,9 @@ _STATUS = (
     r"SHOW GLOBAL STATUS WHERE Variable_name LIKE 'Rpl\_semi\_sync\_%' "
     f"OR Variable_name IN ('Uptime', '{REFUSED_CONNECTIONS}'{{}})"
 )
+_EVENTS = (
+    "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name FROM information_schema.EVENTS WHERE STATUS = 'ENABLED'"
+)
 _WITH_READERS = "".join(f", '{name}'" for name in READER_COUNTS)
 
 
@@ -54,6 +57,7 @@ class Topic(str, Enum):
     GRANTS = "grants"
     SOURCES = "sources"
     APPLIERS = "appliers"
+    EVENTS = "events"
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +112,7 @@ def poll_queries(dialect: Dialect, *, performance_schema: bool) -> tuple[PollQue
         PollQuery(Topic.GRANTS, SHOW_GRANTS, is_rare=True, is_quiet=True),  # refused without grant tables
         PollQuery(Topic.SOURCES, dialect.channel_details, is_rare=True, is_quiet=True),
         PollQuery(Topic.APPLIERS, dialect.gtid_assigning_channels, is_rare=True, is_quiet=True),
+        PollQuery(Topic.EVENTS, _EVENTS, is_rare=True, is_quiet=True),
     )
     return tuple(query for query in table if query.statement)
 

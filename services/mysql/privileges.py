@@ -103,6 +103,9 @@ _REFUSAL = re.compile(r"\(at least one of\) the (.+?) privilege\(s\)")
 _ON_DEMAND = (
     Privilege("BINLOG_ADMIN", "PURGE BINARY LOGS", _ALWAYS),
     Privilege("BINLOG ADMIN", "PURGE BINARY LOGS", _SPLIT),
+    Privilege("EVENT", "ALTER EVENT"),
+    Privilege("CLONE_ADMIN", "CLONE INSTANCE"),
+    Privilege("BACKUP_ADMIN", "be the donor of a clone"),
     Privilege("SUPER", "all changes, before MySQL 8.0 and MariaDB 10.5"),
 )
 
@@ -116,6 +119,10 @@ class Ability(Enum):
     REPLICA_VARIABLES = "SYSTEM_VARIABLES_ADMIN", "REPLICATION SLAVE ADMIN", "SUPER"
     KILL = "CONNECTION_ADMIN", "CONNECTION ADMIN", "SUPER"
     PURGE = "BINLOG_ADMIN", "BINLOG ADMIN", "SUPER"
+    SCHEDULER = "SYSTEM_VARIABLES_ADMIN", "SUPER", "SUPER"
+    EVENTS = "EVENT", "EVENT", "EVENT"
+    CLONE = "CLONE_ADMIN", "SUPER", "SUPER"
+    DONATE = "BACKUP_ADMIN", "SUPER", "SUPER"
     RELOAD = "RELOAD", "RELOAD", "RELOAD"
     PROCESS = "PROCESS", "PROCESS", "PROCESS"
 

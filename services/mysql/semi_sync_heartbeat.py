@@ -13,20 +13,48 @@ from services.topology.instance import Instance
 from services.topology.merging import has_lossless_settings
 from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES, SemiSyncNames
 
-__all__ = ["heartbeat_query", "shows_change"]
+__all__ = ["AcknowledgementWatch", "heartbeat_query", "shows_change"]
+
+_POLLED_BEATS = range(1, 12)
 
 
-def heartbeat_query(known: Instance) -> str:
+def heartbeat_query(known: Instance, *, counts_commits: bool = False) -> str:
     sql = "SELECT " + ", ".join(f"@@global.{name} AS {name}" for name in _settings(known))
-    if has_lossless_settings(known):  # SHOW STATUS costs the server more, and only rule 3 needs it
+    if counts_commits and has_lossless_settings(known):
+        names = (
+            f"'Rpl_semi_sync_{_names(known).source}_{end}'" for end in ("clients", "wait_sessions", "yes_tx")
+        )
+        sql += f"; SHOW GLOBAL STATUS WHERE Variable_name IN ({', '.join(names)})"
+    elif has_lossless_settings(known):  # SHOW STATUS costs the server more, and only rule 3 needs it
         sql += f"; SHOW GLOBAL STATUS LIKE '{_names(known).source_clients}'"
     return sql
 
 
 def shows_change(known: Instance, results: Sequence[Sequence[Row]]) -> bool:
-    (settings,), *status = results
-    clients = [int(row["Value"]) for rows in status for row in rows]
-    return settings != _settings(known) or any(count != known.semi_sync_master_clients for count in clients)
+    clients = _counter(results, "clients")
+    return results[0][0] != _settings(known) or clients not in (None, known.semi_sync_master_clients)
+
+
+class AcknowledgementWatch:
+    """Asks for polls during the first heartbeats in which commits wait and none is acknowledged."""
+
+    def __init__(self) -> None:
+        self._acknowledged: int | None = None
+        self._beats = 0
+
+    def have_just_stalled(self, results: Sequence[Sequence[Row]]) -> bool:
+        before, self._acknowledged = self._acknowledged, _counter(results, "yes_tx")
+        self._beats = (
+            self._beats + 1 if _counter(results, "wait_sessions") and self._acknowledged == before else 0
+        )
+        return self._beats in _POLLED_BEATS
+
+
+def _counter(results: Sequence[Sequence[Row]], suffix: str) -> int | None:
+    return next(
+        (int(row["Value"]) for rows in results[1:] for row in rows if row["Variable_name"].endswith(suffix)),
+        None,
+    )
 
 
 def _settings(known: Instance) -> dict[str, str]:

@@ -29,6 +29,7 @@ from services.mysql.poll import PartialPollError, PolledServer
 from services.mysql.server_identity import OwnName
 from services.mysql.server_socket import speaks_http
 from services.mysql.watch_policy import DEAD_AT_ONCE, WatchPolicy
+from services.topology.commit_wait import lacks_acknowledgement
 from services.topology.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.topology.keys import InstanceKey
 
@@ -377,7 +378,10 @@ class Watcher:
                 if self._reported is not None and takes_writes(self._reported) and self._server is not None:
                     await self._commits.look(beside, self._server.dialect, timeout=self._policy.heartbeat)
                 await beside.close()
-                is_stuck = self._commits.is_stuck_for(self._policy.stuck_after)
+                is_stuck = self._commits.is_stuck_for(self._policy.stuck_after) or (
+                    self._policy.discovery.watches_acknowledgements
+                    and lacks_acknowledgement(self._commits.found)
+                )
                 patience = _STUCK_REPORT_SECONDS if is_stuck else self._policy.late_after
                 if time.monotonic() - reported_at > patience:
                     reported_at = time.monotonic()

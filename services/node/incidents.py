@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
+from services.planning.durability import DURABILITY_OPERATIONS, Transition
 from services.planning.request import TAKEOVERS
 from services.publish.webhook_messages import Incident, Stage
 from services.publish.webhooks import WebhookPolicy, Webhooks
@@ -67,7 +68,7 @@ def _ids_of(incident: Incident) -> tuple[str, ...]:
     """Of this one, and of others that make it superfluous. The store may get a failure again while it is
     recovered, or first as one that calls for no recovery.
     """
-    if incident.stage is not Stage.DETECTED:
+    if incident.stage is not Stage.DETECTED or incident.recovery:
         return (incident.id,)
     same = f"{incident.key} {incident.failure}"
     actionable, other = f"{same} actionable", f"{same} other"
@@ -80,10 +81,23 @@ def incidents_of(recent: RecentFailures, node: str) -> Iterator[Incident]:
         incident = _incident(found.entry, f"detection-{found.id}", Stage.DETECTED, found.at, node)
         yield replace(incident, actionable=found.is_actionable)
     for recovery in recent.ended:
+        if recovery.type in DURABILITY_OPERATIONS:
+            yield from [_of_protection(recovery, node)] if recovery.is_successful else ()
+            continue
         stage = Stage.RECOVERED if recovery.is_successful else Stage.NOT_RECOVERED
         yield _of_recovery(recovery, stage, recovery.recovery_end_timestamp, node)
     for recovery in recent.acknowledged:
         yield _of_recovery(recovery, Stage.ACKNOWLEDGED, recovery.acknowledged_at, node)
+
+
+def _of_protection(operation: Recovery, node: str) -> Incident:
+    """An acknowledgement is what closes an alert, so restored protection is reported as one."""
+    if operation.type == Transition.SUSPEND:
+        incident = _of_recovery(operation, Stage.DETECTED, operation.recovery_end_timestamp, node)
+    else:
+        incident = _of_recovery(operation, Stage.ACKNOWLEDGED, operation.recovery_end_timestamp, node)
+        incident = replace(incident, by="orchestray", comment="a replica has caught up")
+    return replace(incident, failure="UnprotectedMaster")
 
 
 def _of_recovery(recovery: Recovery, stage: Stage, at: str, node: str) -> Incident:

@@ -19,6 +19,7 @@ from services.lifecycle.hooks import TAKE_MASTER
 from services.lifecycle.runner import ChangeRunner
 from services.operations.progress import request_entry
 from services.operations.takeover_hooks import context_of, result_of
+from services.planning.durability import DURABILITY_OPERATIONS
 from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.rejoin import REJOIN
 from services.planning.request import FORCED_TAKEOVERS, TAKEOVERS, OperationRequest, plan_operation
@@ -33,7 +34,14 @@ from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import OPERATION, AnalysisEntry, AuditEntry, JournalEntry, Recovery
 
-__all__ = ["AlreadyDoneError", "OperationChange", "ViewOf", "resume_operation"]
+__all__ = [
+    "AlreadyDoneError",
+    "OperationChange",
+    "ViewOf",
+    "conclusion_of",
+    "recall_channels",
+    "resume_operation",
+]
 
 ViewOf = Callable[[tuple[InstanceKey, ...]], Awaitable[ClusterView]]
 """Gives the cluster of the server that a request is about, once that one, its replicas, and these others were
@@ -162,7 +170,8 @@ class OperationChange(Change):
         await self._replan()
 
     async def execute(self, run: ChangeRun) -> Conclusion:
-        await _recall_channels(self._runner.store, run)
+        if self.plan.name == REJOIN:
+            await recall_channels(self._runner.store, run, self.view.cluster.id)
         if self.plan.switch is not None:  # other operations fail early, or can be rolled back at any step
             try:
                 await self.check(run.env, dry_run=False)
@@ -172,10 +181,10 @@ class OperationChange(Change):
             await run.journal.note(note)
         outcome = await OperationRun(run.env, run.lock.stop_reason).run(self.plan, self._servers)
         self.failures = (*self.plan.left_out, *outcome.failures)
-        return _conclusion(self._runner.store, run, self.plan, outcome)
+        return conclusion_of(self._runner.store, run, self.plan, outcome)
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
-        return _conclusion(self._runner.store, run, self.plan, OperationOutcome(error=why))
+        return conclusion_of(self._runner.store, run, self.plan, OperationOutcome(error=why))
 
     async def _replan(self) -> None:
         polled = tuple(self._relevant_to(self.plan))
@@ -184,24 +193,23 @@ class OperationChange(Change):
 
 
 async def resume_operation(store: Store, run: ChangeRun, entries: Sequence[JournalEntry]) -> Conclusion:
-    await _recall_channels(store, run)
+    if run.recovery.type == REJOIN:
+        await recall_channels(store, run, run.recovery.analysis_entry.cluster_id)
     resumed = OperationRun(run.env)
     outcome = await resumed.resume(entries)
     plan = resumed.plan or OperationPlan(name=run.recovery.type, subject=run.subject, steps=())
-    return _conclusion(store, run, plan, outcome)
+    return conclusion_of(store, run, plan, outcome)
 
 
-async def _recall_channels(store: Store, run: ChangeRun) -> None:
+async def recall_channels(store: Store, run: ChangeRun, cluster_id: str) -> None:
     """For a rejoin: the successor's former channel is in the journal of its promotion."""
-    if run.recovery.type != REJOIN:
-        return
     for deposed in await store.clusters.deposed_masters():
-        if deposed.cluster_id == run.recovery.analysis_entry.cluster_id:
+        if deposed.cluster_id == cluster_id:
             run.env.channels.update(channels_in(await store.journal.entries(deposed.recovery_uid)))
     run.env.channels.pop(run.subject, None)
 
 
-def _conclusion(store: Store, run: ChangeRun, plan: OperationPlan, outcome: OperationOutcome) -> Conclusion:
+def conclusion_of(store: Store, run: ChangeRun, plan: OperationPlan, outcome: OperationOutcome) -> Conclusion:
     """It blocks no recovery: a new master that fails has to be replaced, however young it is."""
     errors: tuple[str, ...]
     if outcome.error:
@@ -243,6 +251,9 @@ def _summary_of(plan: OperationPlan, outcome: OperationOutcome, took: float) -> 
         message = f"{plan.name} of {plan.subject} was not done: {outcome.error}"
     elif outcome.successor != NO_KEY:
         message = f"{outcome.successor} took the place of {plan.subject} in {took:.3f} s"
+    elif plan.name in DURABILITY_OPERATIONS:
+        main = next((one for one in plan.steps if one.instance != plan.subject), plan.steps[-1])
+        message = f"{plan.name} of {main.instance} done in {took:.3f} s: {main.what}"
     else:
         message = f"{plan.name} of {plan.subject} done in {took:.3f} s"
     return f"{message}; {failures}" if failures else message

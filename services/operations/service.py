@@ -14,7 +14,7 @@ from services.lifecycle.runner import ActiveChange
 from services.mysql.session import Mandate
 from services.operations.forced_failover import is_failover, rehearsed, replace_dead_master
 from services.operations.operation_change import AlreadyDoneError, OperationChange, ViewOf, resume_operation
-from services.planning.operation import PLAN_CHANGED, OperationResult
+from services.planning.operation import PLAN_CHANGED, OperationPlan, OperationResult
 from services.planning.request import OPERATION_NAMES, OperationRequest
 from services.policies.recovery import promotion_policy
 from services.recovery.coordinator import Coordinator
@@ -61,6 +61,20 @@ class OperationService:
                     plan=change.plan, recovery=recovery, failures=change.failures, instances=instances
                 )
         return OperationResult(plan=change.plan, failures=change.failures)
+
+    async def run_planned(
+        self,
+        request: OperationRequest,
+        draft: OperationPlan,
+        view: ClusterView,
+        view_of: ViewOf,
+        mandate: Mandate,
+    ) -> None:
+        """For automatic operations, which do not wait for the cluster. Raises ChangeRefusedError."""
+        change = OperationChange(self._runner, request, view, view_of)
+        change.plan = draft
+        with suppress(AlreadyDoneError):
+            await self._runner.start(change, mandate).result()
 
     async def _start(self, change: OperationChange, mandate: Mandate) -> ActiveChange:
         deadline = time.monotonic() + _LOCK_SECONDS

@@ -44,10 +44,12 @@ class Clients:
     """How many of those may be unknown servers, rather than stale connections of known ones."""
     connected: frozenset[InstanceKey]
     """The replicas that may have had a dump thread."""
+    recorded: tuple[InstanceKey, ...] = ()
+    """Those on which a durability policy may have enabled semi-sync."""
 
     def may_include(self, unreachable: Instance) -> bool:
         """Semi-sync may have been enabled on a replica since it was last seen."""
-        if acknowledges(unreachable) or not unreachable.seen_at:
+        if acknowledges(unreachable) or not unreachable.seen_at or unreachable.key in self.recorded:
             return True
         return bool(self.surplus) and unreachable.key in self.connected
 
@@ -58,13 +60,13 @@ def clients_of(master: Instance, replicas: Sequence[Instance]) -> Clients:
         surplus = max(0, count - sum(map(acknowledges, replicas)))
         present = [one for one in replicas if _is_up(one) and one.semi_sync_replica_status]
         connected = present if count <= len(present) else replicas
-        return Clients(surplus, surplus, frozenset(one.key for one in connected))
+        return Clients(surplus, surplus, frozenset(one.key for one in connected), master.durability.replicas)
     connected = [one for one in replicas if one.server_id in listed]
     known = {one.server_id for one in replicas}
     moved = {one.server_id for one in master.departures if one.cause is DepartureCause.RECONFIGURED}
     surplus = max(0, count - sum(map(acknowledges, connected)) - len((moved & listed) - known))
     unknown = min(surplus, len(listed - known - moved))
-    return Clients(surplus, unknown, frozenset(one.key for one in connected))
+    return Clients(surplus, unknown, frozenset(one.key for one in connected), master.durability.replicas)
 
 
 def still_connected(master: Instance, replicas: Sequence[Instance]) -> list[Instance]:
@@ -83,7 +85,8 @@ def includes(held: TransactionSet, position: Position) -> bool:
 def after_promotion(as_replica: Instance, failed: Instance) -> Instance:
     """Until its replicas have caught up, a new master may have the only copy of its predecessor's commits."""
     master, none = as_promoted(as_replica, failed), none_of(failed, [as_replica])
-    if isinstance(none, LogPrefix) or not has_lossless_settings(failed) or not acknowledges(as_replica):
+    was_lossless = has_lossless_settings(failed) or failed.durability.is_protected
+    if isinstance(none, LogPrefix) or not was_lossless or not acknowledges(as_replica):
         return master
     bound = Position(_written_by(failed, holdings_of(failed, as_replica, none).all))
     own = Departure(key=master.key, cause=DepartureCause.PROMOTED, since=master.seen_at, bound=bound)
@@ -116,14 +119,16 @@ def _departure(
     new = Departure(key=after.key, server_id=after.server_id, since=now)
     if not _is_up(after):
         return None if after.last_check_outcome.is_answer else absence or new
-    if before.master_key != master.key or not acknowledges(before):
+    if before.master_key != master.key or not (
+        acknowledges(before) or before.key in master.durability.replicas
+    ):
         return None
     if after.master_key == master.key and _lost_relay_log(master, before, after):
         # If it has reconnected, the master was polled for that, so after all that the replica has lost.
         if absence is not None and (absence.bound.is_known or after.master_server_id):
             new = replace(new, since=absence.since, bound=absence.bound)
         return replace(new, cause=DepartureCause.RELAY_LOG_LOST)
-    if after.master_key != master.key or not acknowledges(after):
+    if after.master_key != master.key or (acknowledges(before) and not acknowledges(after)):
         return _reconfigured(new, master, before, after)
     return None
 

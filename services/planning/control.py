@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
-from itertools import count
+from dataclasses import dataclass
 
 from services.planning import control_gtid, control_logs, control_replication
 from services.planning.control_subject import Subject, step
 from services.planning.operation import OperationPlan, OperationRefusal
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step, StepKind, in_sequence
 from services.topology.instance import Instance
 
 __all__ = ["CONTROLS", "Control", "plan_control"]
@@ -38,10 +37,7 @@ def plan_control(name: str, subject: Subject) -> OperationPlan | OperationRefusa
     reason = "" if unblocks else _why_no_answer(instance) or control.why_not(subject)
     if reason:
         return OperationRefusal(f"{instance.key}: {reason}")
-    steps = tuple(
-        replace(one, number=number, stage=number)
-        for one, number in zip(control.steps(subject), count(1), strict=False)
-    )
+    steps = in_sequence(control.steps(subject))
     checks = (f"{instance.key} answers", *control.checks)
     notes = control.notes(subject)
     return OperationPlan(name=name, subject=instance.key, steps=steps, checks=checks, notes=notes)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from services.planning.compatibility import ReplicationPolicy
+from services.topology.durability import UNMANAGED, DurabilityPolicy
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
 
@@ -55,6 +56,7 @@ class PromotionPolicy:
     is_takeover: bool = False
     """The master is up, so the candidate must be healthy now."""
     takeover_lag_seconds: int = 20
+    durability: DurabilityPolicy = UNMANAGED
 
     @property
     def replication(self) -> ReplicationPolicy:

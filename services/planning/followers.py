@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from services.planning.acknowledger_choice import full_count, lossless, suitable, with_count
 from services.planning.candidates import Candidate, Stall
 from services.planning.compatibility import GtidGap, is_older, keeps_relay_log, why_not_follow, why_purged
 from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen, acknowledges
 from services.planning.plan import SemiSync
 from services.planning.ranking import Option
+from services.topology.durability import is_remote
+from services.topology.durability_record import NO_RECORD, DurabilityRecord, Protection
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.lossless import lossless_settings
@@ -26,10 +29,13 @@ class Followers:
     """Reachable replicas that keep their source and their relay log."""
     lost: dict[InstanceKey, str]
     """All that will not get the new master's writes, even if they are re-pointed."""
-    acknowledging: tuple[Instance, ...]
-    substitutes: tuple[Instance, ...]
-    semi_sync: SemiSync | None
+    acknowledging: tuple[Instance, ...] = ()
+    substitutes: tuple[Instance, ...] = ()
+    semi_sync: SemiSync | None = None
     """For the new master."""
+    record: DurabilityRecord = NO_RECORD
+    dismissed: tuple[Instance, ...] = ()
+    """Replicas on which the durability policy disables semi-sync."""
 
 
 def followers_of(
@@ -55,30 +61,72 @@ def followers_of(
             why = _why_broken(one, chosen, failed, policy)
         if why:
             lost[one.key] = why
-    semi_sync, able, acknowledging = None, list[Instance](), list[Instance]()
+    followers = Followers(
+        repointed=tuple(repointed), left=tuple(left), lost=with_their_replicas(lost, frozen.below)
+    )
+    own = [one for one in frozen.below if one.master_key == chosen.key]
+    was_protected = has_lossless_settings(failed) or failed.durability.protection in (
+        Protection.PROTECTED,
+        Protection.SUSPENDED,
+    )
+    if policy.apply_promotion and policy.durability.is_managed and was_protected:
+        return _by_policy(followers, failed, chosen.instance, own, policy)
     if policy.apply_promotion and failed.semi_sync_master_enabled:
-        wait_count = max(1, failed.semi_sync_master_wait_count)
-        own = [one for one in frozen.below if one.master_key == chosen.key and _is_receiving(one)]
-        able = _able_to_acknowledge([*(one.instance for one in repointed), *own])
-        acknowledging = able[: max(sum(map(acknowledges, able)), wait_count)]
-        # Waiting for replicas that do not exist protects nothing, unless the wait is the guarantee.
-        waits = len(acknowledging) >= wait_count or (has_lossless_settings(failed) and not policy.forced)
-        semi_sync = SemiSync(
-            wait_point=failed.semi_sync_master_wait_point or "AFTER_SYNC",
-            wait_count=wait_count,
-            timeout_ms=failed.semi_sync_master_timeout_ms,
-            wait_no_replica=failed.semi_sync_master_wait_no_replica and waits,
-        )
-        if not waits and chosen.instance.semi_sync_master_clients > sum(map(acknowledges, own)):
-            # It still counts the connection of a dead server, and would wait for that one.
-            semi_sync = replace(semi_sync, timeout_ms=0)
-    return Followers(
-        repointed=tuple(repointed),
-        left=tuple(left),
-        lost=with_their_replicas(lost, frozen.below),
+        return _as_before(followers, failed, chosen.instance, list(filter(_is_receiving, own)), policy)
+    return followers
+
+
+def _as_before(
+    followers: Followers, failed: Instance, chosen: Instance, own: Sequence[Instance], policy: PromotionPolicy
+) -> Followers:
+    """With the semi-sync settings of the failed master."""
+    wait_count = max(1, failed.semi_sync_master_wait_count)
+    able = _able_to_acknowledge([*(one.instance for one in followers.repointed), *own])
+    count = max(sum(map(acknowledges, able)), wait_count)
+    # Waiting for replicas that do not exist protects nothing, unless the wait is the guarantee.
+    waits = len(able) >= wait_count or (has_lossless_settings(failed) and not policy.forced)
+    semi_sync = SemiSync(
+        wait_point=failed.semi_sync_master_wait_point or "AFTER_SYNC",
+        wait_count=wait_count,
+        timeout_ms=failed.semi_sync_master_timeout_ms,
+        wait_no_replica=failed.semi_sync_master_wait_no_replica and waits,
+    )
+    if not waits and chosen.semi_sync_master_clients > sum(map(acknowledges, own)):
+        # It still counts the connection of a dead server, and would wait for that one.
+        semi_sync = replace(semi_sync, timeout_ms=0)
+    return replace(
+        followers, acknowledging=tuple(able[:count]), substitutes=tuple(able[count:]), semi_sync=semi_sync
+    )
+
+
+def _by_policy(
+    followers: Followers, failed: Instance, chosen: Instance, own: Sequence[Instance], policy: PromotionPolicy
+) -> Followers:
+    """With the replicas that the durability policy chooses for the new master, and its record."""
+    durability, full = policy.durability, full_count(failed)
+    repointed = [one.instance for one in followers.repointed]
+    healthy = [one for one in (*repointed, *filter(_is_receiving, own)) if one.key not in followers.lost]
+    able = suitable(
+        replace(chosen, durability=NO_RECORD if policy.forced else failed.durability), healthy, durability
+    )
+    acknowledging = able[:full] if durability.is_exact else able
+    is_alone = not able and (durability.may_continue or policy.forced)
+    record = DurabilityRecord(
+        protection=Protection.SUSPENDED if is_alone else Protection.PROTECTED,
+        # Disabling semi-sync can fail, so a dismissed replica stays recorded until it has been polled.
+        replicas=tuple(sorted({one.key for one in (*able, *filter(acknowledges, (*repointed, *own)))})),
+        is_cross_zone=durability.is_cross_zone
+        and (all(is_remote(one, chosen) for one in able) if able else failed.durability.is_cross_zone),
+        started_at=chosen.started_at,
+    )
+    count, kept = max(1, min(full, len(able))), {one.key for one in acknowledging}
+    return replace(
+        followers,
         acknowledging=tuple(acknowledging),
         substitutes=tuple(able[len(acknowledging) :]),
-        semi_sync=semi_sync,
+        semi_sync=None if is_alone else lossless(failed, count),
+        record=with_count(record, count, full),
+        dismissed=tuple(one for one in repointed if acknowledges(one) and one.key not in kept),
     )
 
 

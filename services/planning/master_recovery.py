@@ -34,6 +34,7 @@ from services.planning.refusals import (
     refusal_of_any,
     way_to_a_candidate,
 )
+from services.topology.durability_record import NO_RECORD
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import NO_KEY
 from services.topology.log_prefix import LogPrefix
@@ -103,6 +104,8 @@ def plan_promotion(frozen: Frozen, policy: PromotionPolicy, *, first_step: int =
     refusal = refusal_of_any(frozen)
     if refusal is not None:
         return refusal
+    if not policy.durability.is_managed and frozen.failed.durability != NO_RECORD:
+        frozen = replace(frozen, failed=replace(frozen.failed, durability=NO_RECORD))
     candidates = assess(frozen.failed, frozen.reachable, policy, frozen.unreachable)
     options = rank(frozen.failed, candidates, policy)
     eligible = [option for option in options if not option.bans]

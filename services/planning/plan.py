@@ -12,6 +12,7 @@ from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
 
 __all__ = [
+    "COMMITS_WAIT",
     "DISCARD_SURPLUS",
     "EVEN_IF_STALLED",
     "FOLLOWING",
@@ -27,6 +28,7 @@ __all__ = [
     "Step",
     "StepKind",
     "StepList",
+    "in_sequence",
     "stages_of",
     "turning_point",
 ]
@@ -79,6 +81,18 @@ class StepKind(str, Enum):
     FLUSH_LOGS = "flush-logs"
     PURGE_LOGS = "purge-logs"
     KILL_QUERY = "kill-query"
+    STOP_SCHEDULER = "stop-scheduler"
+    START_SCHEDULER = "start-scheduler"
+    ENABLE_EVENTS = "enable-events"
+    CHECK_NO_EXTRA = "check-no-extra"
+    # of rebuilds
+    CHECK_REBUILD = "check-rebuild"
+    COPY_DATA = "copy-data"
+    AWAIT_RESTART = "await-restart"
+    # of durability policies
+    RECORD_DURABILITY = "record-durability"
+    AWAIT_REPLICAS = "await-replicas"
+    CONFIRM_BLOCKED = "confirm-blocked"
     # of rollbacks: each restores one aspect of the state that was journalled before the change
     RESTORE_WRITES = "restore-writes"
     RESTORE_SEMI_SYNC_SOURCE = "restore-semi-sync-source"
@@ -93,12 +107,14 @@ EVEN_IF_STALLED = "even-if-stalled"
 """Argument of STOP_RECEIVER: also on MariaDB with a stopped SQL thread, where that cannot be undone."""
 DISCARD_SURPLUS = "discard-surplus"
 """Argument of REPOINT by GTID: its relay log ends with transactions that were never acknowledged."""
+COMMITS_WAIT = "commits-wait"
+"""Argument of CONFIRM_BLOCKED: waiting commits are the only evidence, so they must still wait."""
 
 MOVING = frozenset({StepKind.MOVE, StepKind.MOVE_BELOW, StepKind.MOVE_UP})
 """Steps that give a working replica another source."""
 FOLLOWING = frozenset({StepKind.FOLLOW, StepKind.REJOIN})
 """Steps that create a replication channel."""
-NOT_REPEATED = frozenset({StepKind.KILL_QUERY})
+NOT_REPEATED = frozenset({StepKind.KILL_QUERY, StepKind.COPY_DATA})
 """Steps that are left out after an interruption: they would affect something else by then."""
 
 
@@ -180,6 +196,11 @@ class StepList:
         """An empty stage gets no number."""
         stage = next(self.stages) if steps else 0
         self.made += [replace(step, number=next(self._numbers), stage=stage) for step in steps]
+
+
+def in_sequence(steps: Iterable[Step], first: int = 1) -> tuple[Step, ...]:
+    """Each in a stage of its own."""
+    return tuple(replace(step, number=number, stage=number) for number, step in enumerate(steps, first))
 
 
 def stages_of(steps: Iterable[Step]) -> list[list[Step]]:

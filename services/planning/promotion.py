@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 
+from services.planning.acknowledger_choice import recording
 from services.planning.candidates import Candidate, Stall
 from services.planning.eligibility import PromotionPolicy
 from services.planning.followers import Followers, followers_of, is_guaranteed
@@ -11,6 +13,8 @@ from services.planning.frozen import Frozen, acknowledges, was_never_seen
 from services.planning.hanging_writes import hanging_writes
 from services.planning.plan import DISCARD_SURPLUS, START_APPLIER, Plan, Ranked, SemiSync, StepKind, StepList
 from services.planning.ranking import Option
+from services.planning.scheduled_events import events_warning, moving_events
+from services.topology.durability_record import NO_RECORD, Protection
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES
@@ -31,6 +35,8 @@ def promotion_of(
     key, failed = chosen.key, frozen.failed.key
     followers = followers_of(frozen, candidates, option, policy)
     _catch_up(steps, option, failed)
+    if followers.record != NO_RECORD:
+        steps.add_stage([replace(recording(chosen.instance, followers.record), source=failed)])
     stage = next(steps.stages)
     dialled: dict[str, object] = {"gtid_set": str(option.has), "undo": "open it again"}
     if chosen.by_position:
@@ -45,6 +51,8 @@ def promotion_of(
         steps.add(next(steps.stages), StepKind.VERIFY, key, what, place=place)
     _repoint(steps, _turn(steps, key, failed, policy), option, followers, place)
     _finish(steps, key, failed, policy)
+    if policy.apply_promotion:
+        steps.add_stage(moving_events(frozen.failed, chosen.instance, policy.durability))
     warning = hanging_writes(key, followers.semi_sync, len(followers.acknowledging))
     return Plan(
         cluster_id=frozen.cluster_id,
@@ -127,6 +135,9 @@ def _enable_semi_sync(
     steps: StepList, stage: int, key: InstanceKey, followers: Followers, *, required: bool
 ) -> None:
     semi_sync = followers.semi_sync
+    for one in followers.dismissed:
+        what = f"disable semi-sync: under DurabilityPolicy it does not acknowledge for {key}"
+        steps.add(stage, StepKind.SEMI_SYNC_REPLICA, one.key, what, argument="0", required=False)
     if semi_sync is None:
         return
     what = (
@@ -189,7 +200,12 @@ def _notes(failed: Instance, option: Option, followers: Followers, policy: Promo
     for one in followers.repointed:
         if one.stall in (Stall.STOPPED, Stall.TRAPPED):
             yield f"the SQL thread of {one.key} was stopped and stays stopped"
-    if restore := _relaxed_settings(failed, chosen.instance, semi_sync):
+    yield events_warning(failed, policy.durability)
+    if followers.record.protection is Protection.SUSPENDED:
+        yield (
+            f"{chosen.key} commits without semi-sync: automatic failover is off until a replica has caught up"
+        )
+    if followers.record == NO_RECORD and (restore := _relaxed_settings(failed, chosen.instance, semi_sync)):
         yield (
             f"too few replicas are left to acknowledge, so {chosen.key} commits without them; once they "
             f"are back, run SET GLOBAL {restore} there"
@@ -199,7 +215,7 @@ def _notes(failed: Instance, option: Option, followers: Followers, policy: Promo
             f"{failed.key} ran semi-sync, and it is not switched on on {chosen.key}: "
             "ApplyMySQLPromotionAfterMasterFailover is false"
         )
-    if was_never_seen(failed) and acknowledges(chosen.instance):
+    if was_never_seen(failed) and semi_sync is None and acknowledges(chosen.instance):
         yield (
             f"{failed.key} was already down at the first poll, so its semi-sync settings are unknown: "
             f"semi-sync is not enabled on {chosen.key}"

@@ -13,6 +13,7 @@ from services.planning.holdings import executed_by
 from services.planning.plan import Cause, Refusal, RefusalCode
 from services.planning.ranking import Option, rank
 from services.topology.departure import DepartureCause
+from services.topology.durability import is_unprotected
 from services.topology.gtid import GtidSet
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import InstanceKey
@@ -83,10 +84,12 @@ def abandons_too_much(frozen: Frozen, candidates: Sequence[Candidate], option: O
 
 def may_still_acknowledge(frozen: Frozen, candidates: Sequence[Candidate], option: Option) -> Cause | None:
     """Rule 3: with wait count k, fewer than k replicas may have acknowledged what the candidate lacks."""
-    if was_never_seen(frozen.failed):
-        return _unknown_to_acknowledge(frozen)
-    if not has_lossless_settings(frozen.failed):
-        return None
+    record, is_seen = frozen.failed.durability, not was_never_seen(frozen.failed)
+    if is_unprotected(frozen.failed) and (is_seen or not record.is_protected):
+        text = f"{frozen.failed.key} was unprotected, and may have confirmed commits that no replica has"
+        return Cause(RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, text)
+    if not has_lossless_settings(frozen.failed) and not record.is_protected:
+        return None if is_seen else _unknown_to_acknowledge(frozen)
     failed = _with_latest_departures(frozen)
     clients = clients_of(failed, (*frozen.reachable, *frozen.unreachable))
     uncovered = [one for one in failed.departures if not includes(option.has, one.bound)]
@@ -98,9 +101,11 @@ def may_still_acknowledge(frozen: Frozen, candidates: Sequence[Candidate], optio
     doubts |= {
         one.key: _cannot_hand_over(one, option)
         for one in candidates
-        if acknowledges(one.instance) and one.holds & option.abandoned
+        if (acknowledges(one.instance) or one.key in record.replicas) and one.holds & option.abandoned
     }
     wait_count = max(1, failed.semi_sync_master_wait_count)
+    if record.is_protected:
+        wait_count = min(wait_count, record.wait_count)
     if len({*unstopped, *doubts}) + clients.unknown < wait_count:
         return None
     reasons = list(doubts.values())

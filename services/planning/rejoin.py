@@ -1,61 +1,147 @@
-"""Whether a deposed master becomes a replica of its successor, and how.
-
-One that has transactions of its own never does.
-"""
+"""Plans the return of a deposed master, or of a replica that missed a failover, if it has nothing extra."""
 
 from __future__ import annotations
 
-from dataclasses import replace
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
 
 from services.planning.compatibility import uses_gtid, why_not_follow
+from services.planning.control_replication import threads_to_keep
 from services.planning.control_subject import step
+from services.planning.holdings import numbered_by_others
 from services.planning.move_checks import RefusedError, Servers
 from services.planning.operation import OperationPlan, OperationRefusal
-from services.planning.plan import StepKind
+from services.planning.plan import Step, StepKind, in_sequence
+from services.planning.scheduled_events import stopping_events
+from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
+from services.topology.cluster import Cluster
 from services.topology.gtid import GtidSyntaxError
 from services.topology.gtid_text import parse_gtids
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
-from services.topology.rejoining import forgotten, own_transactions, way_back, why_not_comparable
+from services.topology.rejoining import (
+    forgotten,
+    own_transactions,
+    rebuild_advice,
+    way_back,
+    why_not_comparable,
+)
+from services.topology.transactions import TransactionSet
 
-__all__ = ["REJOIN", "plan_rejoin"]
+__all__ = [
+    "REJOIN",
+    "RejoinRules",
+    "extra_transactions",
+    "joining_steps",
+    "plan_rejoin",
+    "plan_return",
+    "stranded_replicas",
+]
 
 REJOIN = "rejoin"
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RejoinRules:
+    queries_account: bool
+    """There is a ``ReplicationCredentialsQuery``."""
+    is_managed: bool = False
+    """The durability policy enables semi-sync, once the server has caught up."""
+
+
+def stranded_replicas(cluster: Cluster, instances: Iterable[Instance]) -> list[Instance]:
+    """Reachable ones that a failover lost, and that do not follow a current master."""
+    return [
+        one
+        for one in instances
+        if one.downtime_reason == LOST_IN_RECOVERY
+        and one.is_last_check_valid
+        and one.is_replica
+        and (cluster.is_fragment or one.master_key != cluster.master_key)
+    ]
+
+
+def extra_transactions(server: Instance, master: Instance) -> TransactionSet:
+    """A running replica may have been polled after the master, so the master's own do not count there."""
+    extra = own_transactions(server, master)
+    is_following = server.replication_running and server.cluster_name == master.cluster_name
+    return numbered_by_others(extra, master, ()) if is_following else extra
+
+
 def plan_rejoin(
-    deposed: InstanceKey, successor: InstanceKey, servers: Servers, *, queries_account: bool, had: str = ""
+    deposed: InstanceKey, successor: InstanceKey, servers: Servers, rules: RejoinRules, had: str = ""
 ) -> OperationPlan | OperationRefusal:
-    """``queries_account``: there is a ``ReplicationCredentialsQuery``. ``had``: what it had as a master."""
+    """``had``: what it had as a master."""
     try:
         old, new = servers.server(deposed), servers.server(successor)
-        model = _model(old, new, servers, queries_account=queries_account)
+        *prepare, join = joining_steps(old, new, servers, rules)
+        if old.is_replica and old.receiver_state is not ThreadState.STOPPED:
+            return OperationRefusal(f"{old.key} replicates from {old.master_key}")
         _check(old, new, servers, had)
     except (RefusedError, GtidSyntaxError) as error:
         return OperationRefusal(str(error))
-    steps = [step(old, StepKind.CLOSE, "take no writes, not of privileged accounts either", argument="all")]
-    if old.semi_sync_master_enabled:
-        steps.append(step(old, StepKind.SEMI_SYNC_SOURCE_OFF, "wait for no acknowledgements any more"))
-    steps.append(
-        step(
-            old,
-            StepKind.REJOIN,
-            f"replicate from {new.key}, if that has all its transactions, as {model.key} does"
-            if model != new
-            else f"replicate from {new.key}, if that has all its transactions",
-            source=new.key,
-            source_name=new.unresolved_hostname,
-            semi_sync_replica=old.semi_sync_available and _acknowledges(model, new),
-            argument=str(model.key),
-            gtid_set=had,
-            undo=f"forget {new.key} as its source",
-        )
-    )
     return OperationPlan(
-        name=REJOIN,
-        subject=old.key,
-        steps=tuple(replace(one, number=number, stage=number) for number, one in enumerate(steps, 1)),
+        name=REJOIN, subject=old.key, steps=in_sequence((*prepare, replace(join, gtid_set=had)))
     )
+
+
+def plan_return(
+    lost: InstanceKey, master: InstanceKey, servers: Servers, rules: RejoinRules
+) -> OperationPlan | OperationRefusal:
+    """Its IO thread is stopped before the comparison: it may be fetching from the deposed master."""
+    try:
+        replica, new = servers.server(lost), servers.server(master)
+        if not uses_gtid(replica):
+            return OperationRefusal(f"{lost} does not replicate by GTID: rebuild it")
+        _check(replica, new, servers, "")
+    except (RefusedError, GtidSyntaxError) as error:
+        return OperationRefusal(str(error))
+    threads = threads_to_keep(replica)
+    steps = (
+        step(replica, StepKind.STOP_RECEIVER, "stop its IO thread", undo="start it again"),
+        step(
+            replica, StepKind.CHECK_NO_EXTRA, f"check that {master} has all its transactions", source=master
+        ),
+        *_without_semi_sync(replica, rules),
+        step(
+            replica,
+            StepKind.REPOINT,
+            f"replicate from {master}",
+            source=master,
+            source_name=new.unresolved_hostname,
+            threads=threads if threads == "receiver" else "",
+        ),
+    )
+    return OperationPlan(name=REJOIN, subject=lost, steps=in_sequence(steps))
+
+
+def joining_steps(
+    server: Instance, master: Instance, servers: Servers, rules: RejoinRules, *, may_acknowledge: bool = True
+) -> list[Step]:
+    """For a server without a source. The last step creates its channel. Raises RefusedError."""
+    model = _model(server, master, servers, queries_account=rules.queries_account)
+    like = f", as {model.key} does" if model != master else ""
+    may_acknowledge = may_acknowledge and server.semi_sync_available and not rules.is_managed
+    steps = [step(server, StepKind.CLOSE, "set it read-only, for privileged accounts too", argument="all")]
+    if server.semi_sync_master_enabled:
+        steps.append(step(server, StepKind.SEMI_SYNC_SOURCE_OFF, "disable source-side semi-sync"))
+    join = step(
+        server,
+        StepKind.REJOIN,
+        f"replicate from {master.key}, if that has all its transactions{like}",
+        source=master.key,
+        source_name=master.unresolved_hostname,
+        semi_sync_replica=may_acknowledge and _acknowledges(model, master),
+        argument=str(model.key),
+        undo=f"forget {master.key} as its source",
+    )
+    events = stopping_events(server, required=False) if server.scheduled_events else ()
+    return [*steps, *events, *_without_semi_sync(server, rules), join]
+
+
+def _without_semi_sync(server: Instance, rules: RejoinRules) -> list[Step]:
+    off = step(server, StepKind.SEMI_SYNC_REPLICA, "disable semi-sync until it has caught up", argument="0")
+    return [off] if rules.is_managed and server.semi_sync_replica_enabled else []
 
 
 def _acknowledges(model: Instance, new: Instance) -> bool:
@@ -78,20 +164,20 @@ def _model(old: Instance, new: Instance, servers: Servers, *, queries_account: b
 
 
 def _check(old: Instance, new: Instance, servers: Servers, had: str) -> None:
-    if old.is_replica and old.receiver_state is not ThreadState.STOPPED:
-        raise RefusedError(f"{old.key} replicates from {old.master_key}")
+    if old.downtime_reason == REBUILDING:
+        raise RefusedError(way_back(old, new))
     if new.read_only or (new.is_replica and not new.is_co_master):
         raise RefusedError(f"{new.key} is not a master that takes writes")
     reason = why_not_comparable(old, new)
     if reason:
         raise RefusedError(reason)
-    if own_transactions(old, new):
+    if extra_transactions(old, new):
         raise RefusedError(way_back(old, new))
     before, ours, theirs = (
         parse_gtids(text, mariadb=old.is_mariadb) for text in (had, old.executed, new.executed)
     )
     reason = forgotten(before, ours, theirs)
     if reason:
-        raise RefusedError(f"{old.key}: {reason}; clone it from {new.key}, or tell it by its GTID settings")
+        raise RefusedError(f"{old.key}: {reason}; correct its GTID state, or {rebuild_advice(old.key)}")
     if reason := why_not_follow(old, new, servers.policy):
-        raise RefusedError(f"{reason}; fix that, or clone {old.key} from {new.key}")
+        raise RefusedError(f"{reason}; fix that, or {rebuild_advice(old.key)}")

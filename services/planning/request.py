@@ -7,10 +7,11 @@ from dataclasses import dataclass, field, replace
 
 from services.planning.control import CONTROLS, plan_control
 from services.planning.control_subject import ControlPolicy, Subject
+from services.planning.durability import DURABILITY_OPERATIONS, due_plans
 from services.planning.move_checks import Servers
 from services.planning.moves import MOVES, MoveRequest, plan_move
 from services.planning.operation import PLAN_CHANGED, OperationPlan, OperationRefusal
-from services.planning.rejoin import REJOIN, plan_rejoin
+from services.planning.rejoin import REJOIN, RejoinRules, plan_rejoin, plan_return
 from services.planning.review import reviewed
 from services.planning.takeover import TakeoverPolicy, plan_takeover
 from services.topology.instance import Instance
@@ -54,6 +55,13 @@ class OperationRequest:
 class OperationPolicy:
     takeover: TakeoverPolicy = field(default_factory=TakeoverPolicy)
     control: ControlPolicy = field(default_factory=ControlPolicy)
+
+    @property
+    def rejoin(self) -> RejoinRules:
+        return RejoinRules(
+            queries_account=self.takeover.queries_account,
+            is_managed=self.takeover.promotion.durability.is_managed,
+        )
 
     def servers(self, instances: Iterable[Instance]) -> Servers:
         return Servers(instances, self.takeover.replication, self.takeover.promotion.ignores)
@@ -100,16 +108,26 @@ def _move(
 def _rejoin(
     request: OperationRequest, instance: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
 ) -> OperationPlan | OperationRefusal:
-    if instance.key not in policy.control.deposed:
-        return OperationRefusal(f"{instance.key} is not a deposed master")
     servers = Servers(instances, policy.takeover.replication)
-    return plan_rejoin(
-        instance.key,
-        request.other,
-        servers,
-        queries_account=policy.takeover.queries_account,
-        had=request.argument,
+    if instance.key in policy.control.deposed:
+        return plan_rejoin(instance.key, request.other, servers, policy.rejoin, request.argument)
+    if not instance.is_replica or instance.master_key == request.other:
+        return OperationRefusal(f"{instance.key} is not a deposed master")
+    return plan_return(instance.key, request.other, servers, policy.rejoin)
+
+
+def _if_still_due(
+    request: OperationRequest, instance: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
+) -> OperationPlan | OperationRefusal:
+    """``request.argument`` is the id of a plan of the durability policy."""
+    if instance.key in policy.control.deposed:
+        return OperationRefusal(f"{instance.key} is a deposed master")
+    due = (
+        one
+        for one in due_plans(instance, instances, policy.takeover.promotion.durability)
+        if one.id == request.argument
     )
+    return next(due, OperationPlan(name=request.name, subject=request.key, steps=()))
 
 
 FORCED_TAKEOVERS = frozenset({"force-master-failover", "force-master-takeover"})
@@ -120,7 +138,7 @@ _PLANNERS: Mapping[str, Planner] = {
     **dict.fromkeys(MOVES, _move),
     REJOIN: _rejoin,
 }
-OPERATION_NAMES = frozenset(_PLANNERS)
+OPERATION_NAMES = frozenset(_PLANNERS) | DURABILITY_OPERATIONS
 FORCIBLE = frozenset({*MOVES, "restart-replica", "purge-binary-logs"})
 """These accept ``force``."""
 _MAY_BLOCK = CONTROLS.keys() - {"restart-replica"}
@@ -133,6 +151,8 @@ def plan_operation(
     instance = next((one for one in instances if one.key == request.key), None)
     if instance is None:
         return OperationRefusal(f"Cannot read instance: {request.key}")
+    if request.name in DURABILITY_OPERATIONS:
+        return _if_still_due(request, instance, instances, policy)
     planner = _PLANNERS[request.name]
     plan = planner(request, instance, instances, policy)
     if isinstance(plan, OperationPlan):

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
+from services.planning.acknowledger_choice import by_preference
 from services.planning.control_replication import semi_sync_replica_off, semi_sync_replica_on
 from services.planning.control_subject import Subject, step
-from services.planning.eligibility import rule_order
 from services.planning.move_checks import Servers
 from services.planning.operation import OperationPlan
 from services.planning.orphans import NO_ROUNDS, Rounds
@@ -32,7 +32,7 @@ def plan_semi_sync(
         for one in servers.replicas_of(master)
         if one.is_last_check_valid and one.replication_running and (one.key, master) not in before.failed
     ]
-    ordered = sorted((one for one in able if one.semi_sync_priority > 0), key=_preference)
+    ordered = by_preference(one for one in able if one.semi_sync_priority > 0)
     wanted = known.awaited_acknowledgements
     if exact:
         chosen, rest = ordered[:wanted], ordered[wanted:]
@@ -52,10 +52,6 @@ def plan_semi_sync(
         successor=master,
         left_out=() if steps else ((master, _why_nothing(known, ordered)),),
     )
-
-
-def _preference(replica: Instance) -> tuple[object, ...]:
-    return -replica.semi_sync_priority, rule_order(replica), replica.key
 
 
 def _in_stages(

@@ -21,6 +21,7 @@ from services.planning.eligibility import PromotionPolicy, replicates_by_gtid
 from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.plan import SemiSync, Step, StepKind, StepList
 from services.planning.ranking import rank
+from services.planning.scheduled_events import events_warning, moving_events, stopping_events
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import NO_KEY, InstanceKey
 
@@ -126,7 +127,7 @@ def _plan_for(
     order = _Takeover(
         master, chosen, followers, instances, old_follows=master.key not in left, forced=policy.forced
     )
-    steps = order.steps(argument)
+    steps = order.steps(argument, moving_events(master, chosen, policy.promotion.durability))
     if shortage := first_shortage(steps, instances):
         return OperationRefusal("; ".join((str(shortage), *(f"{key}: {why}" for key, why in left.items()))))
     downtimed = (
@@ -142,6 +143,7 @@ def _plan_for(
         notes=(
             *(f"{key}: {why}" for key, why in left.items()),
             *downtimed,
+            *filter(None, [events_warning(master, policy.promotion.durability)]),
             *([] if replicates_by_gtid(chosen) else unchecked),
         ),
     )
@@ -180,7 +182,7 @@ class _Takeover:
         self._awaited = max(1, old.semi_sync_master_wait_count) if old.semi_sync_master_enabled else 0
         self._by_position = not replicates_by_gtid(new)
 
-    def steps(self, argument: str) -> tuple[Step, ...]:
+    def steps(self, argument: str, last: Sequence[Step]) -> tuple[Step, ...]:
         old, new, made = self._old, self._new, StepList()
         before, during, after = self._schedule()
         check = self._of_both(
@@ -195,6 +197,7 @@ class _Takeover:
             if one.kind is StepKind.MOVE_BELOW:  # which stops the SQL thread of the candidate too
                 made.add_stage([one])
         made.add_stage([one for one in before if one.kind is not StepKind.MOVE_BELOW])
+        made.add_stage(stopping_events(old, required=not self._forced))
         made.add_stage([check])
         switch = self._of_both(
             StepKind.SWITCH,
@@ -206,6 +209,7 @@ class _Takeover:
         for stage in self._clean_up(after):
             made.add_stage([replace(one, required=False, undo="") for one in stage])
         made.add_stage([step(new, StepKind.VERIFY, "check that it is writable")])
+        made.add_stage(last)
         return tuple(made.made)
 
     def _schedule(self) -> tuple[list[Step], list[Step], list[Step]]:

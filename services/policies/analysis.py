@@ -5,13 +5,17 @@ Imports only pure packages and the configuration, so that ``orchestray analyze``
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from services.analysis.policy import AnalysisPolicy
-from services.config import Settings, cluster_matches, hostname_matches
+from services.config import EffectiveSettings, Settings, cluster_matches, hostname_matches
+from services.config.cluster_settings import values_in_use
 from services.config.filters import matching_filters
 from services.config.values import FrozenMap
+from services.policies.durability import durability_policy
+from services.topology.durability import DurabilityPolicy
 from services.topology.render import RenderPolicy
 from services.topology.tree import TreePolicy
 
@@ -49,13 +53,37 @@ def analysis_policy(settings: Settings, hostname: str = "", token: str = "") -> 
             cluster_matches, settings.RecoverIntermediateMasterClusterFilters
         ),
         reports_deposed=partial(_reports_deposed, settings.RejoinPolicy, settings.ClusterSettings),
+        durability=partial(
+            _durability, durability_policy(cast("EffectiveSettings", settings)), settings.ClusterSettings
+        ),
+        returns_replicas=bool(values_in_use(settings, "RejoinPolicy") & {"auto", "rebuild"}),
         processing_node_hostname=hostname,
         processing_node_token=token,
     )
 
 
-def _reports_deposed(policy: str, by_cluster: FrozenMap[FrozenMap[Any]], name: str, alias: str) -> bool:
+_ByCluster = FrozenMap[FrozenMap[Any]]
+
+
+def _overrides(by_cluster: _ByCluster, name: str, alias: str) -> dict[str, Any]:
     """As `settings_for`, which would take passwords along."""
-    for entry in matching_filters(by_cluster, name, alias):
-        policy = by_cluster[entry].get("RejoinPolicy", policy)
-    return policy != "none"
+    entries = matching_filters(by_cluster, name, alias)
+    return {key: value for entry in entries for key, value in by_cluster[entry].items()}
+
+
+def _reports_deposed(policy: str, by_cluster: _ByCluster, name: str, alias: str) -> bool:
+    return bool(_overrides(by_cluster, name, alias).get("RejoinPolicy", policy) != "none")
+
+
+def _durability(default: DurabilityPolicy, by_cluster: _ByCluster, name: str, alias: str) -> DurabilityPolicy:
+    own = _overrides(by_cluster, name, alias)
+    if not own:
+        return default
+    return replace(
+        default,
+        name=own.get("DurabilityPolicy", default.name),
+        may_continue=own["OnLastReplicaLost"] == "continue"
+        if "OnLastReplicaLost" in own
+        else default.may_continue,
+        moves_events=own.get("MoveScheduledEvents", default.moves_events),
+    )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from services.config import Settings, endpoint_matches, settings_for
+from services.config.cluster_settings import values_in_use
 from services.inventory.policy import InventoryPolicy
 from services.mysql.classification import ClassifyingQueries
 from services.mysql.connection import Login, TlsFiles
@@ -57,6 +58,8 @@ def _discovery(settings: Settings) -> DiscoveryPolicy:
         registered_first=settings.DiscoverByShowSlaveHosts,
         ignored_users=settings.DiscoveryIgnoreReplicationUsernameFilters,
         has_credentials=bool(settings.ReplicationCredentialsQuery),
+        watches_events=True in values_in_use(settings, "MoveScheduledEvents"),
+        watches_acknowledgements=values_in_use(settings, "DurabilityPolicy") != {"unmanaged"},
     )
 
 

@@ -9,6 +9,7 @@ from services.config import KEYS, EffectiveSettings, endpoint_matches
 from services.execution.environment import Timing
 from services.host import round_trips
 from services.planning.eligibility import PromotionPolicy
+from services.policies.durability import durability_policy
 from services.publish.hooks import HookKind, HookPolicy
 
 __all__ = ["hook_policy", "promotion_policy", "timing"]
@@ -29,6 +30,7 @@ def promotion_policy(settings: EffectiveSettings) -> PromotionPolicy:
         must_promote_co_master=settings.CoMasterRecoveryMustPromoteOtherCoMaster,
         takeover_lag_seconds=settings.ReasonableMaintenanceReplicationLagSeconds,
         apply_promotion=settings.ApplyMySQLPromotionAfterMasterFailover,
+        durability=durability_policy(settings),
         detach_promoted=settings.MasterFailoverDetachReplicaMasterHost,
     )
 
@@ -43,6 +45,7 @@ def hook_policy(settings: EffectiveSettings) -> HookPolicy:
         seconds=float(settings.HookTimeoutSeconds),
         pre_failover_seconds=float(settings.PreFailoverProcessesTimeoutSeconds),
         asynchronous_seconds=float(settings.HookAsyncTimeoutSeconds),
+        rebuild_seconds=float(settings.RebuildTimeoutSeconds),
         output_bytes=settings.HookOutputBytes,
         secrets=frozenset(value for value in values if value),
     )
@@ -56,6 +59,7 @@ def timing(settings: EffectiveSettings) -> Timing:
         connect_in_switch=Timing().connect_in_switch + round_trips.allowance(2 * round_trips.LOGIN),
         catch_up=float(settings.ReasonableMaintenanceReplicationLagSeconds),
         no_progress=float(settings.ReasonableReplicationLagSeconds),
+        copy=float(settings.RebuildTimeoutSeconds),
         drain_within=(
             float(settings.InstanceBulkOperationsWaitTimeoutSeconds)
             if settings.FailMasterPromotionIfSQLThreadNotUpToDate

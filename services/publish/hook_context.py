@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 
 __all__ = ["HookContext"]
 
@@ -38,10 +38,16 @@ class HookContext:
     successor_port: int = 0
     successor_alias: str = ""
     successor_binlog_coordinates: str = ""
+    more: Mapping[str, str] = field(default_factory=dict)
+    """Further variables: those of a rebuild."""
+
+    def with_donor(self, host: str, port: int) -> HookContext:
+        return replace(self, more={**self.more, "ORC_DONOR_HOST": host, "ORC_DONOR_PORT": str(port)})
 
     def variables(self) -> Mapping[str, str]:
         """The ``ORC_…`` environment variables; those of a successor only if there is one."""
         found = {
+            **self.more,
             "ORC_FAILURE_TYPE": self.failure_type,
             "ORC_INSTANCE_TYPE": self.instance_type,
             "ORC_IS_MASTER": _flag(self.is_master),
@@ -74,7 +80,10 @@ class HookContext:
 
     def to_json(self) -> str:
         """For the journal of recoveries."""
-        return json.dumps({entry.name: getattr(self, entry.name) for entry in fields(self)})
+        values = {entry.name: getattr(self, entry.name) for entry in fields(self)}
+        if not self.more:
+            del values["more"]  # during an upgrade, a release without this field may resume the recovery
+        return json.dumps(values)
 
     @classmethod
     def from_json(cls, text: str) -> HookContext:

@@ -52,6 +52,8 @@ class HookKind(str, Enum):
     POST_UNSUCCESSFUL_FAILOVER = "PostUnsuccessfulFailoverProcesses"
     POST_GRACEFUL_TAKEOVER = "PostGracefulTakeoverProcesses"
     POST_TAKE_MASTER = "PostTakeMasterProcesses"
+    PRE_REBUILD = "PreRebuildProcesses"
+    REBUILD = "RebuildProcesses"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,6 +69,7 @@ class HookPolicy:
     pre_failover_seconds: float = 0.0
     """For PreFailoverProcesses; 0: ``seconds``, or more if the command limits itself to a longer time."""
     asynchronous_seconds: float = 3600.0
+    rebuild_seconds: float = 86400.0
     output_bytes: int = 4096
     secrets: frozenset[str] = field(default=frozenset(), repr=False)
 
@@ -81,6 +84,8 @@ class HookPolicy:
 
     def seconds_for(self, kind: HookKind, command: str) -> float:
         """How long a command that is waited for may take."""
+        if kind in (HookKind.PRE_REBUILD, HookKind.REBUILD):
+            return self.rebuild_seconds
         if kind is not HookKind.PRE_FAILOVER:
             return self.seconds
         own = own_limit_seconds(command)

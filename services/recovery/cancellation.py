@@ -5,7 +5,7 @@ from __future__ import annotations
 from services.lifecycle.cluster_states import State
 from services.recovery.recovery_change import RecoveryContext
 from services.store.times import shifted, utc_now
-from services.topology.records import AnalysisEntry, AuditEntry
+from services.topology.records import OPERATION, AnalysisEntry, AuditEntry
 from services.topology.registration_records import RecoveriesOff
 
 __all__ = ["cancel"]
@@ -21,7 +21,7 @@ async def cancel(context: RecoveryContext, uid: str, by: str) -> bool:
     run = context.runner.cancellable(uid)
     if run is None:
         return False
-    if run.lock.holds[0].state is not State.OPERATING:
+    if run.lock.holds[0].state is not State.OPERATING and run.recovery.recovery_type != OPERATION:
         await _suspend_recoveries(context, run.recovery.analysis_entry, by)  # it would begin again at once
     if run.is_cancellable:
         run.lock.cancelled_by = by or "an operator"

@@ -98,6 +98,12 @@ class Coordinator:
         """The clusters of which a recovery is running."""
         return self.runner.states.recovering()
 
+    def may_heal(self, cluster_id: str) -> bool:
+        """Whether the recovery switches allow automatic operations in this cluster."""
+        switches = self._preconditions
+        is_off = any(one.cluster_id == cluster_id for one in switches.recoveries_off)
+        return bool(cluster_id and switches.recoveries_enabled) and not is_off
+
     def elected(self, *, earlier_for: float = 0.0) -> None:
         """A new term has begun: reasons against a recovery from earlier terms do not count.
 

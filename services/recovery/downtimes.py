@@ -1,4 +1,4 @@
-"""Registers downtimes after a promotion: for the failed master and the lost replicas."""
+"""The downtimes that orchestray registers itself: of failed masters, lost replicas and rebuilds."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from services.topology.records import AuditEntry
 from services.topology.registration_records import Downtime
 from services.topology.tree import LOST_IN_RECOVERY
 
-__all__ = ["register_downtimes"]
+__all__ = ["begin_downtime", "end_downtime", "register_downtimes"]
 
 
 async def register_downtimes(
@@ -25,16 +25,23 @@ async def register_downtimes(
 ) -> None:
     """Downtime the lost servers for ``minutes`` (0: until they replicate in their cluster again), and end the
     successor's downtime. Raises StoreError."""
-    now = utc_now()
     for key in lost:
-        downtime = Downtime(
-            key=key,
-            owner=owner,
-            reason=LOST_IN_RECOVERY,
-            begins_at=now,
-            ends_at=shifted(now, minutes * 60.0 if minutes else LOST_SECONDS),
-        )
-        entry = AuditEntry(at=now, type="begin-downtime", instance=key, message=downtime.summary)
-        await registrations.begin_downtime(downtime, entry)
-    entry = AuditEntry(at=now, type="end-downtime", instance=successor, message="it was promoted")
-    await registrations.end_downtime(successor, entry)
+        await begin_downtime(registrations, key, owner, LOST_IN_RECOVERY, minutes)
+    await end_downtime(registrations, successor, "it was promoted")
+
+
+async def begin_downtime(
+    registrations: RegistrationStore, key: InstanceKey, owner: str, reason: str, minutes: int = 0
+) -> None:
+    now = utc_now()
+    ends_at = shifted(now, minutes * 60.0 if minutes else LOST_SECONDS)
+    downtime = Downtime(key=key, owner=owner, reason=reason, begins_at=now, ends_at=ends_at)
+    await registrations.begin_downtime(
+        downtime, AuditEntry(at=now, type="begin-downtime", instance=key, message=downtime.summary)
+    )
+
+
+async def end_downtime(registrations: RegistrationStore, key: InstanceKey, why: str) -> None:
+    await registrations.end_downtime(
+        key, AuditEntry(at=utc_now(), type="end-downtime", instance=key, message=why)
+    )

@@ -99,6 +99,8 @@ class Failover(RecoveryChange):
 
     async def execute(self, run: ChangeRun) -> Conclusion:
         view, key, runner = self.view, self.subject, self.context.runner
+        if run.settings.DurabilityPolicy != "unmanaged":
+            view = view.with_durability(await runner.store.durability.of_cluster(view.cluster.id))
         failed = view.instance(key) or Instance(key=key)
         policy = replace(
             promotion_policy(run.settings),

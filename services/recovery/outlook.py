@@ -6,7 +6,7 @@ Answered from a snapshot, by the code that finds failures, decides about recover
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
@@ -16,6 +16,7 @@ from services.lifecycle.reasons import WhyNot, blocked_by, switched_off
 from services.planning.ahead_replicas import seen_ahead
 from services.planning.plan import Plan
 from services.planning.rehearsal import Rehearsal, rehearse
+from services.planning.survival import Outcome, Survival, survivals
 from services.policies.analysis import analysis_policy
 from services.policies.recovery import promotion_policy
 from services.recovery.exclusions import exclusions
@@ -65,6 +66,8 @@ class Supposed:
     rehearsal: Rehearsal | None
     """None without replicas."""
     lasting: tuple[Hindrance, ...]
+    survival: tuple[Survival, ...] = ()
+    durability_policy: str = "unmanaged"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,6 +90,7 @@ class Holding:
 class Outlook:
     supposed: Supposed
     hindrances: tuple[Hindrance, ...]
+    is_healing_paused: bool = False
 
     @property
     def successor(self) -> InstanceKey:
@@ -98,6 +102,23 @@ class Outlook:
     @property
     def prevented_by(self) -> tuple[WhyNot, ...]:
         return tuple(one.why for one in self.hindrances if one.effect is Effect.PREVENTS)
+
+    @property
+    def survival(self) -> tuple[Survival, ...]:
+        """Given what holds back automatic changes now."""
+
+        def held_back(one: Survival) -> Survival:
+            if one.outcome is Outcome.FAILOVER and (reasons := self.prevented_by):
+                return replace(one, outcome=Outcome.NEEDS_HUMAN, detail=reasons[0].text, fix=reasons[0].fix)
+            if one.relies_on_policy and self.is_healing_paused:
+                detail, fix = (
+                    "commits wait, because DurabilityPolicy is paused",
+                    "end the master's downtime or maintenance, and enable recoveries",
+                )
+                return replace(one, outcome=Outcome.NEEDS_HUMAN, detail=detail, fix=fix)
+            return one
+
+        return tuple(map(held_back, self.supposed.survival))
 
 
 def suppose_death(cluster: Cluster, topology: Topology, settings: Settings) -> Supposed:
@@ -120,6 +141,8 @@ def suppose_death(cluster: Cluster, topology: Topology, settings: Settings) -> S
         master=master,
         finding=finding,
         rehearsal=rehearsal,
+        survival=survivals(master, members, policy, rehearsal.decided if rehearsal else None),
+        durability_policy=settings.DurabilityPolicy,
         lasting=tuple(_lasting(cluster, master, replicas, finding, settings)),
     )
 
@@ -130,9 +153,16 @@ def hindrances(supposed: Supposed, settings: Settings, holding: Holding) -> Outl
     for reason in holding.not_acted_upon.get(supposed.cluster.master_key, ()):
         if not any(reason.startswith(one.why.text) for one in found):
             found.append(Hindrance(Effect.DELAYS, WhyNot("now", reason)))
-    order = list(Effect)
+    order, master = list(Effect), supposed.master
+    is_off = holding.enabled is False or any(
+        one.cluster_id in ("", supposed.cluster.id) for one in holding.off
+    )
     return Outlook(
-        supposed=supposed, hindrances=tuple(sorted(found, key=lambda one: order.index(one.effect)))
+        is_healing_paused=is_off
+        or not holding.acting
+        or bool(master and (master.is_downtimed or master.maintenance)),
+        supposed=supposed,
+        hindrances=tuple(sorted(found, key=lambda one: order.index(one.effect))),
     )
 
 

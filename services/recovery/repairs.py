@@ -19,6 +19,7 @@ from services.mysql.session import Mandate
 from services.recovery.recovery_change import RecoveryContext, RecoveryRequest
 from services.recovery.repair_change import MASTER_FIRST, RepairChange, left_behind, master_has_failed
 from services.recovery.repair_kinds import plan_repair
+from services.topology.durability import awaits_reopening
 from services.topology.keys import InstanceKey
 from services.topology.records import Recovery
 
@@ -56,7 +57,8 @@ class Repairs:
             return MASTER_FIRST
         settings = self._runner.settings_of(view)
         why = (
-            _switched_off(finding, settings)
+            _left_to_policy(view, finding, settings)
+            or _switched_off(finding, settings)
             or self._preconditions.why_not_repair(view, finding)
             or self._awaits_priorities(finding)
         )
@@ -122,6 +124,20 @@ class Repairs:
     def reset(self) -> None:
         """A new term, or an operator acknowledged recoveries."""
         self._left.clear()
+
+
+def _left_to_policy(
+    view: ClusterView, finding: ReplicationAnalysis, settings: EffectiveSettings
+) -> WhyNot | None:
+    """A managed policy includes these repairs, and enables semi-sync before it makes a master writable."""
+    master = view.instance(finding.analyzed_instance_key)
+    is_included = finding.recovery in (RecoveryKind.LOCKED_SEMI_SYNC, RecoveryKind.EXACT_SEMI_SYNC) or (
+        finding.recovery is RecoveryKind.SET_WRITEABLE and master is not None and awaits_reopening(master)
+    )
+    if settings.DurabilityPolicy == "unmanaged" or not is_included:
+        return None
+    text = f"DurabilityPolicy handles it, with OnLastReplicaLost {settings.OnLastReplicaLost}"
+    return WhyNot("policy", text, is_news=False)
 
 
 def _switched_off(finding: ReplicationAnalysis, settings: EffectiveSettings) -> WhyNot | None:

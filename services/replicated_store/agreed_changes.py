@@ -17,6 +17,7 @@ from services.replicated_store.raft_state import RaftStateStore
 from services.store.audit import AuditStore
 from services.store.clusters import ClusterStore
 from services.store.detections import DetectionStore
+from services.store.durability import DurabilityStore
 from services.store.instances import InstanceStore
 from services.store.journal import JournalStore
 from services.store.nodes import NodeStore
@@ -61,6 +62,7 @@ PARTS: dict[str, tuple[type[Any], tuple[str, ...]]] = {
     "detections": (DetectionStore, ("add",)),
     "audit": (AuditStore, ("add", "purge")),
     "witnesses": (WitnessStore, ("begin", "end")),
+    "durability": (DurabilityStore, ("put",)),
     "tokens": (TokenStore, ("use",)),
     "imports": (ImportStore, ("add",)),
     "nodes": (NodeStore, ()),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import signal
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
@@ -20,11 +21,12 @@ from services.sandbox.containers import DEFAULT_IMAGE, end_containers
 from services.sandbox.describe import ServerView
 from services.sandbox.errors import SandboxError, SandboxStateError
 from services.sandbox.kinds import DEFAULT_KIND, program_for
+from services.sandbox.server import START_SECONDS, disown, launch
 from services.sandbox.state import Sandbox, forget, load, save, state_directory
 from services.sandbox.topology import MySQLTopology, TopologySpec, new_folder
 from services.topology.keys import InstanceKey
 
-__all__ = ["bring_up", "inspect", "take_down"]
+__all__ = ["bring_up", "inspect", "restart_dead", "take_down"]
 
 _KILL_SECONDS = 30.0
 _QUERY_SECONDS = 3
@@ -43,7 +45,13 @@ def bring_up(spec: TopologySpec, kind: str = DEFAULT_KIND, image: str = DEFAULT_
             forget(earlier, directory)
         program = program_for(kind, image)
         topology = MySQLTopology(program, new_folder("orchestray-"), spec, die_with_parent=False)
-        state = Sandbox(topology.folder, spec.semi_sync is not None, topology.accounts, kind=kind)
+        state = Sandbox(
+            topology.folder,
+            spec.semi_sync is not None,
+            topology.accounts,
+            kind=kind,
+            self_healing=spec.self_healing,
+        )
         save(state, directory)  # first, so that `down` finds the servers of a start that was cut off
         try:
             topology.start()
@@ -55,6 +63,29 @@ def bring_up(spec: TopologySpec, kind: str = DEFAULT_KIND, image: str = DEFAULT_
             raise
         topology.abandon()
         return state
+
+
+def restart_dead() -> list[InstanceKey]:
+    """Start the servers whose process has ended, and wait for them. Raises SandboxError."""
+    with _locked() as directory:
+        state = _existing(directory)
+        if state.kind == "docker":
+            raise SandboxError("containers are not restarted: use a mysql or mariadb sandbox")
+        program, dead = (
+            program_for(state.kind),
+            [one for one in state.servers if state.process(one[0]) is None],
+        )
+        for name, key in dead:
+            child, deadline = (
+                launch(program, state.folder / name, die_with_parent=False),
+                time.monotonic() + START_SECONDS,
+            )
+            while not _view(state, name, key).answers:
+                if child.poll() is not None or time.monotonic() > deadline:
+                    raise SandboxError(f"{key} did not start: see {state.folder / name / 'error.log'}")
+                time.sleep(0.05)
+            disown(child)
+        return [key for _, key in dead]
 
 
 def take_down() -> int:

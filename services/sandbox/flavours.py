@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from services.mysql.privileges import MARIADB_PRIVILEGES, MYSQL_PRIVILEGES, MYSQL_READS
 
@@ -33,6 +33,8 @@ class Flavour:
     executed: str  # a global variable
     grants: tuple[str, ...]
     reads: tuple[str, ...] = ()  # tables of which SELECT is granted
+    healing_settings: Mapping[str, str | None] = field(default_factory=dict)
+    healing_grants: tuple[str, ...] = ()
     account_table: str = ""
     """Has the replication account, where the server keeps it in no table of its own."""
 
@@ -45,6 +47,7 @@ class Flavour:
 _SMALL: dict[str, str | None] = {
     "relay-log": "relay",
     "skip-name-resolve": "ON",  # also keeps root@localhost to the socket
+    "event-scheduler": "OFF",
     "performance-schema": "OFF",
     "innodb-buffer-pool-size": "8M",
     "innodb-flush-method": "fsync",
@@ -82,6 +85,8 @@ MYSQL = Flavour(
     net_timeout="replica-net-timeout",
     executed="gtid_executed",
     grants=tuple(each.name for each in MYSQL_PRIVILEGES),
+    healing_settings={"plugin-load-add": "semisync_source.so;semisync_replica.so;mysql_clone.so"},
+    healing_grants=("CLONE_ADMIN", "BACKUP_ADMIN"),
     reads=(MYSQL_READS, "mysql.slave_master_info"),
 )
 

@@ -11,11 +11,14 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.describe import ServerView, server_lines, usage_lines
 from services.sandbox.kinds import DEFAULT_KIND, program_for
 from services.sandbox.server import MySQLServer
-from services.sandbox.state import settings_for, write_client_options
+from services.sandbox.state import healing_settings, settings_for, write_client_options
+from services.sandbox.supervisor import Supervisor
 from services.sandbox.topology import LONGEST_TOPOLOGY_FOLDER, MySQLTopology, TopologySpec, new_folder
 from services.topology.keys import InstanceKey
 
 __all__ = ["ServeSandbox", "start_for_serve"]
+
+_RESTART_SECONDS = 3.0
 
 
 class ServeSandbox:
@@ -24,6 +27,9 @@ class ServeSandbox:
     def __init__(self, topology: MySQLTopology, client_options: Path) -> None:
         self.topology = topology
         self._client_options = client_options
+        self._supervisor = Supervisor(
+            topology.servers if topology.spec.self_healing else (), delay_seconds=_RESTART_SECONDS
+        )
 
     @property
     def seed(self) -> InstanceKey:
@@ -32,19 +38,24 @@ class ServeSandbox:
 
     def settings_overrides(self) -> dict[str, Any]:
         """Configuration keys with which orchestray finds, watches and recovers it. Holds a password."""
-        return settings_for(self.topology.accounts.orchestray, self.seed, self.topology.flavour.account_query)
+        topology = self.topology
+        settings = settings_for(topology.accounts.orchestray, self.seed, topology.account_query)
+        return settings | healing_settings(topology.flavour.name) if topology.spec.self_healing else settings
 
     def describe(self) -> list[str]:
         """Lines for the terminal: what runs where, how to write to it, how to kill its master."""
         spec = self.topology.spec
-        how = "lossless semi-sync" if spec.semi_sync else "asynchronous"
+        how = "lossless semi-sync" if spec.semi_sync or spec.self_healing else "asynchronous"
         views = [_view(server, source) for server, source in self.topology.links()]
         title = self.topology.flavour.title
         head = f"sandbox: {spec.servers} {title} servers, {how} replication with GTID"
+        if spec.self_healing:
+            head += f"; a killed server restarts after {_RESTART_SECONDS:g} s"
         return [head, *server_lines(views), *usage_lines(views, self._client_options)]
 
     def stop(self) -> None:
         """Kill the servers and remove their data."""
+        self._supervisor.stop()
         self.topology.stop()
         self._client_options.unlink(missing_ok=True)
 

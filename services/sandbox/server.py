@@ -28,7 +28,17 @@ from services.sandbox.processes import Child, Process
 from services.sandbox.template import copy_template
 from services.topology.keys import InstanceKey
 
-__all__ = ["LONGEST_FOLDER", "OPTIONS_FILE", "PROCESS_FILE", "MySQLServer", "Options", "Rows"]
+__all__ = [
+    "LONGEST_FOLDER",
+    "OPTIONS_FILE",
+    "PROCESS_FILE",
+    "START_SECONDS",
+    "MySQLServer",
+    "Options",
+    "Rows",
+    "disown",
+    "launch",
+]
 
 LONGEST_FOLDER = 95
 """Bytes: a socket path has a limit of 107, and ``/mysql.sock`` comes after the folder."""
@@ -47,6 +57,25 @@ _LOG_LINES = 40
 Rows = list[dict[str, Any]]
 Options = Mapping[str, str | None]
 """Settings of ``my.cnf``; a value of None is a setting without a value."""
+
+
+def launch(mysqld: Mysqld, folder: Path, *, die_with_parent: bool) -> Child:
+    """Start a server on its folder, without waiting for it."""
+    for leftover in ("mysql.sock", "mysql.sock.lock"):
+        (folder / leftover).unlink(missing_ok=True)  # a killed server's pid may be another process's by now
+    child = mysqld.spawn(
+        [f"--defaults-file={folder / OPTIONS_FILE}"],
+        log=folder / "error.log",
+        directory=folder,
+        die_with_parent=die_with_parent,
+    )
+    Process.of(child.pid).write(folder / PROCESS_FILE)  # not reaped yet: it is there even if it has ended
+    return child
+
+
+def disown(child: Child | None) -> None:
+    if isinstance(child, subprocess.Popen):
+        child.returncode = 0  # Popen warns about a child that was not waited for
 
 
 class MySQLServer:
@@ -163,8 +192,7 @@ class MySQLServer:
 
     def abandon(self) -> None:
         """Let it run on when this process ends, without a warning about it."""
-        if isinstance(self._child, subprocess.Popen):
-            self._child.returncode = 0  # Popen warns about a child that was not waited for
+        disown(self._child)
 
     # ---- queries
 
@@ -226,16 +254,8 @@ class MySQLServer:
 
     def _start(self, timeout_seconds: float) -> None:
         self.write_configuration()
-        for leftover in (self.socket_path, self.socket_path.with_name("mysql.sock.lock")):
-            leftover.unlink(missing_ok=True)  # a killed server's: its pid may be another process's by now
-        self._child = self._mysqld.spawn(
-            [f"--defaults-file={self.configuration_file}"],
-            log=self.error_log,
-            directory=self.folder,
-            die_with_parent=self._die_with_parent,
-        )
-        self.process = Process.of(self._child.pid)  # not reaped yet: it is there even if it has ended
-        self.process.write(self.folder / PROCESS_FILE)
+        self._child = launch(self._mysqld, self.folder, die_with_parent=self._die_with_parent)
+        self.process = Process.of(self._child.pid)
         deadline = time.monotonic() + timeout_seconds
         while not self._answers():
             code = self._child.poll()

@@ -23,13 +23,22 @@ from typing import Any
 from services.host.ports import LOOPBACK
 from services.sandbox.accounts import SCHEMA, Account, Accounts
 from services.sandbox.errors import SandboxStateError
-from services.sandbox.flavours import FLAVOURS
+from services.sandbox.flavours import FLAVOURS, MARIADB
 from services.sandbox.kinds import DEFAULT_KIND
 from services.sandbox.processes import Process
 from services.sandbox.server import OPTIONS_FILE, PROCESS_FILE
 from services.topology.keys import InstanceKey
 
-__all__ = ["Sandbox", "forget", "load", "save", "settings_for", "state_directory", "write_client_options"]
+__all__ = [
+    "Sandbox",
+    "forget",
+    "healing_settings",
+    "load",
+    "save",
+    "settings_for",
+    "state_directory",
+    "write_client_options",
+]
 
 CLIENT_FILE = "app.cnf"
 CONFIGURATION_FILE = "orchestray.conf.json"
@@ -50,6 +59,7 @@ class Sandbox:
     accounts: Accounts
     servers: tuple[tuple[str, InstanceKey], ...] = ()
     kind: str = DEFAULT_KIND
+    self_healing: bool = False
 
     def process(self, name: str) -> Process | None:
         """The process last started on a server's folder, if it still runs."""
@@ -88,12 +98,24 @@ def settings_for(account: Account, seed: InstanceKey, account_query: str) -> dic
     }
 
 
+def healing_settings(kind: str) -> dict[str, Any]:
+    """Further keys for ``--self-healing``. MariaDB has no CLONE."""
+    return {
+        "DurabilityPolicy": "lossless",
+        "OnLastReplicaLost": "continue",
+        "RejoinPolicy": "auto" if kind == MARIADB.name else "rebuild",
+        "RecoveryPeriodBlockSeconds": 1,
+        "ReplicationCredentialsQuery": MARIADB.account_query,
+    }
+
+
 def save(state: Sandbox, directory: Path) -> None:
     """Write the state file and, once the servers have started, the files for orchestray and MySQL clients."""
     content = {
         "format": _FORMAT,
         "folder": str(state.folder),
         "kind": state.kind,
+        "self_healing": state.self_healing,
         "semi_sync": state.semi_sync,
         "accounts": {name: _account(getattr(state.accounts, name)) for name in Accounts.__slots__},
         "servers": [{"name": name, "host": key.hostname, "port": key.port} for name, key in state.servers],
@@ -102,6 +124,7 @@ def save(state: Sandbox, directory: Path) -> None:
     if state.servers:
         query = FLAVOURS[state.kind].account_query if state.kind in FLAVOURS else ""
         settings = settings_for(state.accounts.orchestray, state.servers[0][1], query)
+        settings |= healing_settings(state.kind) if state.self_healing else {}
         _write_private(directory / CONFIGURATION_FILE, _json(settings))
         write_client_options(state.accounts.application, directory)
 
@@ -125,7 +148,14 @@ def load(directory: Path) -> Sandbox | None:
         servers = tuple((s["name"], InstanceKey(s["host"], int(s["port"]))) for s in content["servers"])
         kind = content.get("kind", DEFAULT_KIND)
         semi_sync = bool(content["semi_sync"])
-        return Sandbox(Path(content["folder"]), semi_sync, Accounts(**accounts), servers, kind)
+        return Sandbox(
+            Path(content["folder"]),
+            semi_sync,
+            Accounts(**accounts),
+            servers,
+            kind,
+            bool(content.get("self_healing")),
+        )
     except FileNotFoundError:
         return None
     except (ValueError, KeyError, TypeError) as error:

@@ -21,7 +21,8 @@ from typing import Literal, TypeVar
 from services.sandbox.accounts import SCHEMA, Accounts, account_statements
 from services.sandbox.binaries import Mysqld
 from services.sandbox.errors import ReplicationFailedError, SandboxError
-from services.sandbox.server import MySQLServer
+from services.sandbox.flavours import MARIADB
+from services.sandbox.server import MySQLServer, Options
 from services.topology.keys import InstanceKey
 
 T = TypeVar("T")
@@ -43,6 +44,7 @@ class TopologySpec:
 
     ``semi_sync="lossless"``: AFTER_SYNC, one acknowledgement awaited without end. ``options`` go into every
     ``my.cnf``; ``replica_net_timeout`` is in seconds (None: the server's default, 60).
+    ``self_healing``: every server boots read-only and without semi-sync, for a ``DurabilityPolicy``.
     """
 
     replicas: int = 3
@@ -50,6 +52,7 @@ class TopologySpec:
     semi_sync: Literal["lossless"] | None = None
     replica_net_timeout: int | None = None
     options: Mapping[str, str | None] = field(default_factory=dict)
+    self_healing: bool = False
 
     def __post_init__(self) -> None:
         if self.replicas < 0 or self.below_last < 0 or self.servers > _MOST_SERVERS:
@@ -85,6 +88,11 @@ class MySQLTopology:
     def servers(self) -> tuple[MySQLServer, ...]:
         """All of them, the master first."""
         return (self.master, *self.replicas, *self.below)
+
+    @property
+    def account_query(self) -> str:
+        """For ``ReplicationCredentialsQuery``."""
+        return (MARIADB if self.spec.self_healing else self.flavour).account_query
 
     def links(self) -> list[tuple[MySQLServer, MySQLServer | None]]:
         """Each server with the one it was made to replicate from."""
@@ -138,20 +146,20 @@ class MySQLTopology:
 
     # ---- inside
 
+    def _new_server(self, name: str, options: Options) -> MySQLServer:
+        return MySQLServer(self._mysqld, self.folder / name, options, die_with_parent=self._die_with_parent)
+
     def _make(self, name: str) -> MySQLServer:
-        server = MySQLServer(
-            self._mysqld,
-            self.folder / name,
-            self._options(is_master=name == "master"),
-            die_with_parent=self._die_with_parent,
-        )
+        server = self._new_server(name, self._options(is_master=name == "master"))
         with self._making:
             self._made.append(server)
         server.start()
-        flavour = self.flavour
-        server.execute(
-            *account_statements(self.accounts, flavour.grants, flavour.reads, table=flavour.account_table)
-        )
+        grants, table = self.flavour.grants, self.flavour.account_table
+        if self.spec.self_healing:  # the last server of a pair has no replica to copy the account from
+            grants, table = (*grants, *self.flavour.healing_grants), MARIADB.account_table
+            server.options[self.flavour.read_only] = "ON"
+            server.write_configuration()
+        server.execute(*account_statements(self.accounts, grants, self.flavour.reads, table=table))
         return server
 
     def _options(self, *, is_master: bool) -> dict[str, str | None]:
@@ -163,6 +171,8 @@ class MySQLTopology:
                 **self.flavour.semi_sync,
                 self.flavour.semi_sync_source: "ON" if is_master else "OFF",
             }
+        if self.spec.self_healing:
+            options |= self.flavour.healing_settings
         return options | dict(self.spec.options)
 
     def _replicate(self, replica: MySQLServer, source: MySQLServer | None) -> None:

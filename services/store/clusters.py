@@ -9,9 +9,10 @@ from sqlalchemy import Connection, and_, delete, select, update
 
 from services.store.audit import note_in
 from services.store.database import Database
+from services.store.durability import row_name
 from services.store.errors import MasterChangedError
 from services.store.rows import is_server, key_columns, key_of, refuse_stale_term, upsert
-from services.store.schema import CLUSTERS, DEPOSED_MASTERS
+from services.store.schema import CLUSTERS, DEPOSED_MASTERS, SETTINGS
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import AuditEntry, DeposedMaster
 
@@ -77,6 +78,7 @@ class ClusterStore:
 
         def work(connection: Connection) -> None:
             connection.execute(delete(DEPOSED_MASTERS).where(DEPOSED_MASTERS.c.cluster_id == cluster_id))
+            connection.execute(delete(SETTINGS).where(SETTINGS.c.name == row_name(cluster_id)))
             connection.execute(delete(CLUSTERS).where(CLUSTERS.c.id == cluster_id))
 
         await self._database.write(work)

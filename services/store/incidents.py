@@ -8,6 +8,7 @@ from typing import Any
 
 from sqlalchemy import Connection, Select, bindparam, or_, select
 
+from services.planning.durability import Transition
 from services.planning.request import TAKEOVERS
 from services.store.database import Database
 from services.store.recovery_rows import entry_of, recovery_of
@@ -17,6 +18,7 @@ from services.topology.records import OPERATION, AnalysisEntry, Recovery
 __all__ = ["DetectedFailure", "RecentFailures", "recent_failures"]
 
 _AT_ONCE = 500
+_REPORTED_OPERATIONS = sorted({*TAKEOVERS, Transition.SUSPEND.value, Transition.RESTORE.value})
 
 # Made once: to make a statement takes longer than to run it.
 _DETECTED = (
@@ -27,7 +29,7 @@ _DETECTED = (
 )
 _RECOVERIES = (
     select(RECOVERIES)
-    .where(or_(RECOVERIES.c.recovery_type != OPERATION, RECOVERIES.c.type.in_(sorted(TAKEOVERS))))
+    .where(or_(RECOVERIES.c.recovery_type != OPERATION, RECOVERIES.c.type.in_(_REPORTED_OPERATIONS)))
     .order_by(RECOVERIES.c.id)
     .limit(_AT_ONCE)
 )

@@ -12,8 +12,10 @@ from services.store.database import Database
 from services.store.errors import ClusterBusyError
 from services.store.journal import OpenRecovery, journal_entry_of
 from services.store.recovery_rows import find, recovery_columns, recovery_of
-from services.store.rows import paged, refuse_stale_term
+from services.store.rows import is_server, paged, refuse_stale_term
 from services.store.schema import RECOVERIES, RECOVERY_JOURNAL
+from services.store.times import utc_now
+from services.topology.keys import InstanceKey
 from services.topology.records import OPERATION, JournalEntry, Recovery
 
 __all__ = ["OperationStore"]
@@ -57,6 +59,15 @@ class OperationStore:
         if isinstance(registered, ClusterBusyError):
             raise registered
         return registered
+
+    async def latest(self, name: str, key: InstanceKey) -> Recovery | None:
+        """The newest operation of this name on this server."""
+        statement = paged(RECOVERIES, 0).where(RECOVERIES.c.type == name, is_server(RECOVERIES, key)).limit(1)
+        return await self._database.read(
+            lambda connection: next(
+                (recovery_of(row, utc_now()) for row in connection.execute(statement).all()), None
+            )
+        )
 
     async def page(self, *, uid: str = "", page: int = 0, now: str) -> tuple[OpenRecovery, ...]:
         """Running and ended ones with their journals, newest first, PAGE_SIZE to a page from 0.

@@ -16,6 +16,7 @@ from services.store.backend import Backend, SQLiteBackend
 from services.store.clusters import ClusterStore
 from services.store.database import Database
 from services.store.detections import DetectionStore
+from services.store.durability import DurabilityStore
 from services.store.errors import StoreBusyError
 from services.store.instances import InstanceStore
 from services.store.journal import JournalStore, OpenRecovery, open_recoveries_in
@@ -67,6 +68,7 @@ class Store:
         self.detections = DetectionStore(database)
         self.audit = AuditStore(database)
         self.witnesses = WitnessStore(database)
+        self.durability = DurabilityStore(database)
         self.tokens = TokenStore(database)
         self.imports = ImportStore(database)
         self.nodes = NodeStore(database)

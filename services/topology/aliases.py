@@ -25,6 +25,7 @@ from services.topology.keys import InstanceKey
 
 __all__ = [
     "LOST_IN_RECOVERY",
+    "REBUILDING",
     "AliasContest",
     "AliasesByName",
     "ClusterClaim",
@@ -36,6 +37,8 @@ __all__ = [
 
 LOST_IN_RECOVERY = "lost-in-recovery"
 """Downtime reason of servers that a recovery left behind; they suggest no alias."""
+REBUILDING = "rebuild-incomplete"
+"""The same for a server from the start of its rebuild until that has succeeded."""
 
 AliasesByName = tuple[tuple[str, str], ...]
 """Regular expressions on a cluster's name, each with its alias (`ClusterNameToAlias`)."""
@@ -207,7 +210,7 @@ def _by_name(cluster: Cluster, of_id: Mapping[str, ClusterIdentity], by_name: Al
 
 
 def _is_lost(instance: Instance) -> bool:
-    return instance.is_downtimed and instance.downtime_reason == LOST_IN_RECOVERY
+    return instance.is_downtimed and instance.downtime_reason in (LOST_IN_RECOVERY, REBUILDING)
 
 
 def _is_reachable(instance: Instance) -> bool:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from services.topology.fast_pickle import fast_pickle
 
-__all__ = ["WAITING_STATES", "CommitWait", "CommitWatch", "WaitCause", "Waiting"]
+__all__ = ["WAITING_STATES", "CommitWait", "CommitWatch", "WaitCause", "Waiting", "lacks_acknowledgement"]
 
 
 class WaitCause(str, Enum):
@@ -43,6 +43,11 @@ class CommitWait:
     cause: WaitCause
     sessions: int
     seconds: int
+
+
+def lacks_acknowledgement(wait: CommitWait | None) -> bool:
+    """Commits have waited for a semi-sync replica for longer than any network takes."""
+    return wait is not None and wait.cause is WaitCause.ACKNOWLEDGEMENT and wait.seconds >= 1
 
 
 class Waiting(NamedTuple):

@@ -12,9 +12,11 @@ from services.topology.channel import GROUP_CHANNELS, NO_TLS, Channel, ChannelTl
 from services.topology.commit_wait import CommitWait
 from services.topology.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.topology.departure import NO_POSITION, Departure, Position
+from services.topology.durability_record import NO_RECORD, DurabilityRecord
 from services.topology.fast_pickle import fast_pickle
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.reported_replica import ReportedReplica
+from services.topology.scheduled_event import ScheduledEvent
 
 __all__ = ["CheckOutcome", "Instance", "Observation", "ThreadState"]
 
@@ -92,6 +94,7 @@ class Instance:
     reported_hostname: str = ""  # its @@hostname
     reported_host: str = ""  # its @@report_host
     uptime_seconds: int = 0
+    started_at: int = 0  # Unix time on its own clock
     server_id: int = 0
     server_uuid: str = ""
     version: str = "Unknown"
@@ -173,6 +176,10 @@ class Instance:
     """Where the settings became lossless, until the replicas have passed that point."""
     departures: tuple[Departure, ...] = ()
 
+    event_scheduler: bool = False
+    scheduled_events: tuple[ScheduledEvent, ...] = ()  # the enabled ones that the account may see
+    sees_all_events: bool = False
+
     # group replication
     replication_group_name: str = ""
     replication_group_is_single_primary: bool = False
@@ -224,6 +231,7 @@ class Instance:
     """When the downtime began, in seconds of the snapshot's clock."""
     maintenance: str = ""  # owner and reason, while it lasts
     unresolved_hostname: str = ""
+    durability: DurabilityRecord = NO_RECORD
 
     # derived for a snapshot
     cluster_name: str = ""
@@ -304,6 +312,15 @@ class Instance:
         """Its polls hang, as they do on MariaDB behind commits that wait for a semi-sync replica."""
         is_late = self.last_check_outcome in (CheckOutcome.STALLED, CheckOutcome.FAILED)
         return self.semi_sync_master_enabled and is_late and not self.last_check_errno
+
+    @property
+    def events_may_ignore_read_only(self) -> bool:
+        """On MariaDB, ``read_only`` does not stop an event whose definer is privileged."""
+        return (
+            self.is_mariadb
+            and self.event_scheduler
+            and (bool(self.scheduled_events) or not self.sees_all_events)
+        )
 
     @property
     def restart_discards_relay_log(self) -> bool:

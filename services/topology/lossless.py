@@ -39,7 +39,8 @@ def shortcomings(master: Instance) -> Iterator[Shortcoming]:
     """All settings that are not lossless as of the master's last poll, the worst first."""
     names, put = (OLD_NAMES, "SET GLOBAL") if master.is_mariadb else (NEW_NAMES, "SET PERSIST")
     if not master.semi_sync_master_enabled:
-        yield Shortcoming(f"{names.source_enabled} is OFF", f"{put} {names.source_enabled} = ON")
+        # Never persisted: the server would hang after a restart as a replica.
+        yield Shortcoming(f"{names.source_enabled} is OFF", f"SET GLOBAL {names.source_enabled} = ON")
     if master.semi_sync_master_wait_point != "AFTER_SYNC":
         point = master.semi_sync_master_wait_point or "unknown"
         yield Shortcoming(f"{names.wait_point} is {point}", f"{put} {names.wait_point} = 'AFTER_SYNC'")

@@ -29,6 +29,7 @@ _REGISTERED = (
     "downtimed_at",
     "maintenance",
     "unresolved_hostname",
+    "durability",
 )
 
 

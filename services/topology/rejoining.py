@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from services.topology.aliases import REBUILDING
 from services.topology.gtid import GtidSyntaxError
 from services.topology.gtid_text import parse_gtids
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.transactions import TransactionSet
 
-__all__ = ["forgotten", "own_transactions", "way_back", "why_not_comparable"]
+__all__ = ["forgotten", "own_transactions", "rebuild_advice", "way_back", "why_not_comparable"]
 
 _SHOWN_CHARACTERS = 1000
 
@@ -26,7 +27,12 @@ def why_not_comparable(deposed: Instance, master: Instance) -> str:
 def own_transactions(deposed: Instance, master: Instance) -> TransactionSet:
     """Those that ``master``, which took its place, has not. Raises GtidSyntaxError."""
     theirs, ours = (parse_gtids(one.executed, mariadb=one.is_mariadb) for one in (master, deposed))
-    return ours - theirs
+    retrieved = parse_gtids(deposed.retrieved_gtid_set or deposed.gtid_io_pos, mariadb=deposed.is_mariadb)
+    return (ours | retrieved) - theirs
+
+
+def rebuild_advice(key: InstanceKey) -> str:
+    return f"replace its data with `orchestray -c rebuild -i {key} --confirm`"
 
 
 def forgotten(had: TransactionSet, ours: TransactionSet, theirs: TransactionSet) -> str:
@@ -44,6 +50,11 @@ def forgotten(had: TransactionSet, ours: TransactionSet, theirs: TransactionSet)
 def way_back(deposed: Instance, master: Instance) -> str:
     """For operators: whether it can replicate from ``master`` as it is, and what to do."""
     key, new = deposed.key, master.key
+    if deposed.downtime_reason == REBUILDING:
+        return (
+            f"the rebuild of {key} is not complete: see `orchestray -c operations`; if it failed, "
+            f"{rebuild_advice(key)}"
+        )
     why = why_not_comparable(deposed, master)
     try:
         own = None if why else own_transactions(deposed, master)
@@ -64,10 +75,10 @@ def _shown(own: TransactionSet) -> str:
 
 
 def _choices(key: InstanceKey, new: InstanceKey, deposed: Instance) -> str:
-    if deposed.is_mariadb:
-        return f"save what you need of them, then reset {key} and re-point it, or clone it from {new}"
+    if deposed.is_mariadb or deposed.is_replica:
+        return f"save what you need of them, then {rebuild_advice(key)}"
     return (
-        f"save what you need of them, then clone {key} from {new}, or have them forgotten there "
+        f"save what you need of them, then {rebuild_advice(key)}, or have them forgotten there "
         f"(`orchestray -c gtid-errant-reset-master -i {key}`) or counted as executed on {new} "
         f"(`orchestray -c gtid-errant-inject-empty -i {key}`), and `orchestray -c rejoin -i {key}`"
     )

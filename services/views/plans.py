@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from services.planning.operation import OperationPlan
+from services.planning.rebuild import REBUILD
 from services.planning.request import FORCED_TAKEOVERS, TAKEOVERS, OperationRequest
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
@@ -53,6 +54,12 @@ _WORDS: Mapping[str, _Words] = {
     "make-local-master": _Words("Have {one} take the place of its source", "Move", _MOVES),
     "make-co-master": _Words("Have the master replicate from {one}, too", "Make co-masters", "Writes go on."),
     "rejoin": _Words("Have the old master {one} replicate again", "Rejoin", "Writes go on."),
+    "rebuild": _Words(
+        "Rebuild {one} from {new}",
+        "Delete its data and rebuild",
+        "Writes go on. {one} is unavailable until the copy is complete.",
+        True,
+    ),
     "start-replica": _Words("Start replication on {one}", "Start", "{queued}"),
     "stop-replica": _Words(
         "Stop replication on {one}", "Stop", "It falls behind from now on. It keeps what it has received."
@@ -175,6 +182,8 @@ def _opening(server: Instance | None, one: str) -> str:
 def _undo(plan: OperationPlan, one: str) -> str:
     if plan.switch is not None:
         return f"If it fails before writes are switched, {one} goes on. From then on it is completed."
+    if plan.name == REBUILD:
+        return f"Once the copy has begun, the data of {one} cannot be restored."
     undone = [step for step in plan.steps if step.undo]
     if not undone:
         return ""
@@ -188,4 +197,4 @@ def _command(request: OperationRequest, plan: OperationPlan) -> str:
     if plan.name in TAKEOVERS:
         other = plan.successor
     to = f" -d {other}" if other.names_a_server else ""
-    return f"orchestray -c {plan.name} -i {request.key}{to}"
+    return f"orchestray -c {plan.name} -i {request.key}{to}{' --confirm' if plan.name == REBUILD else ''}"

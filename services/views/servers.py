@@ -47,6 +47,10 @@ _FINE = ServerStatus("ok")
 _SERIOUS = tuple(
     {
         AnalysisCode.COMMITS_BLOCKED: "Cannot commit: too few semi-sync replicas",
+        AnalysisCode.UNPROTECTED_MASTER: "Is unprotected: automatic failover is off",
+        AnalysisCode.APPLIER_BLOCKED: "Cannot apply: source-side semi-sync is on",
+        AnalysisCode.DURABILITY_POLICY_NOT_MET: "Does not meet its durability policy",
+        AnalysisCode.EVENTS_ON_REPLICA: "Runs scheduled events, and is not the master",
         AnalysisCode.WRITABLE_REPLICA: "Takes writes, and is a replica",
         AnalysisCode.MISSING_PRIVILEGES: "A recovery can fail here: a grant is missing",
         AnalysisCode.NO_WRITEABLE_MASTER: "Is the master, and read-only",

@@ -14,6 +14,7 @@ _TEXTS = {
     StepKind.COVER: "Get what it lacks from {source}",
     StepKind.DIAL_OLD_MASTER: "Knock on the old master once more",
     StepKind.SEMI_SYNC_SOURCE: "Semi-sync as the old master had it",
+    StepKind.RECORD_DURABILITY: "Record its semi-sync replicas",
     StepKind.FENCE: "Fence the old master",
     StepKind.DEPOSE: "Leave it behind, read-only at first contact",
     StepKind.OPEN: "Open for writes",

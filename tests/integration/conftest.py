@@ -63,3 +63,8 @@ def make_cluster(request):
         return world
 
     return made
+
+
+@pytest.fixture(params=["mysqld", "mariadbd"], ids=["mysql", "mariadb"])
+def program(request):
+    return request.getfixturevalue(request.param)

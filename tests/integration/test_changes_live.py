@@ -55,8 +55,10 @@ def live(changed: Watched) -> Watched:
     for replica, source in topology.links():
         if source is None:
             replica.execute("SET GLOBAL read_only = 0")
-        elif not is_as_made(replica, source):
-            replica.execute("STOP REPLICA", "RESET REPLICA ALL")
+        elif not is_as_made(replica, source) or replica.status("Rpl_semi_sync_replica_status") != "ON":
+            replica.execute(
+                "STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL rpl_semi_sync_replica_enabled = 1"
+            )
             topology._replicate(replica, source)
         else:
             replica.execute("SET GLOBAL super_read_only = 1")

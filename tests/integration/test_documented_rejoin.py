@@ -21,6 +21,7 @@ def documented(first_word: str, topology: MySQLTopology, source: MySQLServer) ->
     """The statements of the block that has ``first_word`` replication in it, for these servers."""
     blocks = re.findall(r"(?:^ {7}.*\n)+", PAGE.read_text(encoding="utf-8"), re.MULTILINE)
     (block,) = (one for one in blocks if f"{first_word} TO" in one)
+    block = re.sub(r"--.*", "", block)  # first, because a password may have two dashes
     account = topology.accounts.replication
     for shown, real in {
         "'db2'": f"'{source.host}'",
@@ -30,8 +31,7 @@ def documented(first_word: str, topology: MySQLTopology, source: MySQLServer) ->
     }.items():
         assert shown in block, shown
         block = block.replace(shown, real)
-    text = re.sub(r"--.*", "", block)
-    return [" ".join(one.split()) for one in text.split(";") if one.strip()]
+    return [" ".join(one.split()) for one in block.split(";") if one.strip()]
 
 
 @pytest.mark.parametrize("flavour", ["mysql", "mariadb"])

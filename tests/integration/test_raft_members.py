@@ -35,7 +35,7 @@ async def members(folder: Path, **how: Any) -> AsyncIterator[Setup]:
 
 
 async def _refused(member: Member, command: str) -> None:
-    with pytest.raises(RuntimeError, match=r"OutcomeUnknown|NotLeading"):
+    with pytest.raises(RuntimeError, match=r"CommitUnconfirmed|NotLeading"):
         await member.ask("propose", command)
 
 
@@ -194,7 +194,7 @@ async def test_a_disk_that_hangs_loses_the_lead_and_nothing_else(tmp_path: Path)
         successor = await _successor(setup, leader)
         held = await successor.ask("leadership")
         await successor.ask("propose", "after")
-        with pytest.raises(RuntimeError, match=r"OutcomeUnknown|ProposalLost|NotLeading"):
+        with pytest.raises(RuntimeError, match=r"CommitUnconfirmed|ProposalLost|NotLeading"):
             await hanging
         assert await leader.ask("leadership") is None
         await leader.ask("slow", 0.0)

@@ -111,7 +111,7 @@ async def test_a_leader_cut_off_stops_acting_before_another_begins(tmp_path: Pat
         for proxy in proxies:
             proxy.cut()
         cut_off_at_most_until = 0.0
-        with pytest.raises(RuntimeError, match=r"OutcomeUnknown|NotLeading"):
+        with pytest.raises(RuntimeError, match=r"CommitUnconfirmed|NotLeading"):
             await a.ask("propose", "never")
         while held := await a.ask("leadership"):
             cut_off_at_most_until = max(cut_off_at_most_until, held[1])
@@ -151,7 +151,7 @@ async def test_a_machine_that_cannot_work_now_leaves_nothing_out_and_does_not_le
     leader = await setup.leader()
     await leader.ask("propose", "before")
     await leader.ask("hindrance", "no room")
-    with pytest.raises(RuntimeError, match=r"OutcomeUnknown|NotLeading"):
+    with pytest.raises(RuntimeError, match=r"CommitUnconfirmed|NotLeading"):
         await leader.ask("propose", "meanwhile")
     assert (await leader.ask("state"))["error"] == "no room"
     assert await leader.ask("leadership") is None

@@ -19,6 +19,7 @@ from pathlib import Path
 from pydantic import TypeAdapter
 
 from services.sandbox.errors import SandboxError
+from tests.trials.managed import as_managed
 from tests.trials.operations import with_operation
 from tests.trials.rig import Rig
 from tests.trials.scenario import Scenario, scenario_of
@@ -32,6 +33,8 @@ def main() -> int:
     scenarios = list({one.name: one for group in given.trials for one in group}.values())
     if given.operations:
         scenarios = [one if one.operation else with_operation(one) for one in scenarios]
+    if given.managed:
+        scenarios = [one if one.policy else as_managed(one) for one in scenarios]
     if given.list:
         print("\n".join(f"{one.name}: {one}" for one in scenarios))
         return 0
@@ -61,7 +64,11 @@ def _run(given: argparse.Namespace, scenarios: list[Scenario], logs: Path) -> di
     verdicts = {}
     with ExitStack() as endings:
         rig = Rig(
-            endings, (one.flavour for one in scenarios), checkout=given.checkout, settings=dict(given.set)
+            endings,
+            (one.flavour for one in scenarios),
+            checkout=given.checkout,
+            settings=dict(given.set),
+            is_managed=any(one.policy for one in scenarios),
         )
         endings.callback(lambda: (logs / "node.log").write_text(rig.node.said))
         pool = ThreadPoolExecutor(given.jobs)
@@ -79,6 +86,7 @@ def _report(given: argparse.Namespace, scenario: Scenario, verdict: Verdict, log
         return f"ok    {scenario.name}: {verdict.outcome.value} ({scenario})"
     replay = ["scripts/trials", scenario.name if scenario.name.isdigit() else str(logs / "scenario.json")]
     replay += ["--operations"] if given.operations else []
+    replay += ["--managed"] if given.managed else []
     replay += [f"--checkout={given.checkout}"] if given.checkout else []
     replay += [f"--set={key}={json.dumps(value)}" for key, value in given.set]
     lines = [f"{one.rule}: {one.text}" for one in verdict.violations] or [verdict.why]
@@ -91,6 +99,7 @@ def _arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("trials", nargs="+", type=_scenarios, metavar="TRIAL", help="a seed, FIRST-LAST, or a scenario.json")
     add("--operations", action="store_true", help="request a planned operation instead of causing a fault")
+    add("--managed", action="store_true", help="under a DurabilityPolicy: lift the fault, and expect healing")
     add("--jobs", type=int, default=5, metavar="N", help="trials at a time (5)")
     add("--logs", type=Path, metavar="FOLDER", help="for the logs of failed trials (a new temporary one)")
     add("--keep", action="store_true", help="keep the logs of passed trials too")

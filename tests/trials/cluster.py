@@ -94,6 +94,7 @@ class Cluster:
             settings |= {**_SMALL_MYSQL, "rpl-semi-sync-source-wait-for-replica-count": scenario.wait_count}
         return {
             **self.flavour.semi_sync,
+            **(self.flavour.healing_settings if scenario.policy else {}),
             **{self.dialect(key): str(value) for key, value in settings.items()},
         }
 
@@ -107,9 +108,10 @@ class Cluster:
 
     def _first_start(self, name: str) -> None:
         flavour = self.flavour
+        grants = (*flavour.grants, *(flavour.healing_grants if self.scenario.policy else ()))
         self[name].start()
         self[name].execute(
-            *account_statements(self.accounts, flavour.grants, flavour.reads, table=MARIADB.account_table)
+            *account_statements(self.accounts, grants, flavour.reads, table=MARIADB.account_table)
         )
         if name != self.master:
             self.set_read_only(name, read_only=True)
@@ -148,6 +150,19 @@ class Cluster:
             server.options[self.flavour.read_only] = str(int(name != master))
             for option, value in self._source_settings(is_master=name == master).items():
                 server.options[self.dialect(option)] = str(value)
+
+    def use_one_option_file(self) -> None:
+        for server in self.servers.values():
+            server.options[self.flavour.read_only] = "1"
+            for side in ("source", "replica"):
+                server.options[self.dialect(f"rpl-semi-sync-{side}-enabled")] = "0"
+
+    def end_faults(self) -> None:
+        own = {host.name for host in self.hosts.values()}
+        self._network.heal([pair for pair in self._network.cuts if own.intersection(pair)])
+        for server in self.servers.values():
+            if server.is_running:
+                server.resume()
 
     def replicate(self, name: str, source: str) -> None:
         account = self.accounts.replication

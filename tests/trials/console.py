@@ -7,6 +7,7 @@ import os
 import re
 import shlex
 import subprocess
+import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any
@@ -63,6 +64,25 @@ class Console:
         for name in names:
             with suppress(AssertionError):  # it is down
                 self.call("refresh", name)
+
+    def manage(self, policy: str) -> None:
+        """Give the cluster an alias that has this policy, and wait until the node has applied it."""
+        cluster, key = self._cluster, self._cluster[MASTER].key
+        self.call(f"set-cluster-alias/{key}?alias={policy}.{cluster.scenario.flavour}.{cluster.folder.name}")
+
+        def state() -> tuple[Any, ...]:
+            acknowledging = [one.acknowledges for one in cluster.states().values()]
+            return self.call(f"v2/clusters/{key}/rehearsal")["Durability"], acknowledging
+
+        def rests() -> bool:
+            before = state()
+            time.sleep(3)
+            return before == state() and before[0]["Protection"] != "unrecorded"
+
+        wait_until(rests, SETUP_SECONDS, "the policy is not applied")
+
+    def with_findings(self) -> set[str]:
+        return {self._name(one["AnalyzedInstanceKey"]) for one in self.call("replication-analysis")}
 
     def forget(self) -> None:
         for route in ("end-deposal", "forget"):

@@ -17,10 +17,13 @@ from services.sandbox.binaries import find_mariadbd, find_mysqld
 from services.sandbox.flavours import MARIADB
 from tests.chaos.network import networked
 from tests.chaos.world import ChaosNode
+from tests.healing import copy_hook
 from tests.node import settings_of
 from tests.servers import wait_until
+from tests.trials import managed
 from tests.trials.cluster import SETUP_SECONDS, Cluster
 from tests.trials.console import Console
+from tests.trials.managed_trial import ManagedTrial
 from tests.trials.operation_trial import OperationTrial
 from tests.trials.scenario import NODE, Scenario
 from tests.trials.trial import Trial
@@ -51,6 +54,7 @@ class Rig:
         *,
         checkout: Path | None,
         settings: Mapping[str, object],
+        is_managed: bool,
     ) -> None:
         self._programs = {one: find_mysqld() if one == "mysql" else find_mariadbd() for one in set(flavours)}
         self._network, why_not = endings.enter_context(networked())
@@ -66,6 +70,8 @@ class Rig:
         if checkout is not None:
             os.environ["PYTHONPATH"] = str(checkout.resolve())
         all_settings = settings_of(self._accounts.orchestray, HTTPAuthPassword=password) | _SETTINGS
+        if is_managed:
+            all_settings |= managed.settings(copy_hook(self._folder, "t*/*"))
         (self._folder / NODE).mkdir()
         self.node = ChaosNode(
             NODE, self._network.host(NODE), self._folder / NODE, {**all_settings, **settings}
@@ -81,7 +87,7 @@ class Rig:
     def run(self, scenario: Scenario, logs: Path, *, keep: bool) -> Verdict:
         folder = self._folder / f"t{next(self._numbers)}"
         cluster = Cluster(scenario, self._programs[scenario.flavour], self._accounts, self._network, folder)
-        kind = OperationTrial if scenario.operation else Trial
+        kind = OperationTrial if scenario.operation else ManagedTrial if scenario.policy else Trial
         return kind(cluster, Console(self.node, cluster)).run(self._starting, logs, keep=keep)
 
 

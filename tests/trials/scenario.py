@@ -138,6 +138,8 @@ class Scenario:
     deadline_seconds: float = 30
     operation: tuple[str, ...] = ()
     """A command and its servers. It is requested in place of the fault."""
+    policy: str = ""
+    """Of a self-healing cluster: ``DurabilityPolicy`` and ``OnLastReplicaLost``, with a dot between them."""
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -191,7 +193,7 @@ class Scenario:
         return "; ".join(filter(None, self._phrases()))
 
     def _phrases(self) -> Iterator[str]:
-        yield f"{self.flavour} {self.durability}"
+        yield f"{self.flavour} {self.policy or self.durability}"
         yield f"wait count {self.wait_count}" * (self.wait_count > 1)
         for one in self.replicas:
             link = "<>" if one.name == self.co_master else ">"

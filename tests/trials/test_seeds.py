@@ -24,6 +24,16 @@ def test_planned_operations(tmp_path: Path) -> None:
     assert {one.outcome for one in verdicts.values()} == {Outcome.DONE, Outcome.DECLINED}
 
 
+@pytest.mark.long
+@pytest.mark.alone
+@pytest.mark.timeout(RUN_SECONDS)
+@pytest.mark.usefixtures("mariadbd")
+def test_managed_clusters(tmp_path: Path) -> None:
+    verdicts = run_trials(map(scenario_of, range(1, 16)), tmp_path, "--managed")
+
+    assert {seed: one for seed, one in verdicts.items() if not one.passed} == {}
+
+
 @pytest.mark.alone
 @pytest.mark.timeout(RUN_SECONDS)
 @pytest.mark.usefixtures("mariadbd")

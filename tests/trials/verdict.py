@@ -22,6 +22,8 @@ class Outcome(str, Enum):
     STAYED = "must not fail over"
     DONE = "operations done"
     DECLINED = "operations refused, as their dry run was"
+    HEALED = "healed completely"
+    REPORTED = "committing, with a reported server left to the DBA"
     VIOLATION = "violations"
     SETUP_ERROR = "set-up errors"
 
@@ -40,7 +42,7 @@ class Verdict:
 def judge(seen: Evidence) -> Verdict:
     expected = expect(seen)
     rules = {
-        "safety": [*_one_writer(seen), *_same_data(seen)],
+        "safety": [*one_writer(seen), *_same_data(seen)],
         "liveness": [*_liveness(seen, expected)],
         "no harm": [*_no_harm(seen, expected)],
         "honesty": [*_rehearsal(seen, expected), *_success(seen), *_losses(seen)],
@@ -81,7 +83,7 @@ def _loss_accepted_at(seen: Evidence) -> float:
     return min((one.at for one in seen.commands if "--accept-loss" in one.text), default=math.inf)
 
 
-def _one_writer(seen: Evidence) -> Iterator[str]:
+def one_writer(seen: Evidence) -> Iterator[str]:
     writable = [name for name, one in seen.after.items() if one.writable]
     if len([name for name in writable if counts_as_master(seen.scenario, name)]) > 1:
         yield f"{' and '.join(writable)} stay writable"

@@ -48,6 +48,7 @@ class Options:
     end_transactions: str = ""
     accept_loss: str = ""
     force: str = ""
+    confirm: str = ""
     leftover: tuple[str, ...] = ()
 
 
@@ -100,6 +101,7 @@ FLAGS = {
     "end-transactions": "end_transactions",
     "accept-loss": "accept_loss",
     "force": "force",
+    "confirm": "confirm",
 }
 """Options without a value. Each is a parameter of the request: ``?dry-run=true``."""
 _FLAG_WORDS = {f"{dashes}{name}": field for name, field in FLAGS.items() for dashes in ("--", "-")}
@@ -129,6 +131,7 @@ Usage: orchestray -c <command> [flags...]
   --end-transactions               a takeover ends sessions that hold it up
   --accept-loss                    a forced failover may lose what it would else be refused for
   --force                          move or restart a replica even if commits then wait for semi-sync
+  --confirm                        let a rebuild delete all data on the server
   --uid <uid>                      operation, as -c operations shows it
   -b, --auth <user:password>       env ORCHESTRATOR_AUTH_USER, ORCHESTRATOR_AUTH_PASSWORD
   -e, --headers-auth <name:value>  one HTTP header; env ORCHESTRATOR_AUTH_USER_HEADER

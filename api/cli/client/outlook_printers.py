@@ -38,6 +38,18 @@ def rehearsal(response: Any) -> Iterator[str]:
         yield f"Steps after {response['Analysis']} (the same number: side by side):"
         yield from steps(response["Steps"])
     yield from (f"Note: {note}" for note in response["Notes"])
+    yield from _survival(response.get("Survival", []))
+
+
+def _survival(losses: list[Any]) -> Iterator[str]:
+    if losses:
+        yield from ("", "What this cluster would survive:")
+    for one in losses:
+        name = one["Lost"] if one["Kind"] == "server" else f"data centre {one['Lost']}"
+        outcome = "needs a human" if one["Outcome"] == "needs-human" else one["Outcome"].replace("-", " ")
+        yield f"  loss of {name}: {outcome}" + (f" ({one['Detail']})" if one["Detail"] else "")
+        if one["Fix"]:
+            yield f"    fix: {one['Fix']}"
 
 
 def _named(cluster: Any) -> str:

@@ -80,6 +80,10 @@ def text(response: Any) -> Iterator[str]:
     yield _raw(response)
 
 
+def message(response: Any) -> Iterator[str]:
+    yield str(response["Message"])
+
+
 def details_text(response: Any) -> Iterator[str]:
     yield _raw(_details(response))
 

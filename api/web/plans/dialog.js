@@ -76,7 +76,7 @@ function PlanDialog({ action, close, open }) {
       ${plan.undo && html`<p class="note"><${Named} text=${plan.undo} /></p>`}${!progress && fields(true)}`}
     ${locked && !progress && html`<p class="refusal"><${Mark} name="warn" /><span>${locked}</span></p>`}
     ${plan && !progress && html`<${Command} text=${plan.command || action.command?.(values) || ''} />`}
-    ${progress ? html`<${Doing} progress=${progress} close=${close} />` : html`<div class="doing">
+    ${progress ? html`<${Doing} isFinal=${action.id === 'rebuild'} progress=${progress} close=${close} />` : html`<div class="doing">
       <button type="button" class="button" ref=${cancel} autofocus=${!action.fields || action.fields[0]?.kind === 'check'} onClick=${close}>Cancel</button>
       <button type="submit" class=${`button ${plan?.isDestructive || action.isDanger ? 'danger' : 'primary'}`} ref=${go} disabled=${Boolean(!plan || locked)}>${plan?.verb || action.verb}</button></div>`}
   </form>`;
@@ -99,15 +99,16 @@ function Steps({ steps, progress }) {
   })}</ol>`;
 }
 
-/** @param {{ progress: Progress, close: () => void }} props */
-function Doing({ progress, close }) {
+/** @param {{ isFinal: boolean, progress: Progress, close: () => void }} props `isFinal`: it cannot be rolled back */
+function Doing({ isFinal, progress, close }) {
   const [text, setText] = useState('');
+  const running = progress.steps.find((one) => one.State === 'running');
   const end = async () => {
-    setText('It ends before its next step, and puts back what it has done.');
+    setText(isFinal ? 'Stopping. Deleted data is not restored.' : 'It ends before its next step, and puts back what it has done.');
     try { await change(`cancel-operation/${progress.uid}`); } catch (error) { setText(error instanceof Error ? error.message : ''); }
   };
-  return html`<p class="note" role="status">${text || 'It runs. It goes on if this is closed.'}</p>
-    <div class="doing">${progress.uid && html`<button type="button" class="button" disabled=${Boolean(text)} onClick=${end}>Stop, and put back</button>`}
+  return html`<p class="note" role="status">${text || (isFinal && running && sentence(running.Message)) || 'It runs. It goes on if this is closed.'}</p>
+    <div class="doing">${progress.uid && html`<button type="button" class="button" disabled=${Boolean(text)} onClick=${end}>${isFinal ? 'Stop the rebuild' : 'Stop, and put back'}</button>`}
     <button type="button" class="button" autofocus onClick=${close}>Close</button></div>`;
 }
 

@@ -89,6 +89,12 @@ function writes(server) {
     : operation({ id: 'close', group: 'data', text: 'Make read-only…', why, isDanger: isMaster, title: `Make ${name} read-only`, verb: 'Make it read-only', done: `${name} takes no writes any more.` }, `set-read-only/${at(key)}`);
 }
 
+/** @param {ServerState} server @returns {PlanAction} */
+const rebuild = (server) => operation({
+  id: 'rebuild', group: 'data', text: 'Rebuild…', why: silent(server), isDanger: true, title: `Rebuild ${server.Name}`, verb: 'Delete its data and rebuild',
+  done: `${server.Name} is rebuilt and replicates from the master.`
+}, `rebuild/${at(server.InstanceKey)}`);
+
 /** Of an old master that was left behind. @param {ServerState} server @returns {PlanAction[]} */
 const returning = ({ InstanceKey: key, Name: name, ...server }) => [
   operation({ id: 'rejoin', group: 'move', text: 'Rejoin…', why: server.IsReachable ? '' : `${name} does not answer.`, title: `Have ${name} replicate from the new master`, verb: 'Rejoin', done: `${name} is a replica of the new master.` }, `rejoin/${at(key)}`),
@@ -109,6 +115,7 @@ export function operations(server, cluster) {
     ...(server.CountReplicas > 0 ? [{ ...moveReplicas(server, server), text: `Move its ${many(server.CountReplicas, 'replica')}…` }] : []),
     ...(server.Role === 'old master' ? returning(server) : []),
     ...(server.SourceKey.Port > 0 || isDetached(server) ? replication(server) : []),
-    writes(server), ...errant(server)
+    writes(server), ...errant(server),
+    ...(!server.Group && !server.CountReplicas && (server.Role !== 'master' || server.IsReadOnly) ? [rebuild(server)] : [])
   ];
 }

@@ -52,6 +52,16 @@ async function operate(route, id, report) {
     await Promise.race([reply, pause(LOOK_MS)]);
     if (!isAnswered) await look();
   }
+  // A rebuild is answered as soon as it has begun.
+  if (!error && route.startsWith('rebuild/')) {
+    await look();
+    while (latest?.State === 'running') {
+      await pause(LOOK_MS);
+      await look();
+    }
+    if (!latest) throw new Failure('The rebuild has begun, but its progress cannot be read: see the audit.', { uid: '', steps: [], done: 0, of: 1 }, false);
+    if (latest.State !== 'done') throw new Failure(latest.Errors.join('; '), progressOf(latest), false);
+  }
   if (!error) return;
   await look();
   while (latest?.State === 'running' && (error.status === 0 || error.message.includes(GOES_ON))) {

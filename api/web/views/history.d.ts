@@ -7,6 +7,7 @@ interface RehearsalReply {
   LostReplicas: { InstanceKey: InstanceKey; Reason: string }[];
   Steps: { Number: number; Stage: number; InstanceKey: InstanceKey; Description: string; Undo: string; ExpectedMs: number | null }[];
   Notes: string[]; Better: { Text: string; Detail: string }[];
+  Survival: { Kind: string; Lost: string; Outcome: string; Detail: string; Fix: string }[];
 }
 
 interface TimelineStep { Phase: string; InstanceKey: InstanceKey; Name: string; Text: string; State: 'next' | 'now' | 'past' | 'failed'; BeginMs: number | null; EndMs: number | null; Error: string }

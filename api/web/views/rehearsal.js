@@ -63,7 +63,8 @@ function Question({ cluster, hint, dead }) {
       <h2><${Mark} name=${next.Outcome} /><span>${lead(known.Headline, next.Name)}</span></h2>
       <p>${next.Seconds !== null && html`<span>No writes for about <b>${span(next.Seconds)}</b>. </span>`}<${Named} text=${known.LossSentence} /></p></section>
     <div class="columns">
-      <section><h3>Next in line<span>Suppose it died too</span></h3><${Ranking} found=${known} hint=${hint} servers=${servers} dead=${dead} suppose=${suppose} nameOf=${nameOf} /></section>
+      <div><section><h3>Next in line<span>Suppose it died too</span></h3><${Ranking} found=${known} hint=${hint} servers=${servers} dead=${dead} suppose=${suppose} nameOf=${nameOf} /></section>
+        ${!dead.length && known.Survival.length > 0 && html`<section class="survival"><h3>What this cluster would survive</h3><${Survival} losses=${known.Survival} nameOf=${nameOf} /></section>`}</div>
       <div>${known.Steps.length > 0 && html`<section><h3>What would happen</h3><${Expected} steps=${known.Steps} nameOf=${nameOf} /></section>`}
         <section><h3>What would hold it back</h3>${known.HeldBackBy.length
           ? html`<ul class="points">${known.HeldBackBy.map((one) => html`<li class=${`tone-${one.Effect === 'prevents' ? 'down' : 'warn'}`}><${Mark} name=${one.Effect === 'prevents' ? 'down' : 'warn'} /><div><b><${Named} text=${sentence(one.Message)} /></b>
@@ -100,4 +101,24 @@ function Expected({ steps, nameOf }) {
     const known = numbers.map((number) => times.get(number)).filter((ms) => typeof ms === 'number');
     return html`<li><span>${names.length > 0 && html`<b title=${names.join(', ')}>${names.length > 2 ? `${names.length} servers` : html`<${Named} text=${list(names)} />`}</b> `}<${Named} text=${text} /></span><i>${known.length ? millis(Math.max(...known)) : ''}</i></li>`;
   })}</ol>`;
+}
+
+/** @type {Record<string, string>} */
+const OUTCOMES = { 'writes-continue': 'writes continue', 'automatic-failover': 'automatic failover', 'needs-human': 'needs a human' };
+
+/** Losses with the same outcome share a line. @param {{ losses: RehearsalReply['Survival'], nameOf: (key: string) => string }} props */
+function Survival({ losses, nameOf }) {
+  /** @type {Map<string, { loss: RehearsalReply['Survival'][0], names: string[] }>} */
+  const lines = new Map();
+  for (const loss of losses) {
+    const same = [loss.Kind, loss.Outcome, loss.Detail].join(), line = lines.get(same) || { loss, names: [] };
+    line.names.push(loss.Kind === 'server' ? nameOf(loss.Lost) : loss.Lost);
+    lines.set(same, line);
+  }
+  return html`<ul class="points">${[...lines.values()].map(({ loss, names }) => {
+    const tone = loss.Outcome === 'needs-human' ? 'down' : loss.Fix ? 'warn' : 'ok', isServer = loss.Kind === 'server';
+    const lost = isServer && names.length > 3 ? `any one of ${names.length} replicas` : `${isServer ? '' : 'data centre '}${names.join(' or ')}`;
+    return html`<li class=${`tone-${tone}`}><${Mark} name=${tone} /><div><b title=${names.join(', ')}>Loss of ${lost}: ${OUTCOMES[loss.Outcome]}</b>
+      <span><${Named} text=${[loss.Detail && sentence(loss.Detail), loss.Fix && `Fix: ${loss.Fix}.`].join(' ')} /></span></div></li>`;
+  })}</ul>`;
 }

@@ -9,7 +9,7 @@ import pytest
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.move_checks import Servers
 from services.planning.operation import OperationPlan, OperationRefusal
-from services.planning.rejoin import plan_rejoin
+from services.planning.rejoin import RejoinRules, plan_rejoin
 from services.planning.request import OperationPolicy, OperationRequest, plan_operation
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import NO_KEY
@@ -33,7 +33,9 @@ def planned(
     *servers: Instance, queries_account: bool = False, had: str = ""
 ) -> OperationPlan | OperationRefusal:
     there = Servers(servers, ReplicationPolicy())
-    return plan_rejoin(key("m"), key("a"), there, queries_account=queries_account, had=transactions(had))
+    return plan_rejoin(
+        key("m"), key("a"), there, RejoinRules(queries_account=queries_account), had=transactions(had)
+    )
 
 
 def steps(*servers: Instance, queries_account: bool = False) -> list[str]:

@@ -109,6 +109,15 @@ RECOVERY = (
         plans=True,
         flags=("accept-loss",),
     ),
+    change(
+        "rebuild",
+        "rebuild/{instance}{to}",
+        printers.message,
+        "instance",
+        "Replace all data on a server with a donor's (-d), and make it a replica; needs --confirm",
+        plans=True,
+        flags=("confirm",),
+    ),
     query(
         "operations",
         "operations",

@@ -49,7 +49,7 @@ _MOVES = (
     _one("move-up-replicas", "Move replicas of an instance one level up", printers.details_instances),
     _below("repoint", "Make a replica replicate from another instance at the same position"),
     _one("repoint-replicas", "Repoint all replicas of an instance to it", printers.details_instances),
-    _one("rejoin", "Make a deposed master a replica of its successor", printers.details_relation),
+    _one("rejoin", "Re-point a deposed master or a lost replica", printers.details_relation),
     _one("make-co-master", "Make an instance the co-master of its master", printers.details_relation),
     _one("take-master", "Swap an instance and its master", printers.details_relation),
     _one("take-siblings", "Turn all siblings of a replica into its replicas", printers.details_relation),

@@ -1,0 +1,92 @@
+"""Our own structure findings, each with a text that names its cause and fix."""
+
+from __future__ import annotations
+
+from services.analysis.codes import AnalysisCode
+from services.analysis.durability import policy_gap, unprotected
+from services.analysis.facts import Facts
+from services.analysis.outages import left_behind
+from services.analysis.policy import AnalysisPolicy
+from services.analysis.semi_sync import blocked_applier, blocked_commits, semi_sync_gap
+from services.topology.durability import UNMANAGED
+from services.topology.instance import Instance
+from services.topology.rejoining import way_back
+from services.topology.tree import Topology
+
+__all__ = ["gaps_of"]
+
+
+def gaps_of(facts: Facts, topology: Topology, policy: AnalysisPolicy) -> dict[AnalysisCode, str]:
+    instance, cluster, is_live = facts.instance, topology.cluster_of(facts.instance.key), topology.is_live
+    # Not a deposed master: its commits must stay blocked.
+    is_master = (
+        is_live and cluster is not None and not cluster.is_fragment and cluster.master_key == instance.key
+    )
+    durability = (
+        policy.durability(cluster.name, cluster.alias) if cluster is not None and is_master else UNMANAGED
+    )
+    is_managed = durability.is_managed and facts.is_valid
+    found = {
+        AnalysisCode.MISSING_PRIVILEGES: _privilege_gap(instance, topology, policy),
+        AnalysisCode.SEMI_SYNC_NOT_LOSSLESS: semi_sync_gap(facts) if is_live and not is_managed else "",
+        AnalysisCode.WRITABLE_REPLICA: _writable_gap(instance, topology, policy),
+        AnalysisCode.DEPOSED_MASTER: _deposed_gap(instance, topology, policy),
+        AnalysisCode.LOST_REPLICA: left_behind(instance) if is_live else "",
+        AnalysisCode.COMMITS_BLOCKED: blocked_commits(facts) if is_master else "",
+        AnalysisCode.UNPROTECTED_MASTER: unprotected(instance) if is_managed else "",
+        AnalysisCode.DURABILITY_POLICY_NOT_MET: policy_gap(instance, facts.replicas, durability)
+        if is_managed
+        else "",
+        AnalysisCode.APPLIER_BLOCKED: blocked_applier(facts) if is_live and not is_master else "",
+        AnalysisCode.EVENTS_ON_REPLICA: "" if is_master else _events_gap(instance),
+    }
+    return {code: text for code, text in found.items() if text}
+
+
+def _events_gap(replica: Instance) -> str:
+    if not (replica.scheduled_events and replica.events_may_ignore_read_only and replica.is_last_check_valid):
+        return ""
+    return (
+        f"scheduled events such as {replica.scheduled_events[0]} run on {replica.key}, and can write despite "
+        "read_only: set event_scheduler = OFF there, in its option file too"
+    )
+
+
+def _privilege_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> str:
+    """What would make an automatic recovery fail; "" in clusters that are not recovered automatically."""
+    cluster = topology.cluster_of(instance.key)
+    if not instance.lacking_privileges or cluster is None:
+        return ""
+    filters = policy.recovers_master, policy.recovers_intermediate_master
+    if not any(recovers(cluster.name, cluster.alias) for recovers in filters):
+        return ""
+    return f"a recovery can fail at {instance.key}: the account lacks {instance.lacking_privileges}"
+
+
+def _writable_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> str:
+    """A former master that restarted with the option file of one; "" where no master is replaced."""
+    is_ordinary = instance.is_replica and not instance.is_co_master and not instance.is_group_member
+    if instance.read_only or not is_ordinary or instance.is_downtimed or not instance.is_last_check_valid:
+        return ""
+    cluster = topology.cluster_of(instance.key)
+    if cluster is None or not policy.recovers_master(cluster.name, cluster.alias):
+        return ""
+    return (
+        f"{instance.key} is a replica and takes writes: close it (`orchestray -c set-read-only -i "
+        f"{instance.key}`), and write read_only = ON into its option file"
+    )
+
+
+def _deposed_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> str:
+    """How a deposed master that answers can come back; "" where that is not to be reported."""
+    fragment = topology.cluster_of(instance.key)
+    if fragment is None or not fragment.is_fragment or fragment.master_key != instance.key:
+        return ""
+    if not fragment.id or not instance.is_last_check_valid or instance.is_replica:
+        return ""
+    for cluster in topology.clusters:
+        if cluster.id == fragment.id and not cluster.is_fragment:
+            master = topology.instances.get(cluster.master_key)
+            if master is not None and policy.reports_deposed(cluster.name, cluster.alias):
+                return way_back(instance, master)
+    return ""

@@ -1,0 +1,84 @@
+"""Runs the plans of `services.planning.durability` as operations, one after another, until none is due."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from services.lifecycle.cluster_states import State
+from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.errors import ChangeRefusedError
+from services.mysql.session import Mandate
+from services.operations.attempts import Attempts
+from services.operations.service import OperationService
+from services.planning.durability import due_plans
+from services.planning.operation import OperationPlan
+from services.planning.read_only_master import why_not_reopen
+from services.planning.request import OperationRequest
+from services.policies.durability import durability_policy
+from services.recovery.coordinator import Coordinator
+from services.recovery.reason_events import NotRecovered
+from services.topology.durability import awaits_reopening
+from services.topology.keys import InstanceKey
+
+__all__ = ["DurabilityKeeper"]
+
+_PLANS_IN_A_ROW = 50
+_LONGEST_PAUSE_SECONDS = 10.0
+
+
+class DurabilityKeeper:
+    """Belongs to the leader's event loop."""
+
+    def __init__(self, coordinator: Coordinator, operations: OperationService, attempts: Attempts) -> None:
+        self._coordinator, self._runner = coordinator, coordinator.runner
+        self._operations, self._attempts = operations, attempts
+
+    def consider(self, view: ClusterView, mandate: Mandate) -> NotRecovered:
+        """Returns at once, with the reason why a restarted master stays read-only."""
+        if self._next_plan(view) is not None:
+            self._attempts.start(view.cluster.id, lambda: self._converge(view, mandate))
+        master = view.instance(view.cluster.master_key)
+        if master is None or not master.is_last_check_valid or not awaits_reopening(master):
+            return ()
+        why = why_not_reopen(master, view.instances)
+        return ((master.key, f"it stays read-only: {why}"),) if why else ()
+
+    def _next_plan(self, view: ClusterView) -> OperationPlan | None:
+        cluster, master = view.cluster, view.instance(view.cluster.master_key)
+        if master is None or cluster.is_fragment or view.unread or not self._coordinator.may_heal(cluster.id):
+            return None
+        if not self._runner.locks.is_free(cluster.id, State.OPERATING):
+            return None
+        plans = due_plans(master, view.instances, durability_policy(self._runner.settings_of(view)))
+        return next((plan for plan in plans if self._attempts.is_due(plan.id)), None)
+
+    async def _converge(self, view: ClusterView, mandate: Mandate) -> None:
+        cluster, store = view.cluster, self._runner.store
+
+        async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
+            nonlocal view
+            records = await store.durability.of_cluster(cluster.id)
+            # A recorded replica that has left the cluster may have been promoted by hand.
+            recorded = records[cluster.master_key].replicas if cluster.master_key in records else ()
+            polled = await self._runner.observer.fresh_view_of(cluster.master_key, (*others, *recorded))
+            view = polled.with_durability(records)
+            if polled.cluster.master_key != cluster.master_key or polled.cluster.is_fragment:
+                view = replace(view, instances=())  # nothing can be planned for a former master
+            return view
+
+        view = view.with_durability(await store.durability.of_cluster(cluster.id))
+        for _ in range(_PLANS_IN_A_ROW):
+            plan = self._next_plan(view)
+            if plan is None:
+                return
+            request = OperationRequest(
+                name=plan.name, key=plan.subject, argument=plan.id, by="DurabilityPolicy"
+            )
+            try:
+                await self._operations.run_planned(request, plan, view, view_of, mandate)
+            except ChangeRefusedError:  # the runner has reported it
+                self._attempts.postpone(plan.id, _LONGEST_PAUSE_SECONDS)
+            else:
+                again = self._next_plan(view)
+                if again is not None and again.steps == plan.steps:  # it had no effect, or none yet
+                    self._attempts.postpone(plan.id, _LONGEST_PAUSE_SECONDS)

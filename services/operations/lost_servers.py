@@ -1,0 +1,124 @@
+"""What the store knows about a server that a failover left behind: a deposed master or its replica."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from dataclasses import dataclass
+
+from services.execution.relay_logs import executed_on
+from services.lifecycle.explanation import record_from
+from services.mysql.errors import StatementError
+from services.mysql.literals import quoted_file
+from services.mysql.session import ActingSession
+from services.planning.unacknowledged import has_restarted_since, why_unproven
+from services.store.recoveries import RecoveryFilter
+from services.store.store import Store
+from services.store.times import utc_now
+from services.topology.instance import Instance
+from services.topology.keys import InstanceKey
+from services.topology.records import MASTER_RECOVERY, JournalEntry, JournalPhase
+
+__all__ = ["Loss", "expendable_transactions", "find_loss", "record_proof"]
+
+_RECORD_SECONDS = 10.0
+_PROOF_KIND = "unacknowledged"
+"""Kind of an entry in a failover's journal. DONE has a GTID set, of which the successor has all that was
+confirmed to a client. FAILED has the reason why that cannot be proved."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Loss:
+    cluster_id: str
+    master: InstanceKey
+    """The cluster's master now."""
+    recovery_uid: str
+    at: str
+    had: str = ""
+    """Of a deposed master: its GTID set at its last poll as the master."""
+
+
+async def find_loss(store: Store, server: Instance) -> Loss | None:
+    """None also for a replica that has since been given another source. Raises StoreError."""
+    masters = {one.id: one.master_key for one in await store.clusters.load()}
+    for one in reversed(await store.clusters.deposed_masters()):
+        if one.key == server.key and one.cluster_id in masters:
+            return Loss(
+                cluster_id=one.cluster_id,
+                master=masters[one.cluster_id],
+                recovery_uid=one.recovery_uid,
+                at=one.deposed_at,
+                had=one.executed_gtid_set,
+            )
+    source = InstanceKey(server.master_key.hostname.removeprefix("//"), server.master_key.port)
+    for failover in await store.recoveries.page(RecoveryFilter(instance=source), now=utc_now()):
+        cluster_id = failover.analysis_entry.cluster_id
+        if (
+            failover.type == MASTER_RECOVERY
+            and server.key in failover.lost_replicas
+            and cluster_id in masters
+        ):
+            return Loss(
+                cluster_id=cluster_id,
+                master=masters[cluster_id],
+                recovery_uid=failover.uid,
+                at=failover.recovery_start_timestamp,
+            )
+    return None
+
+
+async def expendable_transactions(store: Store, loss: Loss) -> tuple[str, str]:
+    """The GTID set of the proof, and why there is none."""
+    for entry in await store.journal.entries(loss.recovery_uid):
+        if entry.kind == _PROOF_KIND:
+            return (entry.detail, "") if entry.phase is JournalPhase.DONE else ("", entry.detail)
+    return "", "the old master has not been examined"
+
+
+async def record_proof(store: Store, returned: Instance, term: int, session: ActingSession, uid: str) -> None:
+    """At the first contact with a deposed master, once it is fenced. ``returned`` is the poll before that."""
+    deadline = time.monotonic() + _RECORD_SECONDS
+    while time.monotonic() < deadline:
+        if all(one.recovery.uid != uid for one in await store.journal.open_recoveries()):
+            break
+        await asyncio.sleep(0.1)  # the failover writes its record last
+    entries = await store.journal.entries(uid)
+    if not entries:
+        return  # the failover has been purged
+    decisions, gtids = record_from(entries).decisions, ""
+    why = (
+        why_unproven(decisions[-1].frozen, decisions[-1].policy, returned)
+        if decisions
+        else "the failover left no record"
+    )
+    if not why and has_restarted_since(decisions[-1].frozen.failed, returned):
+        gtids = await _written_until(session, decisions[-1].frozen.failed.self_coordinates.log_file)
+        why = "" if gtids else "its binary log from before the restart cannot be read"
+    elif not why:
+        gtids = str(await executed_on(session))
+    await store.journal.write(
+        JournalEntry(
+            recovery_uid=uid,
+            term=term,
+            step_no=0,
+            kind=_PROOF_KIND,
+            instance=returned.key,
+            phase=JournalPhase.FAILED if why else JournalPhase.DONE,
+            detail=why or gtids,
+            at=utc_now(),
+        )
+    )
+
+
+async def _written_until(session: ActingSession, file: str) -> str:
+    """A restart begins a new binary log, whose header has all GTIDs before it."""
+    base, _, number = file.rpartition(".")
+    try:
+        following = quoted_file(f"{base}.{int(number) + 1:06d}")
+        events = await session.read(f"SHOW BINLOG EVENTS IN {following} LIMIT 3")
+    except (StatementError, ValueError):
+        return ""
+    return next(
+        (row["Info"].strip("[]") for row in events if row["Event_type"] in ("Previous_gtids", "Gtid_list")),
+        "",
+    )

@@ -1,0 +1,187 @@
+"""Carries out a rebuild, and resumes one that was interrupted.
+
+The copy can take hours, so a rebuild is registered under a slot of its own. It holds the cluster only while
+the server leaves it and while it joins again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+
+from services.execution.errors import StepFailedError
+from services.execution.executor import Executor
+from services.execution.journalled_plan import plan_entry, restore_environment
+from services.execution.results import OperationOutcome
+from services.execution.source_names import names_of
+from services.lifecycle.change import ChangeRun
+from services.lifecycle.cluster_locks import ClusterLock
+from services.lifecycle.cluster_states import State
+from services.lifecycle.errors import ChangeRefusedError
+from services.lifecycle.hooks import while_leading
+from services.lifecycle.runner import ChangeRunner
+from services.mysql.errors import MySQLError
+from services.mysql.session import MandateOverError
+from services.operations.rebuild_planner import RebuildPlanner
+from services.planning.operation import OperationPlan
+from services.planning.plan import Step, StepKind, in_sequence
+from services.recovery.downtimes import begin_downtime, end_downtime
+from services.topology.aliases import REBUILDING
+from services.topology.records import JournalEntry, JournalPhase
+
+__all__ = ["RebuildRun"]
+
+_ATTEMPTS = 3
+_PAUSE_SECONDS = 1.0
+_LOOK_SECONDS = 0.05
+_FAILOVER_SECONDS = 1.0
+"""A failover that takes longer may be waiting for the donor, so the copy is stopped and begun again later."""
+
+
+class RebuildRun:
+    def __init__(self, runner: ChangeRunner, run: ChangeRun, planner: RebuildPlanner) -> None:
+        self._runner, self._run, self._planner = runner, run, planner
+        self._env = replace(run.env, reconsider=self._check_stop, copy_by_hook=self._copy_by_hook)
+        self._executor = Executor(self._env)
+        self._cluster_lock: ClusterLock | None = None
+        self._term_is_over = while_leading(run.env.mandate, lambda: "")
+        self._calm_at = time.monotonic()
+        self._has_left = self._is_copied = False
+        self._delay_seconds = 0
+
+    async def run(self) -> OperationOutcome:
+        """Raises MandateOverError or a journal's error: then it must be resumed."""
+        key, why = self._planner.target, ""
+        for _ in range(_ATTEMPTS):
+            try:
+                await self._attempt()
+            except (StepFailedError, ChangeRefusedError) as error:
+                if self._term_is_over():
+                    raise MandateOverError(self._term_is_over()) from None
+                why = str(error)
+                await self._run.journal.note(why)
+            else:
+                await end_downtime(self._runner.store.registrations, key, "it was rebuilt")
+                return OperationOutcome()
+            if not self._has_left:
+                return OperationOutcome(error=f"{why}; its data is unchanged")
+            await self._stop_copy()
+            if self._run.lock.stop_reason():
+                break
+            await asyncio.sleep(_PAUSE_SECONDS)
+        return OperationOutcome(
+            error=f"{why}; {key} may have incomplete data and stays downtimed: remove the cause, then run "
+            f"`orchestray -c rebuild -i {key} --confirm`"
+        )
+
+    async def resume(self, entries: Sequence[JournalEntry]) -> OperationOutcome:
+        """A copy that is not known to be complete begins again."""
+        plans = restore_environment(self._env, entries)
+        phases = {(entry.kind, entry.phase) for entry in entries}
+        if (StepKind.FORGET_SOURCE, JournalPhase.INTENT) not in phases:
+            return OperationOutcome(error="it was interrupted before it changed any data")
+        self._planner.plan, self._has_left = plans[-1], True
+        self._is_copied = (StepKind.COPY_DATA, JournalPhase.DONE) in phases
+        self._remember_delay(plans[0])
+        await self._stop_copy()
+        return await self.run()
+
+    def _remember_delay(self, plan: OperationPlan) -> None:
+        delays = (int(one.argument) for one in plan.steps if one.kind is StepKind.SET_DELAY)
+        self._delay_seconds = max((self._delay_seconds, *delays))
+
+    async def _attempt(self) -> None:
+        if not self._is_copied:
+            async with self._holding_cluster():
+                await self._leave()
+            self._calm_at = time.monotonic()
+            await self._through([self._step(StepKind.COPY_DATA)])
+            self._is_copied = True
+        await self._through([self._step(StepKind.AWAIT_RESTART)])
+        await self._planner.await_poll()
+        async with self._holding_cluster():
+            await self._join()
+
+    async def _leave(self) -> None:
+        await self._planner.make_plan(has_left=self._has_left)
+        self._remember_delay(self._planner.plan)
+        self._announce()
+        *checks, forget = self._planner.plan.steps[: self._step(StepKind.COPY_DATA).number - 1]
+        await self._through(checks)
+        await begin_downtime(
+            self._runner.store.registrations, self._planner.target, self._runner.hostname, REBUILDING
+        )
+        self._runner.observer.changed((self._planner.target,))
+        self._has_left = True
+        await self._through([forget])
+
+    async def _join(self) -> None:
+        plan, done = self._planner.plan, self._step(StepKind.AWAIT_RESTART).number
+        steps = in_sequence(await self._planner.steps_after_copy(self._delay_seconds), done + 1)
+        self._planner.plan = replace(plan, steps=(*plan.steps[:done], *steps))
+        self._announce()
+        await self._through(steps)
+
+    def _announce(self) -> None:
+        servers = self._planner.view.instances
+        self._env.names.update(names_of(servers))
+        self._env.sessions.know(servers)
+        self._executor.announce(plan_entry(self._env, self._planner.plan))
+
+    def _step(self, kind: StepKind) -> Step:
+        return next(one for one in self._planner.plan.steps if one.kind is kind)
+
+    async def _through(self, steps: Sequence[Step]) -> None:
+        for step in steps:
+            await self._check_stop(step, 0.0)
+            await self._executor.run([step])
+        await self._executor.flush()
+
+    @asynccontextmanager
+    async def _holding_cluster(self) -> AsyncIterator[None]:
+        locks, cluster_id = self._runner.locks, self._planner.cluster_id
+        deadline = time.monotonic() + self._env.timing.prepare
+        while not (await self._is_cluster_idle() and locks.is_free(cluster_id, State.OPERATING)):
+            if why := self._run.lock.stop_reason() or (
+                "its cluster stays busy" if time.monotonic() > deadline else ""
+            ):
+                raise ChangeRefusedError(why)
+            await asyncio.sleep(_LOOK_SECONDS)
+        with locks.hold(cluster_id, f"the rebuild of {self._planner.target}") as lock:
+            self._cluster_lock = lock
+            try:
+                yield
+            finally:
+                self._cluster_lock = None
+                await self._env.sessions.close()
+                self._runner.observer.changed((self._planner.target,))
+
+    async def _is_cluster_idle(self) -> bool:
+        """An interrupted change holds its cluster in the store only."""
+        found = await self._runner.store.journal.open_recoveries()
+        return all(one.recovery.analysis_entry.cluster_id != self._planner.cluster_id for one in found)
+
+    def _stop_reason(self) -> str:
+        if self._is_copied or self._runner.states.of(self._planner.cluster_id) is not State.CHANGING:
+            self._calm_at = time.monotonic()
+        if time.monotonic() - self._calm_at > _FAILOVER_SECONDS:
+            return "it gives way to a failover"
+        held = self._cluster_lock.stop_reason() if self._cluster_lock is not None else ""
+        return self._run.lock.stop_reason() or held or self._term_is_over()
+
+    async def _check_stop(self, step: Step, _waited: float) -> None:
+        if reason := self._stop_reason():
+            raise StepFailedError(step, reason)
+
+    async def _copy_by_hook(self, step: Step) -> str:
+        assert self._run.hooks is not None
+        return await self._run.hooks.copy(step.source, self._stop_reason)
+
+    async def _stop_copy(self) -> None:
+        """A new acting session kills the one that runs CLONE."""
+        await self._env.sessions.close()
+        with suppress(MySQLError):
+            await self._env.sessions.on(self._planner.target)

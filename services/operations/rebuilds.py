@@ -1,0 +1,207 @@
+"""The Leader's entry point for rebuilds, and the rebuild as a change for the runner."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
+from dataclasses import replace
+
+from services.execution.errors import StepFailedError
+from services.execution.following import copy_channel
+from services.execution.rebuilding import check_rebuild
+from services.execution.results import OperationOutcome
+from services.lifecycle.change import Change, ChangeRun, Conclusion, Registration
+from services.lifecycle.cluster_states import State
+from services.lifecycle.environments import dry_run_environment
+from services.lifecycle.errors import ChangeRefusedError
+from services.lifecycle.runner import ActiveChange, ChangeRunner
+from services.mysql.errors import MySQLError
+from services.mysql.session import Mandate
+from services.operations.lost_servers import find_loss
+from services.operations.operation_change import conclusion_of, recall_channels
+from services.operations.progress import request_entry
+from services.operations.rebuild_planner import RebuildPlanner, cluster_of_slot, slot_of
+from services.operations.rebuild_run import RebuildRun
+from services.operations.takeover_hooks import context_of
+from services.planning.operation import PLAN_CHANGED, OperationResult
+from services.planning.plan import StepKind
+from services.planning.rebuild import REBUILD
+from services.planning.rejoin import extra_transactions
+from services.planning.request import OperationRequest
+from services.publish.hook_context import HookContext
+from services.publish.hooks import HookKind
+from services.recovery.coordinator import Coordinator
+from services.store.times import utc_now
+from services.topology.aliases import REBUILDING
+from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.records import OPERATION, AnalysisEntry, AuditEntry, JournalEntry, Recovery
+
+__all__ = ["Rebuilds"]
+
+_LOOK_SECONDS = 0.01
+
+
+class Rebuilds:
+    """Belongs to the leader's event loop."""
+
+    def __init__(self, coordinator: Coordinator) -> None:
+        self._runner = coordinator.runner
+        coordinator.resumption.kinds[REBUILD] = self._resume
+
+    async def is_running(self, key: InstanceKey) -> bool:
+        last = await self._runner.store.operations.latest(REBUILD, key)
+        return last is not None and last.is_running
+
+    async def request(
+        self,
+        request: OperationRequest,
+        mandate: Mandate,
+        *,
+        dry_run: bool = False,
+        expendable: str | None = None,
+    ) -> OperationResult:
+        """Returns once it is registered, and goes on in the background. Raises ChangeRefusedError.
+
+        ``request.other`` is the donor, if one is named. ``request.force`` or a plan's id is the confirmation.
+        """
+        key = request.key
+        if await self.is_running(key):
+            raise ChangeRefusedError(f"{key} is being rebuilt already: see `orchestray -c operations`")
+        planner = await self._planner(request, expendable)
+        await planner.make_plan()
+        await self._check(planner, mandate)
+        if dry_run:
+            return OperationResult(plan=planner.plan)
+        if request.plan and request.plan != planner.plan.id:
+            raise ChangeRefusedError(PLAN_CHANGED)
+        if not request.force and not request.plan:
+            raise ChangeRefusedError(
+                f"a rebuild deletes all data on {key}: review it with --dry-run, then add --confirm "
+                "(?confirm=true)"
+            )
+        active = self._runner.start(_RebuildChange(self._runner, planner, request), mandate)
+        return OperationResult(
+            plan=planner.plan, recovery=await _registration_of(active), instances=planner.view.instances
+        )
+
+    async def _planner(self, request: OperationRequest, expendable: str | None) -> RebuildPlanner:
+        key, store, view_of = request.key, self._runner.store, self._runner.observer.fresh_view_of
+        view = await view_of(key)
+        target, last = view.instance(key), await store.operations.latest(REBUILD, key)
+        loss = await find_loss(store, target) if target is not None else None
+        former = loss.cluster_id if loss is not None else ""
+        if last is not None and target is not None and target.downtime_reason == REBUILDING:
+            former = cluster_of_slot(last.analysis_entry.cluster_id)
+        cluster_id = (
+            former or view.cluster.id
+            if request.other == NO_KEY
+            else (await view_of(request.other)).cluster.id
+        )
+        return RebuildPlanner(
+            self._runner,
+            cluster_id,
+            key,
+            request.other,
+            is_former=former == cluster_id,
+            expendable=expendable,
+        )
+
+    async def _check(self, planner: RebuildPlanner, mandate: Mandate) -> None:
+        """Plugins, grants and the replication account, while nothing has been changed."""
+        env = dry_run_environment(self._runner.settings_of(planner.view), mandate)
+        env.sessions.know(planner.view.instances)
+        join = next(one for one in planner.plan.steps if one.kind is StepKind.REJOIN)
+        try:
+            await check_rebuild(planner.plan.steps[0], env)
+            await copy_channel(join, env, InstanceKey.parse(join.argument), planner.target)
+        except (StepFailedError, MySQLError) as error:
+            raise ChangeRefusedError(error.reason) from None
+        finally:
+            await env.sessions.close()
+
+    async def _resume(self, run: ChangeRun, entries: Sequence[JournalEntry]) -> Conclusion:
+        cluster_id, run.is_cancellable = cluster_of_slot(run.recovery.analysis_entry.cluster_id), True
+        planner = RebuildPlanner(self._runner, cluster_id, run.subject, is_former=True)
+        await recall_channels(self._runner.store, run, cluster_id)
+        outcome = await RebuildRun(self._runner, run, planner).resume(entries)
+        return _conclusion(self._runner, run, planner, outcome)
+
+
+async def _registration_of(active: ActiveChange) -> Recovery:
+    active.task.add_done_callback(lambda done: done.cancelled() or done.exception())  # the audit has it
+    while active.run is None and not active.task.done():  # bounded by the store's time limit
+        await asyncio.wait({active.task}, timeout=_LOOK_SECONDS)
+    return active.run.recovery if active.run is not None else await active.result()
+
+
+def _conclusion(
+    runner: ChangeRunner, run: ChangeRun, planner: RebuildPlanner, outcome: OperationOutcome
+) -> Conclusion:
+    return replace(conclusion_of(runner.store, run, planner.plan, outcome), for_hooks=None)
+
+
+class _RebuildChange(Change):
+    state = State.OPERATING
+    hooks_before = (HookKind.PRE_REBUILD,)
+
+    def __init__(self, runner: ChangeRunner, planner: RebuildPlanner, request: OperationRequest) -> None:
+        super().__init__(planner.view, request.key, str(request))
+        self._runner, self._planner, self._by = runner, planner, request.by
+
+    @property
+    def cluster_ids(self) -> Sequence[str]:
+        return [slot_of(self._planner.cluster_id, self.subject)]
+
+    def scope(self) -> AbstractAsyncContextManager[None]:
+        return nullcontext()
+
+    async def confirm(self) -> Registration:
+        entry = AnalysisEntry(
+            analyzed_instance_key=self.subject,
+            analysis=REBUILD,
+            cluster_name=self.view.cluster.name,
+            cluster_alias=self.view.cluster.alias,
+            cluster_id=self.cluster_ids[0],
+        )
+        return Registration(entry, REBUILD, OPERATION)
+
+    def hook_facts(self, recovery: Recovery) -> HookContext:
+        plan, view = self._planner.plan, self.view
+        target, master = view.instance(self.subject), view.instance(view.cluster.master_key)
+        assert target is not None and master is not None
+        facts = replace(
+            context_of(plan, view, uid=recovery.uid, hostname=self._runner.hostname),
+            failure_type="Rebuild",
+            failure_description="rebuild",
+            instance_type="replica",
+            is_master=False,
+            more={
+                "ORC_REBUILD_HOST": self.subject.hostname,
+                "ORC_REBUILD_PORT": str(self.subject.port),
+                "ORC_EXTRA_GTIDS": str(extra_transactions(target, master)).replace("\n", ""),
+            },
+        )
+        return facts.with_donor(plan.successor.hostname, plan.successor.port)
+
+    async def begin(self, run: ChangeRun) -> None:
+        plan, run.is_cancellable = self._planner.plan, True
+        await self._runner.store.journal.write(request_entry(run.recovery, plan, self._by))
+        message = f"{self.title}, from {plan.successor}: {'; '.join(plan.notes)}"
+        # Durably, because the audit will be the only trace of the extra transactions.
+        await self._runner.store.audit.add(
+            AuditEntry(at=utc_now(), type=REBUILD, instance=self.subject, message=message)
+        )
+        await run.journal.note(message)
+        self._runner.observer.event("operation", message, self.subject, self.view.cluster.name)
+
+    async def refresh(self, run: ChangeRun, hook_seconds: float) -> None:
+        """`RebuildRun` plans again in any case."""
+
+    async def execute(self, run: ChangeRun) -> Conclusion:
+        await recall_channels(self._runner.store, run, self._planner.cluster_id)
+        outcome = await RebuildRun(self._runner, run, self._planner).run()
+        return _conclusion(self._runner, run, self._planner, outcome)
+
+    def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
+        return _conclusion(self._runner, run, self._planner, OperationOutcome(error=why))

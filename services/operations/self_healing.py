@@ -1,0 +1,40 @@
+"""Wires up the operations that restore a cluster's redundancy."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from services.config import Settings
+from services.lifecycle.cluster_view import ClusterView
+from services.mysql.session import Mandate
+from services.operations.attempts import Attempts
+from services.operations.durability_keeper import DurabilityKeeper
+from services.operations.rebuilds import Rebuilds
+from services.operations.returning_servers import ReturningServers
+from services.operations.service import OperationService
+from services.recovery.coordinator import Coordinator
+from services.recovery.reason_events import NotRecovered
+
+__all__ = ["SelfHealing"]
+
+
+class SelfHealing:
+    """Belongs to the leader's event loop. ``spawn`` runs a task in the background."""
+
+    def __init__(
+        self,
+        coordinator: Coordinator,
+        settings: Callable[[], Settings],
+        operations: OperationService,
+        spawn: Callable[[Coroutine[Any, Any, None]], None],
+    ) -> None:
+        attempts = Attempts(spawn)
+        self.rebuilds = Rebuilds(coordinator)
+        self.returning = ReturningServers(coordinator.runner, settings, operations, self.rebuilds, attempts)
+        self._keeper = DurabilityKeeper(coordinator, operations, attempts)
+
+    def consider(self, view: ClusterView, mandate: Mandate) -> NotRecovered:
+        """Call it after the coordinator has seen the view: recoveries go first."""
+        self.returning.consider(view, mandate)
+        return self._keeper.consider(view, mandate)

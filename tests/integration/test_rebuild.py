@@ -1,0 +1,176 @@
+"""Rebuilds on real servers: by CLONE on MySQL, by the shipped example on MariaDB."""
+
+import signal
+
+import pytest
+
+from services.sandbox.accounts import account_statements
+from services.sandbox.server import MySQLServer
+from tests.healing import healing
+
+pytestmark = pytest.mark.timeout(180)
+long = pytest.mark.long
+WITH_PROGRESS = {"performance-schema": "ON"}
+
+
+def ended(cluster):
+    return cluster.until(
+        lambda: next((one for one in cluster.operations("rebuild")[:1] if one["State"] != "running"), None),
+        60,
+    )
+
+
+def refusal(cluster, target, *more):
+    done = cluster.client("rebuild", "-i", target.key, *more)
+    assert done.returncode == 1, done.stdout
+    return done.stderr
+
+
+def slow_rebuild(cluster, target, donor):
+    target.execute("SET GLOBAL clone_max_data_bandwidth = 1, GLOBAL clone_max_concurrency = 1")
+    uid = cluster.client("rebuild", "-i", target.key, "-d", donor.key, "--confirm").stdout.split()[-1]
+    cluster.until(lambda: "% of" in cluster.client("operation", "--uid", uid).stdout)
+    return uid
+
+
+def is_cloning(server):
+    return any("CLONE" in str(row["Info"]) for row in server.query("SHOW PROCESSLIST"))
+
+
+def test_a_master_that_crashed_under_load_is_rebuilt(program, tmp_path):
+    with healing(program) as cluster:
+        hook = f'echo "$ORC_REBUILD_PORT $ORC_DONOR_PORT $ORC_EXTRA_GTIDS" > {tmp_path}/told'
+        old = cluster.watch(PreRebuildProcesses=[hook]).settled()
+        cluster.write()
+        cluster.crash_with_extra(old)
+        cluster.resume()
+        cluster.supervise()
+        new = cluster.settled()
+        cluster.check_data()
+        target, donor, extra = (tmp_path / "told").read_text().split()
+        assert int(target) == old.port and int(donor) not in (old.port, new.port)
+        audit = str(cluster.node.api(f"audit/instance/{old.host}/{old.port}"))
+        assert f"not on the master: {extra}" in audit
+        assert cluster.topology.accounts.orchestray.password not in audit + cluster.node.said
+
+
+@long
+@pytest.mark.parametrize(
+    "why", ["may have been written after the failover", "was not lossless", "failed or was vetoed"]
+)
+def test_no_automatic_rebuild_without_proof_and_consent(program, why):
+    with healing(program) as cluster:
+        old, veto = cluster.topology.master, ["false"] if "vetoed" in why else []
+        if "lossless" in why:
+            cluster.watch(DurabilityPolicy="unmanaged").node.wait_settled(old, cluster.topology.replicas)
+        else:
+            cluster.watch(PreRebuildProcesses=veto).settled()
+        cluster.crash_with_extra(old)
+        cluster.node.wait_said("promoted .* in place of")
+        if "after" in why:
+            old.options["skip-networking"] = "ON"
+            old.start()
+            old.execute("SET GLOBAL read_only = 0", "INSERT INTO app.written VALUES (1, 1)")
+            del old.options["skip-networking"]
+        old.restart()
+        cluster.node.wait_said(f"does not rejoin by itself.*{why}.*-c rebuild -i {old.key} --confirm", 30)
+        assert old.query("SELECT id FROM app.written")
+
+
+@long
+def test_refusals_and_an_empty_server(mysqld):
+    with healing(mysqld, 2, below_last=1) as cluster:
+        master, first, middle, _ = cluster.servers
+        cluster.watch().settled({first, middle})
+        assert "is a master" in refusal(cluster, master, "--confirm")
+        assert "has replicas" in refusal(cluster, middle, "--confirm")
+        assert "--confirm" in refusal(cluster, first)
+        assert "by CLONE" in cluster.client("rebuild", "-i", first.key, "--dry-run").stdout
+        assert not cluster.operations("rebuild")
+
+        flavour = mysqld.flavour
+        new = MySQLServer(mysqld, cluster.topology.folder / "new", die_with_parent=True)
+        try:
+            new.start()
+            new.execute(
+                *account_statements(cluster.topology.accounts, flavour.grants), "CREATE DATABASE precious"
+            )
+            request = new, "-d", first.key, "--confirm"
+            assert "grant SHOW DATABASES" in refusal(cluster, *request)
+            new.execute("GRANT SHOW DATABASES ON *.* TO orchestray")
+            assert "precious" in refusal(cluster, *request)
+            new.execute("DROP DATABASE precious")
+            told = refusal(cluster, *request)
+            assert "lacks the clone plugin" in told and "GRANT CLONE_ADMIN" in told
+            new.execute("GRANT CLONE_ADMIN ON *.* TO orchestray")
+            new.options = dict(first.options)
+            new.restart()
+            assert cluster.client("rebuild", "-i", new.key, *request[1:]).returncode == 0
+            cluster.until(lambda: not new.is_running)
+            cluster.node.wait_said("start it if no supervisor does")
+            new.start()
+            cluster.servers.append(new)
+            cluster.settled({first, middle, new})
+            cluster.node.wait_said(f"cluster {new.key} is forgotten")
+        finally:
+            new.kill()
+
+
+@long
+def test_a_clone_delays_no_failover_and_can_be_cancelled_and_repeated(mysqld):
+    with healing(mysqld, 3, options=WITH_PROGRESS) as cluster:
+        master, donor, other, target = cluster.servers
+        cluster.watch().settled()
+        cluster.write()
+        uid = slow_rebuild(cluster, target, donor)
+        master.kill()
+        assert cluster.resume() < 1.5
+        assert is_cloning(target)
+        cluster.client("cancel-operation", "--uid", uid)
+        assert f"-c rebuild -i {target.key} --confirm" in str(ended(cluster)["Errors"])
+        cluster.until(lambda: not is_cloning(target), 10)
+        target.execute("SET GLOBAL clone_max_data_bandwidth = 0")
+        cluster.supervise(target)
+        assert cluster.client("rebuild", "-i", target.key, "--confirm").stderr == ""
+        cluster.settled({donor, other, target} - {cluster.master([donor, other])})
+        cluster.check_data()
+
+
+@long
+def test_the_next_leader_completes_a_rebuild_and_restores_the_delay(mysqld):
+    with healing(mysqld, options=WITH_PROGRESS) as cluster:
+        master, donor, target = cluster.servers
+        target.execute(
+            "STOP REPLICA",
+            "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 1, SOURCE_CONNECT_RETRY = 7",
+            "START REPLICA",
+        )
+        cluster.watch().settled({donor})
+        cluster.supervise(target)
+        slow_rebuild(cluster, target, donor)
+        cluster.node.actor("Leader").signal(signal.SIGKILL)
+        target.execute("SET GLOBAL clone_max_data_bandwidth = 0")
+        assert ended(cluster)["State"] == "done", cluster.story()
+        (channel,) = target.query("SHOW REPLICA STATUS")
+        assert (cluster.source_of(target), channel["SQL_Delay"], channel["Connect_Retry"]) == (
+            master.port,
+            1,
+            7,
+        )
+
+
+@long
+def test_a_lost_replica_that_a_dba_has_stopped_is_left_alone(program):
+    with healing(program, 3) as cluster:
+        master, lost, *others = cluster.servers
+        cluster.watch().settled()
+        lost.kill()
+        cluster.node.wait_said("no longer blocks a failover", 20)
+        master.kill()
+        new = cluster.master(others)
+        lost.options[f"skip-{cluster.replica}-start"] = "ON"
+        lost.start()
+        cluster.node.wait_said(f"-c rejoin -i {lost.key}` makes it", 20)
+        assert not cluster.source_of(lost)
+        assert cluster.client("rejoin", "-i", lost.key).stderr == ""
+        assert cluster.source_of(lost) == new.port

@@ -1,0 +1,76 @@
+"""Three zones, each a network namespace with two servers and a raft node."""
+
+import contextlib
+import shutil
+import subprocess
+import time
+
+import pytest
+
+from services.sandbox.topology import TopologySpec
+from tests.healing import Healing
+from tests.hosted_servers import HostedTopology
+from tests.namespaces import switched, why_none
+from tests.raft_nodes import RaftNodes
+from tests.servers import short_directory
+
+pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(600)]
+
+
+def set_link(zone, state):
+    subprocess.run([*zone.within, "ip", "link", "set", "wire", state], check=True, timeout=10)
+
+
+def test_each_zone_is_lost_and_comes_back(program):
+    """In turn: the master's zone loses power, the next master's is cut off, and the third loses power."""
+    if reason := why_none():
+        pytest.skip(reason)
+    with contextlib.ExitStack() as endings:
+        zones, folder = endings.enter_context(switched(3)), short_directory()
+        endings.callback(shutil.rmtree, folder, ignore_errors=True)
+        spec = TopologySpec(replicas=5, self_healing=True)
+        topology = HostedTopology(
+            program, spec, endings, master=zones[0], replicas=(*zones[1:], *zones)
+        ).start()
+        cluster = Healing(topology, endings)
+        settings = cluster.settings(
+            DurabilityPolicy="cross-zone", ProbeActorsMax=1, **cluster.in_zones("abcabc")
+        )
+        raft = RaftNodes(folder, topology, endings, hosts=zones, **settings)
+        raft.start()
+        cluster.write(timeout=1)
+
+        def settled():
+            cluster.node, master = raft.leader(), cluster.master()
+            cluster.until(
+                lambda: all(
+                    cluster.source_of(one) == master.port for one in cluster.servers if one is not master
+                ),
+                120,
+            )
+            return cluster.settled((one for one in cluster.servers if one.host != master.host), 60)
+
+        master, left = settled(), list(zones)
+        for loses_power in (True, False, True):
+            zone = next((one for one in left if one.address == master.host), left[0])
+            left.remove(zone)
+            node, began = raft.nodes[zones.index(zone)], time.monotonic()
+            roles = f"master: {zone.address == master.host}, leader: {node is cluster.node}"
+            set_link(zone, "down")
+            if loses_power:
+                node.marked.kill_all()
+                for one in (one for one in cluster.servers if one.host == zone.address):
+                    one.signal_kill()
+            cluster.writers.resume(30, raft.story)
+            seconds = time.monotonic() - began
+            print(f"zone {zone.address} ({roles}): writes resumed after {seconds:.1f} s")
+            assert seconds < 6, raft.story()
+            set_link(zone, "up")
+            supervisor = cluster.supervise()
+            if loses_power:
+                node.wait_exit(10)
+                node.start()
+            cluster.until(lambda: sum(one.variable("read_only") == "0" for one in cluster.servers) == 1)
+            master = settled()
+            supervisor.stop()
+        cluster.check_data()

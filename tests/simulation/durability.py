@@ -1,0 +1,217 @@
+"""Plays the plans of a durability policy on a model cluster, and interrupts each after every step.
+
+At each interruption it checks the invariant, plans the failover from the stale poll with each set of dead
+replicas, and lets the policy converge from there. Commits reach as few replicas as semi-sync allows.
+"""
+
+from __future__ import annotations
+
+import copy
+import random
+from collections import Counter
+from dataclasses import dataclass, replace
+from itertools import combinations
+
+from services.planning.durability import due_plans
+from services.planning.eligibility import PromotionPolicy
+from services.planning.frozen import Frozen
+from services.planning.master_recovery import plan_promotion
+from services.planning.plan import Plan, StepKind
+from services.topology.durability import DurabilityPolicy
+from services.topology.durability_record import NO_RECORD, DurabilityRecord
+from services.topology.instance import CheckOutcome, ThreadState
+from tests.unit.planning import stories
+
+
+@dataclass
+class Replica:
+    name: str
+    zone: str
+    is_up: bool = True
+    is_filtered: bool = False
+    is_retrying: bool = False
+    waits: bool = False
+    enabled: bool = False
+    status: bool = False
+    received: int = 1
+
+    @property
+    def is_connected(self):
+        return self.is_up and not self.is_retrying
+
+
+class Model:
+    def __init__(self, rng):
+        self.policy = DurabilityPolicy(
+            name=rng.choice(("lossless", "cross-zone")),
+            may_continue=rng.random() < 0.5,
+            is_exact=rng.random() < 0.3,
+        )
+        self.replicas = [
+            Replica(name, rng.choice(("here", "there", "there"))) for name in "abc"[: rng.randint(1, 3)]
+        ]
+        for one in self.replicas:
+            one.enabled = one.status = rng.random() < 0.3
+            one.is_filtered = one.name == "c" and rng.random() < 0.3
+        self.count = self.configured_count = rng.choice((1, 1, 2))
+        self.waits = self.read_only = False
+        self.record, self.started_at, self.confirmed = NO_RECORD, 100, 1
+
+    def copy(self):
+        other = copy.copy(self)
+        other.replicas = list(map(copy.copy, self.replicas))
+        return other
+
+    @property
+    def acknowledging(self):
+        return [one for one in self.replicas if one.is_connected and one.status]
+
+    @property
+    def can_commit(self):
+        return not self.read_only and (not self.waits or len(self.acknowledging) >= self.count)
+
+    def commit(self, rng):
+        if self.can_commit:
+            self.confirmed += 1
+            for one in rng.sample(self.acknowledging, self.count) if self.waits else ():
+                one.received = self.confirmed
+
+    def disturb(self, rng):
+        one = rng.choice(self.replicas)
+        if rng.random() < 0.2:
+            self.started_at += 100
+            self.read_only, self.waits, self.count = True, False, self.configured_count
+            for each in self.replicas:
+                each.is_retrying = True
+        elif one.is_up:
+            one.is_up = False
+        else:
+            one.is_up, one.is_retrying = True, False
+            if rng.random() < 0.7:  # a restart, not the end of a partition
+                one.enabled, one.status, one.waits = False, False, rng.random() < 0.2
+
+    def poll(self):
+        master = stories.master(
+            f"m:1-{self.confirmed}",
+            **{**(stories.LOSSLESS if self.waits else {}), "semi_sync_master_wait_count": self.count},
+            semi_sync_master_clients=len(self.acknowledging),
+            read_only=self.read_only,
+            started_at=self.started_at,
+            sync_binlog=1,
+            durability=self.record,
+        )
+        return [master, *map(self._polled, self.replicas)]
+
+    @staticmethod
+    def _polled(one):
+        return stories.replica(
+            one.name,
+            f"m:1-{one.received}",
+            data_center=one.zone,
+            read_only=True,
+            is_last_check_valid=one.is_up,
+            last_check_outcome=CheckOutcome.OK if one.is_up else CheckOutcome.REFUSED,
+            receiver_state=ThreadState.OTHER if one.is_retrying else ThreadState.RUNNING,
+            has_replication_filters=one.is_filtered,
+            semi_sync_master_enabled=one.waits,
+            semi_sync_replica_enabled=one.enabled,
+            semi_sync_replica_status=one.status,
+        )
+
+    def next_plan(self):
+        servers = self.poll()
+        return next(due_plans(servers[0], servers, self.policy), None)
+
+    def apply(self, step):
+        server = next((one for one in self.replicas if one.name == step.instance.hostname), self)
+        match step.kind:
+            case StepKind.RECORD_DURABILITY:
+                self.record = DurabilityRecord.from_json(step.argument)
+            case StepKind.AWAIT_REPLICAS:
+                count, *names = step.argument.split()
+                named = [one for one in self.replicas if f"{one.name}:3306" in names and one.is_connected]
+                assert len(named) >= int(count), "it waits for replicas that cannot catch up"
+                for one in named[: int(count)]:
+                    one.received = self.confirmed
+            case StepKind.SEMI_SYNC_REPLICA:
+                server.enabled = step.argument == "1"
+                assert not (server.enabled and server.is_filtered), "a filtered replica joins"
+            case StepKind.RESTART_RECEIVER:
+                server.status, server.is_retrying = server.enabled, False
+            case StepKind.SEMI_SYNC_SOURCE:
+                self.waits, self.count = True, step.semi_sync.wait_count
+            case StepKind.SEMI_SYNC_SOURCE_OFF:
+                assert server is not self or self.policy.may_continue, "it goes on alone under block"
+                server.waits = False
+            case StepKind.OPEN:
+                self.read_only = False
+            case _:
+                assert step.kind in (StepKind.CONFIRM_BLOCKED, StepKind.RELEASE_WRITES), step
+
+    def check_invariant(self):
+        recorded = [one for one in self.replicas if stories.key(one.name) in self.record.replicas]
+        assert all(one in recorded for one in self.replicas if one.enabled or one.status), (
+            "an unrecorded replica"
+        )
+        if self.record.is_protected:
+            assert self.read_only or (self.waits and self.record.wait_count <= self.count), (
+                "the record overstates"
+            )
+            copies = sum(one.received == self.confirmed for one in recorded)
+            assert copies >= self.record.wait_count, "a confirmed commit has too few copies"
+
+    def check_failovers(self, stale):
+        """The master dies now, before another poll, alone or with any of its replicas."""
+        failed, *seen = replace(stale[0], durability=self.record), *stale[1:]
+        up = [one for one in self.replicas if one.is_up]
+        for left in (each for size in range(1, len(up) + 1) for each in combinations(up, size)):
+            names = {one.name for one in left}
+            frozen = Frozen(
+                cluster_id="c",
+                failed=failed,
+                reachable=tuple(map(self._polled, left)),
+                unreachable=tuple(one for one in seen if one.key.hostname not in names),
+            )
+            if isinstance(plan_promotion(frozen, PromotionPolicy(durability=self.policy)), Plan):
+                assert any(one.received == self.confirmed and not one.is_filtered for one in left), (
+                    "a write is lost"
+                )
+
+    def check_convergence(self):
+        for _ in range(30):
+            if (plan := self.next_plan()) is None:
+                break
+            for step in plan.steps:
+                self.apply(step)
+        assert plan is None, f"it never rests: {plan.name}"
+        good = [
+            one for one in self.replicas if one.is_connected and not one.is_filtered and one.zone == "there"
+        ]
+        if self.record.started_at and (good or self.policy.may_continue):
+            assert self.can_commit, "it stays blocked"
+        if good and self.can_commit:
+            assert self.record.is_protected, "it stays unprotected"
+
+
+def simulate(seed, mutate=lambda plan: plan.steps):
+    """Returns how often each transition was interrupted."""
+    rng, interruptions, was_protected = random.Random(seed), Counter(), False
+    model = Model(rng)
+    for _ in range(30):
+        stale, plan = model.poll(), model.next_plan()
+        for step in mutate(plan) if plan else ():
+            could_commit = model.can_commit
+            model.apply(step)
+            assert model.can_commit or not could_commit, f"{step.title} blocks commits"
+            model.commit(rng)
+            model.check_invariant()
+            was_protected = was_protected or model.record.is_protected
+            if was_protected:
+                model.check_failovers(stale)
+            model.copy().check_convergence()
+            interruptions[plan.name] += 1
+            if rng.random() < 0.1:
+                break
+        if plan is None or rng.random() < 0.1:
+            model.disturb(rng)
+    return interruptions

@@ -1,0 +1,39 @@
+"""The transitions of a durability policy are safe wherever they are interrupted."""
+
+from collections import Counter
+
+import pytest
+
+from services.planning.durability import DURABILITY_OPERATIONS, Transition
+from services.planning.plan import StepKind
+from tests.simulation.durability import simulate
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seeds", [100, pytest.param(2000, marks=pytest.mark.long)])
+def test_every_transition_is_interrupted_after_every_step(seeds):
+    interruptions = Counter()
+    for seed in range(seeds):
+        try:
+            interruptions += simulate(seed)
+        except AssertionError as error:
+            pytest.fail(f"seed {seed}: {error}")
+    assert interruptions.keys() == DURABILITY_OPERATIONS
+
+
+@pytest.mark.parametrize(
+    ("transition", "postponed"),
+    [
+        (Transition.JOIN, StepKind.RECORD_DURABILITY),
+        (Transition.SUSPEND, StepKind.RECORD_DURABILITY),
+        (Transition.LOWER_COUNT, StepKind.RECORD_DURABILITY),
+        (Transition.RESTORE, StepKind.SEMI_SYNC_SOURCE),
+        (Transition.REOPEN, StepKind.SEMI_SYNC_SOURCE),
+    ],
+)
+def test_a_wrong_order_is_caught(transition, postponed):
+    def mutate(plan):
+        return sorted(plan.steps, key=lambda step: plan.name == transition and step.kind is postponed)
+
+    with pytest.raises(AssertionError, match=r"unrecorded|overstates"):
+        [simulate(seed, mutate) for seed in range(200)]
