@@ -17,6 +17,9 @@ def test_others_are_supposed_dead_too_and_stand_in_the_address(shown: Watched, o
     expect(answer).to_contain_text("No writes for about")
     expect(page.locator(".ranking li")).to_have_count(3)
     expect(page.locator(".timed li")).not_to_have_count(0)
+    survival = page.locator(".survival")
+    expect(survival).to_contain_text(f"Loss of {shown.topology.master.key}: automatic failover")
+    expect(survival).to_contain_text("Loss of any one of 4 replicas: writes continue")
     heir = page.locator(".ranking .first a").inner_text()
 
     for replica in shown.topology.replicas:

@@ -1,6 +1,9 @@
 """DurabilityPolicy on real servers, under a real node with the default poll interval."""
 
+import json
+import re
 import time
+from pathlib import Path
 
 import pytest
 
@@ -239,4 +242,27 @@ def test_the_advice_for_a_replica_that_semi_sync_blocks_works(mariadbd):
         cluster.watch(DurabilityPolicy="unmanaged")
         cluster.until(lambda: f"-c disable-semi-sync-master -i {replica.key}" in cluster.findings(replica))
         assert cluster.client("disable-semi-sync-master", "-i", replica.key).returncode == 0
+        cluster.check_data()
+
+
+@long
+def test_the_recommended_setup_works_as_documented(program):
+    """All servers restart with the documented option file, and nothing else is configured."""
+    page = (Path(__file__).parents[2] / "docs" / "servers.md").read_text(encoding="utf-8")
+    with healing(program) as cluster:
+        section = "mariadbd" if cluster.is_mariadb else "mysqld"
+        lines = re.search(rf"\[{section}\]\n((?: {{4}}.*\n)+)", page)[1]
+        documented = {
+            name.replace("_", "-"): value.strip('"') for name, value in re.findall(r"(\S+) = (.*)", lines)
+        }
+        for one in cluster.servers:
+            one.options = dict(documented)
+            one.restart()
+        keys = re.search(r'(?: {4}"(?:Durability|Rejoin|RecoveryPeriod).*\n)+', page)[0]
+        old = cluster.watch(**json.loads(f"{{{keys}}}")).settled()
+        cluster.write()
+        cluster.supervise()
+        old.signal_kill()
+        cluster.resume()
+        assert cluster.settled() is not old
         cluster.check_data()

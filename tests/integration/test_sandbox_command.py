@@ -124,8 +124,13 @@ def test_up_status_down(sandbox: Command) -> None:
     assert line.endswith("does not run")
     assert said.count(f"replica of 127.0.0.1:{master['port']}, not replicating") == 2
 
+    code, said, _ = sandbox("restart")
+    assert code == 0
+    assert said.startswith(f"restarted: 127.0.0.1:{master['port']}\nsandbox (mysql): 3 of 3 servers run")
+    processes = _processes(folder)
+
     code, said, _ = sandbox("down")
-    assert (code, said) == (0, "sandbox: 2 servers ended, data removed\n")
+    assert (code, said) == (0, "sandbox: 3 servers ended, data removed\n")
     assert not any(process.is_alive for process in processes)
     assert not folder.exists()
     assert not list(sandbox.directory.glob("*.*"))

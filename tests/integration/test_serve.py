@@ -321,6 +321,20 @@ def test_the_sandbox_fails_over(make_node: MakeNode) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("kind", ["mysql", "mariadb"])
+def test_the_self_healing_sandbox_brings_a_killed_master_back(make_node: MakeNode, kind: str) -> None:
+    node = make_node(None, "--sandbox", kind, "--self-healing", "--replicas", "2").start()
+    pid = int(node.wait_said(r"kill the master:  kill -9 (\d+)\n")[1])
+    master = node.wait_said(rf"(127\.0\.0\.1:\d+) +pid {pid} +master")[1]
+    node.wait_said("enable-protection .* done", 40)
+    os.kill(pid, signal.SIGKILL)
+    node.wait_said(f"promoted .* in place of {master}")
+    node.wait_said(f"add-semi-sync-replica of {master} done", 40)
+    assert node.stop() == 0
+    assert_nothing_left(node)
+
+
+@pytest.mark.long
 def test_the_sandbox_of_mariadb_is_found(make_node: MakeNode, mariadbd: Mysqld) -> None:
     options = ("--sandbox", "mariadb", "--replicas", "1", "--intermediate", "--no-semi-sync")
     node = make_node(None, *options).start()

@@ -93,6 +93,13 @@ async def test_clusters(node: MemoryNode, http: httpx.AsyncClient) -> None:
     assert value(found, "orchestray_recovery_held_back", cluster="orders", reason="filter") == 1
 
 
+async def test_the_outcome_of_each_loss_includes_what_holds_a_failover_back(http: httpx.AsyncClient) -> None:
+    found = await scrape(http)
+    for lost, outcome in ((M, "needs-human"), (R1, "writes-continue")):
+        labels = {"cluster": "orders", "kind": "server", "lost": str(lost), "outcome": outcome}
+        assert value(found, "orchestray_loss_outcome", **labels) == 1
+
+
 async def test_problems_are_there_while_they_last(node: MemoryNode, http: httpx.AsyncClient) -> None:
     dead = {"last_check_outcome": CheckOutcome.REFUSED, "last_check_error": "refused"}
     broken = replica(R1, M, last_io_errno=2003, last_io_error="error connecting to master")

@@ -18,7 +18,7 @@ from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.store import Store
 from services.store.times import shifted, utc_now
 from services.topology.keys import InstanceKey
-from services.topology.records import MASTER_RECOVERY, AnalysisEntry, FailureDetection, Recovery
+from services.topology.records import MASTER_RECOVERY, OPERATION, AnalysisEntry, FailureDetection, Recovery
 from tests.servers import wait_until_async
 
 A, B = InstanceKey("a", 3306), InstanceKey("b", 3306)
@@ -114,3 +114,28 @@ async def test_what_is_older_than_a_minute_is_not_sent(
     await reporter.stop()
     assert got == []
     await store.close()
+
+
+async def test_an_unprotected_master_opens_an_alert_and_restored_protection_closes_it(
+    tmp_path: Path, received: tuple[str, list[Any]]
+) -> None:
+    address, got = received
+    store = await Store.open(tmp_path / "store.sqlite3")
+    policy = WebhookPolicy(addresses={"WebhookURL": address})
+    reporter = IncidentReporter(store, lambda: policy, pytest.fail, acts=lambda: True, node="n")
+    for number, name in enumerate(("add-semi-sync-replica", "suspend-protection", "restore-protection")):
+        operation = Recovery(
+            uid=f"{number}:ab", analysis_entry=ENTRY, recovery_start_timestamp=utc_now(), term=1, type=name,
+            recovery_type=OPERATION,
+        )  # fmt: skip
+        await store.operations.begin(operation)
+        outcome = RecoveryOutcome(is_successful=True)
+        await store.recoveries.resolve(operation.uid, outcome, at=utc_now(), term=1, block_seconds=0)
+    await reporter.step()
+    await wait_until_async(lambda: len(got) >= 2)
+    await reporter.stop()
+    await store.close()
+    assert [one["type"] for one in got] == ["failure.detected", "failure.acknowledged"]
+    assert {(one["data"]["failure"], one["data"]["key"]) for one in got} == {
+        ("UnprotectedMaster", "orchestray/c1/a:3306")
+    }

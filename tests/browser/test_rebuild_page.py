@@ -1,0 +1,27 @@
+"""A rebuild from the page: its warning, its confirmation and its end."""
+
+from __future__ import annotations
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.healing import healing
+
+
+@pytest.mark.long
+def test_a_replica_is_rebuilt(mysqld, open_page):
+    with healing(mysqld) as cluster:
+        master, target = cluster.watch().settled(), cluster.servers[2]
+        cluster.supervise(target)
+        target.execute("SET GLOBAL read_only = 0", "SET sql_log_bin = 0", "CREATE DATABASE stray")
+        page = open_page(cluster, f"cluster/{master.key}/{target.host}/{target.port}")
+        page.get_by_role("button", name="Rebuild…", exact=True).click()
+        dialog = page.get_by_role("dialog")
+        expect(dialog).to_contain_text("will be deleted")
+        expect(dialog.get_by_role("button", name="Cancel")).to_be_focused()
+        assert not cluster.operations("rebuild")
+        dialog.get_by_role("button", name="Delete its data and rebuild").click()
+        expect(dialog.get_by_role("button", name="Stop the rebuild")).to_be_visible()
+        expect(page.locator(".toast")).to_contain_text("is rebuilt", timeout=60_000)
+        cluster.settled()
+        assert not target.query("SHOW DATABASES LIKE 'stray'")

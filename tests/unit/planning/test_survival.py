@@ -1,0 +1,62 @@
+"""The outcome of losing each server and each data centre, and the fix that is offered."""
+
+from __future__ import annotations
+
+import pytest
+
+from services.planning.eligibility import PromotionPolicy
+from services.planning.rehearsal import rehearse
+from services.planning.survival import survivals
+from services.topology.durability import DurabilityPolicy
+from services.topology.instance import ThreadState
+from tests.unit.planning.stories import LOSSLESS, master, replica
+
+
+def outcomes(zones, acknowledging, **durability):
+    """``zones`` has one letter for the master m, and one for each of the replicas a, b, c."""
+    old = master(data_center=zones[0], semi_sync_master_clients=len(acknowledging), **LOSSLESS)
+    replicas = [
+        replica(
+            name,
+            data_center=zone,
+            receiver_state=ThreadState.RUNNING,
+            semi_sync_replica_enabled=name in acknowledging,
+            semi_sync_replica_status=name in acknowledging,
+        )
+        for name, zone in zip("abc", zones[1:], strict=False)
+    ]
+    policy = PromotionPolicy(durability=DurabilityPolicy(**durability))
+    failover = rehearse("c", old, replicas, policy).decided
+    found = survivals(old, [old, *replicas], policy, failover)
+    return {one.lost.removesuffix(":3306"): (one.outcome.value, one.fix) for one in found}
+
+
+def test_three_zones_survive_any_single_loss():
+    found = outcomes("XYZ", "ab")
+    assert {lost: outcome for lost, (outcome, _) in found.items()} == {
+        **dict.fromkeys("mX", "automatic-failover"),
+        **dict.fromkeys("abYZ", "writes-continue"),
+    }
+    assert not any(fix for _, fix in found.values())
+
+
+def test_a_local_semi_sync_replica_makes_the_loss_of_the_masters_zone_need_a_human():
+    assert outcomes("XXYZ", "abc")["X"] == ("needs-human", "set DurabilityPolicy to cross-zone")
+    assert outcomes("XXYZ", "bc", name="cross-zone")["X"] == ("automatic-failover", "")
+
+
+def test_one_zone_needs_another():
+    assert outcomes("XXX", "ab")["X"] == ("needs-human", "add a replica in another data centre")
+
+
+@pytest.mark.parametrize("lost", ["m", "a"])
+def test_the_fix_for_a_pair_works(lost):
+    outcome, fix = outcomes("XY", "a")[lost]
+    assert outcome == "needs-human"
+    assert "DurabilityPolicy to lossless and OnLastReplicaLost to continue" in fix
+    assert outcomes("XY", "a", name="lossless", may_continue=True)[lost][0] != "needs-human"
+
+
+def test_only_a_policy_replaces_the_last_semi_sync_replica():
+    assert outcomes("XYZ", "a")["a"] == ("needs-human", "set DurabilityPolicy to lossless")
+    assert outcomes("XYZ", "a", name="lossless")["a"] == ("writes-continue", "")
