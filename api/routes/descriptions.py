@@ -81,6 +81,8 @@ _PATH_PARAMETERS: Mapping[str, Parameter] = {
     "designated_port": Parameter("port of the replica that is wanted as the new master", _PORT),
     "sibling_host": Parameter("host of a replica of the same master"),
     "sibling_port": Parameter("port of a replica of the same master", _PORT),
+    "donor_host": Parameter("host of the server whose data is copied"),
+    "donor_port": Parameter("port of the server whose data is copied", _PORT),
     "hint": Parameter(_HINT),
     "cluster_hint": Parameter(_HINT),
     "cluster_name": Parameter("name of a cluster: host:port of its master"),

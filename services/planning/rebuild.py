@@ -121,7 +121,7 @@ def _check_is_leaf(target: Instance, master: Instance, servers: Servers) -> None
     key = target.key
     if key == master.key or target.is_co_master:
         raise RefusedError(
-            f"{key} is a master, and is never rebuilt; for a new, empty server, name a donor with -d"
+            f"{key} is a master, so it is not rebuilt; for a new, empty server, name a donor with -d"
         )
     known = [
         one.key for one in servers if key in (one.master_key, *(each.master_key for each in one.channels))
