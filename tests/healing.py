@@ -6,6 +6,7 @@ import contextlib
 import itertools
 import os
 import shutil
+import socket
 import threading
 import time
 from pathlib import Path
@@ -63,8 +64,10 @@ class Writers:
         for server in itertools.cycle(servers):
             with (
                 contextlib.suppress(pymysql.Error, OSError),
+                socket.socket(socket.AF_UNIX) as stream,  # PyMySQL leaks its own if it is refused
                 pymysql.connect(
                     unix_socket=str(server.socket_path),
+                    defer_connect=True,
                     user=account.user,
                     password=account.password,
                     autocommit=True,
@@ -72,6 +75,8 @@ class Writers:
                     read_timeout=timeout,
                 ) as link,
             ):
+                stream.connect(str(server.socket_path))
+                link.connect(stream)
                 while not self._stop.wait(pause):
                     row = next(self._rows)
                     link.cursor().execute("INSERT INTO app.written VALUES (%s, @@port)", (row,))
@@ -100,7 +105,7 @@ class Healing:
     def __init__(self, topology, endings):
         self.topology, self.servers, self._endings = topology, list(topology.servers), endings
         self.is_mariadb = topology.flavour.name == "mariadb"
-        self.source, self.replica = ("master", "slave") if self.is_mariadb else ("source", "replica")
+        self.source, self.replica = map(topology.flavour.worded, ("source", "replica"))
         self.node = self.writers = None
         topology.master.execute("CREATE TABLE app.written (id BIGINT PRIMARY KEY, port INT)")
 
@@ -178,16 +183,16 @@ class Healing:
         return {
             one
             for one in among or self.running
-            if self.source_of(one) and one.status(f"Rpl_semi_sync_{self.replica}_status") == "ON"
+            if self.source_of(one) and one.status(one.flavour.worded("Rpl_semi_sync_replica_status")) == "ON"
         }
 
     def waits(self, server):
-        return server.variable(f"rpl_semi_sync_{self.source}_enabled") == "1"
+        return server.variable(server.flavour.worded("rpl_semi_sync_source_enabled")) == "1"
 
     @staticmethod
     def source_of(server):
         """The port, if both threads run."""
-        rows = map(modern_columns, server.query("SHOW REPLICA STATUS"))
+        rows = map(modern_columns, server.query(server.flavour.worded("SHOW REPLICA STATUS")))
         return next(
             (
                 row["Source_Port"]
@@ -236,12 +241,12 @@ class Healing:
         """Kill it while a commit waits that no replica has received."""
         replicas = [one for one in self.running if one is not master]
         for one in replicas:
-            one.execute("STOP REPLICA IO_THREAD")
+            one.execute(one.flavour.worded("STOP REPLICA IO_THREAD"))
         with contextlib.suppress(pymysql.OperationalError):
             master.execute(f"INSERT INTO app.written VALUES (-{time.time_ns()}, 0)", timeout_seconds=0.3)
         master.kill()
         for one in replicas:
-            one.execute("START REPLICA IO_THREAD")
+            one.execute(one.flavour.worded("START REPLICA IO_THREAD"))
 
     def synchronise(self):
         variable = "gtid_binlog_pos" if self.is_mariadb else "gtid_executed"

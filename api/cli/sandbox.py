@@ -54,7 +54,9 @@ def _parser() -> argparse.ArgumentParser:
 def _up(arguments: argparse.Namespace) -> int:
     if arguments.image and arguments.kind != "docker":
         raise SandboxError("--image: only for docker")
-    bring_up(sandbox_spec(arguments), arguments.kind, sandbox_image(arguments))
+    bring_up(
+        sandbox_spec(arguments), arguments.kind, sandbox_image(arguments), arguments.server_version or ""
+    )
     _status()
     directory = state_directory()
     print(f"watch it:         orchestray serve --config {directory / CONFIGURATION_FILE}")

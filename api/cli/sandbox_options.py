@@ -10,7 +10,7 @@ from services.sandbox.topology import TopologySpec
 __all__ = ["add_sandbox_options", "given_options", "sandbox_image", "sandbox_spec"]
 
 _REPLICAS = 3
-_NAMES = ("replicas", "intermediate", "semi_sync", "self_healing", "image")
+_NAMES = ("replicas", "intermediate", "semi_sync", "self_healing", "server_version", "image")
 
 
 def add_sandbox_options(parser: argparse._ActionsContainer) -> None:
@@ -31,6 +31,11 @@ def add_sandbox_options(parser: argparse._ActionsContainer) -> None:
         action="store_true",
         default=None,
         help="orchestray manages semi-sync, and rejoins or rebuilds a restarted master",
+    )
+    parser.add_argument(
+        "--server-version",
+        metavar="VERSION",
+        help="of the servers, such as 5.7, 8.0 or 8.4; MySQL is fetched",
     )
     parser.add_argument(
         "--image", metavar="IMAGE", help=f"for docker: an image with MySQL 8.4 or newer ({DEFAULT_IMAGE})"

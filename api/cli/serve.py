@@ -185,7 +185,9 @@ class _Service:
             fetched = {"mysql": ", fetched the first time", "docker": " in containers"}.get(kind, "")
             self._output.say(f"starting a sandbox of {spec.servers} servers ({kind}{fetched})")
             with self._interrupted():
-                program = program_for(kind, sandbox_image(self._arguments))
+                program = program_for(
+                    kind, sandbox_image(self._arguments), self._arguments.server_version or ""
+                )
                 self._sandbox = start_for_serve(work / "s", spec, program)
             overrides = self._sandbox.settings_overrides()
             if not loaded.sources:

@@ -8,6 +8,7 @@ from services.analysis.facts import Facts
 from services.analysis.outages import left_behind
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.semi_sync import blocked_applier, blocked_commits, semi_sync_gap
+from services.analysis.structure import lacks_gtid
 from services.topology.durability import UNMANAGED
 from services.topology.instance import Instance
 from services.topology.rejoining import way_back
@@ -27,6 +28,7 @@ def gaps_of(facts: Facts, topology: Topology, policy: AnalysisPolicy) -> dict[An
     )
     is_managed = durability.is_managed and facts.is_valid
     found = {
+        AnalysisCode.NO_FAILOVER_SUPPORT: _gtid_gap(facts) if is_live else "",
         AnalysisCode.MISSING_PRIVILEGES: _privilege_gap(instance, topology, policy),
         AnalysisCode.SEMI_SYNC_NOT_LOSSLESS: semi_sync_gap(facts) if is_live and not is_managed else "",
         AnalysisCode.WRITABLE_REPLICA: _writable_gap(instance, topology, policy),
@@ -41,6 +43,28 @@ def gaps_of(facts: Facts, topology: Topology, policy: AnalysisPolicy) -> dict[An
         AnalysisCode.EVENTS_ON_REPLICA: "" if is_master else _events_gap(instance),
     }
     return {code: text for code, text in found.items() if text}
+
+
+def _gtid_gap(facts: Facts) -> str:
+    """Also with Pseudo-GTID, which is enough for orchestrator."""
+    master = facts.instance
+    if (
+        not lacks_gtid(facts)
+        or not facts.is_valid
+        or not any(one.is_last_check_valid for one in facts.replicas)
+    ):
+        return ""
+    pseudo = ", and orchestray does not use Pseudo-GTID" if master.using_pseudo_gtid else ""
+    effect = "can be refused" if master.is_mariadb else "loses the replicas that are behind"
+    first = (
+        ""
+        if master.is_mariadb or master.gtid_mode == "ON"
+        else "enable gtid_mode online (docs/versions.md), then "
+    )
+    return (
+        f"not all replicas of {master.key} use GTID{pseudo}, so a failover {effect}: {first}run "
+        "`orchestray -c enable-gtid -i REPLICA` for each"
+    )
 
 
 def _events_gap(replica: Instance) -> str:

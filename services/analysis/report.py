@@ -202,7 +202,7 @@ def analyze_instances(
             problem = as_disputed(problem, disputed[instance.key])
         if AnalysisCode.DEPOSED_MASTER in gaps:  # it is read-only on purpose
             structure = tuple(code for code in structure if code is not AnalysisCode.NO_WRITEABLE_MASTER)
-        structure = (*structure, *gaps)
+        structure = tuple(dict.fromkeys((*structure, *gaps)))
         if problem is not NO_PROBLEM or structure or include_no_problem:
             yield _entry(
                 facts,

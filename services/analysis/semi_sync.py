@@ -9,7 +9,6 @@ from services.analysis.facts import Facts
 from services.topology.instance import CheckOutcome
 from services.topology.lossless import shortcomings, too_few_acknowledge
 from services.topology.merging import has_lossless_settings
-from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES
 
 __all__ = ["blocked_applier", "blocked_commits", "semi_sync_gap"]
 
@@ -69,9 +68,8 @@ def blocked_applier(facts: Facts) -> str:
     is_brief = replica.semi_sync_master_timeout_ms <= _DEFAULT_TIMEOUT_MS
     if is_brief or _connected_at_most(facts) >= replica.awaited_acknowledgements:
         return ""
-    name = (NEW_NAMES if replica.semi_sync_master_new_names else OLD_NAMES).source_enabled
-    can_persist = not replica.is_mariadb and not replica.version.startswith("5.")
-    persisted = f" and run RESET PERSIST IF EXISTS {name}" if can_persist else ""
+    name = replica.semi_sync_source_names.source_enabled
+    persisted = f" and run RESET PERSIST IF EXISTS {name}" if replica.can_persist else ""
     return (
         f"the SQL thread of {replica.key} hangs at each commit, because {name} is ON there and too few "
         f"replicas acknowledge: run `orchestray -c disable-semi-sync-master -i {replica.key}`, then remove "

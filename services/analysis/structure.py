@@ -10,24 +10,20 @@ from collections.abc import Callable
 from services.analysis.codes import AnalysisCode
 from services.analysis.facts import Facts
 
-__all__ = ["STRUCTURE_PROBLEMS", "structure_problems_of"]
+__all__ = ["STRUCTURE_PROBLEMS", "lacks_gtid", "structure_problems_of"]
+
+
+def lacks_gtid(facts: Facts) -> bool:
+    is_supported = facts.all_oracle_gtid or facts.all_mariadb_gtid or facts.all_binlog_servers
+    return facts.is_master and facts.count_replicas > 1 and not is_supported
+
 
 STRUCTURE_PROBLEMS: tuple[tuple[AnalysisCode, Callable[[Facts], bool]], ...] = (
     (
         AnalysisCode.NO_LOGGING_REPLICAS,
         lambda f: f.is_master and f.count_replicas > 1 and f.count_logging == 0,
     ),
-    (
-        AnalysisCode.NO_FAILOVER_SUPPORT,
-        lambda f: (
-            f.is_master
-            and f.count_replicas > 1
-            and not f.all_oracle_gtid
-            and not f.all_mariadb_gtid
-            and not f.all_binlog_servers
-            and not f.instance.using_pseudo_gtid
-        ),
-    ),
+    (AnalysisCode.NO_FAILOVER_SUPPORT, lambda f: lacks_gtid(f) and not f.instance.using_pseudo_gtid),
     (
         AnalysisCode.STATEMENT_AND_MIXED_LOGGING_REPLICAS,
         lambda f: f.is_master and f.count_statement > 0 and f.count_mixed > 0,

@@ -110,7 +110,7 @@ class TopologyKeys(ServiceKeys):
     )
     DiscoverySeeds: tuple[str, ...] = key(Texts(_check_seed), (), "servers from which discovery starts")
     DiscoverByShowSlaveHosts: bool = key(
-        FLAG, False, "use the process list only where `SHOW REPLICAS` lists nothing"
+        FLAG, False, "find replicas by `SHOW REPLICAS`", never="that is always done, where it is allowed"
     )
     DiscoveryIgnoreHostnameFilters: tuple[str, ...] = key(HOST_FILTERS, (), "servers that are not polled")
     DiscoveryIgnoreReplicaHostnameFilters: tuple[str, ...] = key(

@@ -13,7 +13,8 @@ __all__ = ["NO_ACCOUNT", "ChannelTemplate", "ReplicationAccount", "read_account"
 
 NO_ACCOUNT = (
     "the account that replicas use is not known: let orchestray's account read it on {source} (GRANT SELECT "
-    "ON mysql.slave_master_info), or set ReplicationCredentialsQuery, which MariaDB always needs"
+    "ON mysql.slave_master_info; MySQL 5.7 fills that table only with master_info_repository = TABLE), or "
+    "set ReplicationCredentialsQuery, which MariaDB always needs"
 )
 
 

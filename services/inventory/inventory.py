@@ -23,6 +23,7 @@ from services.inventory.poll_changes import (
 )
 from services.inventory.semi_sync_tracker import SemiSyncTracker
 from services.planning.acknowledgers import after_promotion
+from services.topology.ancestry import is_unread
 from services.topology.change_log import ChangeLog
 from services.topology.commit_wait import lacks_acknowledgement
 from services.topology.earlier_failover import origins_of
@@ -37,6 +38,8 @@ __all__ = ["Inventory"]
 
 _IGNORED_SECONDS = 60.0
 """A server that replicates as an ignored user is polled again after so long, if it is discovered again."""
+_READER_SECONDS = 300.0
+"""The same for an address at which a listed replica has no server."""
 _ORIGINS_SECONDS = 10.0
 _FORGOTTEN_POLLS = 3  # a forgotten server is not discovered again for so many poll intervals
 
@@ -228,12 +231,30 @@ class Inventory(NamedInstances):
 
     def observe(self, observations: Collection[Observation], *, now: float, utc: str) -> Changes:
         """Merge whole reports of probes. Those on servers that are not known (any more) are dropped."""
+        readers = {one.key for one in observations if self._is_binlog_reader(one)}
+        for key in readers:
+            self._remove(key)
+            self._forgotten[key] = now + _READER_SECONDS
         changes = self._observe(observations, now, utc)
+        if readers:
+            changes = replace(changes, dropped=changes.dropped | readers, affects_analysis=True)
         for key in (one.key for one in observations):
             own = key if key in self._instances else self._names.resolve(key)
             if own in self._instances:
                 self._has_reported(own, now)
         return changes
+
+    def _is_binlog_reader(self, seen: Observation) -> bool:
+        """A tool such as gh-ost registers as a replica, but no server listens at its address."""
+        known = self._instances.get(seen.key)
+        if seen.outcome is not CheckOutcome.REFUSED or known is None or not is_unread(known):
+            return False
+        others = self._instances.values()
+        return (
+            known.last_check_outcome is CheckOutcome.UNKNOWN
+            and any(seen.key in one.replicas for one in others)
+            and all(seen.key != one.master_key for one in others)
+        )
 
     def observe_on_request(self, observations: Collection[Observation], *, now: float, utc: str) -> Changes:
         """As `observe`, for a single poll on request, which does not make a server analysed."""

@@ -20,10 +20,7 @@ __all__ = ["DIALECTS", "Dialect", "dialect_for", "modern_columns"]
 
 @dataclass(frozen=True, slots=True)
 class Dialect:
-    """The statements for one range of versions of one flavour.
-
-    ``proven``: orchestray's tests run them on a real server. The others are written by the manuals.
-    """
+    """The statements for one range of versions of one flavour."""
 
     name: str
     mariadb: bool
@@ -37,7 +34,6 @@ class Dialect:
     settings: Mapping[str, str]  # the same; what changes rarely, or only with a restart
     oracle_gtid: bool
     super_read_only: bool  # there is a variable of this name
-    proven: bool = False
     read_only_levels: bool = False
     """``read_only`` is OFF, ON, NO_LOCK, or NO_LOCK_NO_ADMIN, which also applies to privileged accounts."""
     executed: str = "@@global.gtid_executed"
@@ -359,9 +355,7 @@ _OLD_UPDATES = {"log_replica_updates": "@@global.log_slave_updates"}
 _NEW_UPDATES = {"log_replica_updates": "@@global.log_replica_updates"}
 
 
-def _old(
-    name: str, *, mariadb: bool, since: tuple[int, ...], replica: str = "SLAVE", proven: bool = False
-) -> Dialect:
+def _old(name: str, *, mariadb: bool, since: tuple[int, ...], replica: str = "SLAVE") -> Dialect:
     unbound = _MARIADB_UNBOUND if since >= (10, 11) else _MARIADB_UNBOUND_OLD
     return Dialect(
         name=name,
@@ -376,7 +370,6 @@ def _old(
         settings={**(_SETTINGS if mariadb else _ORACLE_SETTINGS), **_OLD_UPDATES},
         oracle_gtid=not mariadb,
         super_read_only=not mariadb,
-        proven=proven,
         executed=_MARIADB_EXECUTED if mariadb else "@@global.gtid_executed",
         accounts_ignoring_read_only=unbound if mariadb else "",
         guard="SET @orchestray_guard =" if mariadb else "DO",
@@ -397,7 +390,6 @@ DIALECTS: tuple[Dialect, ...] = (
         settings={**_ORACLE_SETTINGS, **_NEW_UPDATES},
         oracle_gtid=True,
         super_read_only=True,
-        proven=True,
     ),
     Dialect(
         # 8.0.23 has all the new words but the two that came with 8.2.
@@ -423,9 +415,9 @@ DIALECTS: tuple[Dialect, ...] = (
         read_only_levels=True,
         accounts_ignoring_read_only="",
     ),
-    _old("MariaDB 11.0", mariadb=True, since=(11,), replica="REPLICA", proven=True),
-    _old("MariaDB 10.11", mariadb=True, since=(10, 11), replica="REPLICA", proven=True),
-    _old("MariaDB 10.5", mariadb=True, since=(10, 5), replica="REPLICA", proven=True),
+    _old("MariaDB 11.0", mariadb=True, since=(11,), replica="REPLICA"),
+    _old("MariaDB 10.11", mariadb=True, since=(10, 11), replica="REPLICA"),
+    _old("MariaDB 10.5", mariadb=True, since=(10, 5), replica="REPLICA"),
     _old("MariaDB 10.4", mariadb=True, since=(10, 4)),
 )
 """Newest first within a flavour. A server gets the first one whose ``since`` is not above its version."""

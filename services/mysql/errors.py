@@ -35,7 +35,7 @@ _ADVICE = {
     1044: "grant the account the privileges that docs/servers.md lists",
     1045: "check MySQLTopologyUser and MySQLTopologyPassword, and the account's host part",
     1095: "grant the account CONNECTION_ADMIN and SYSTEM_USER (MariaDB: CONNECTION ADMIN)",
-    1129: "the server has blocked this host after failed handshakes: run FLUSH HOSTS there",
+    1129: "the server has blocked this host after failed handshakes: run `mysqladmin flush-hosts` there",
     1130: "create the account for this host, or for '%'",
     1142: f"GRANT SELECT ON {MYSQL_READS} TO the account of MySQLTopologyUser",
     1227: "grant the account the privileges that docs/servers.md lists",

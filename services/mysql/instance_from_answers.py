@@ -35,7 +35,6 @@ _DUMP = "Binlog Dump"
 class DiscoveryPolicy:
     """How the replicas of a server are found, by the configuration. It is sent between processes."""
 
-    registered_first: bool = False
     ignored_users: tuple[str, ...] = ()
     """Regular expressions. Not a function, which could not be sent to a probe without the modules that it
     needs."""
@@ -146,7 +145,7 @@ def _replicas(key: InstanceKey, answers: Answers, policy: DiscoveryPolicy) -> di
             registered,
             dumps,
             key.port,
-            registered_first=policy.registered_first,
+            is_listed=Topic.REGISTERED in answers,
             ignores_user=policy.ignores_user,
         ),
         "registered_replicas": registered_replicas(registered),

@@ -111,7 +111,13 @@ class PolledServer:
                 or (self._refusals and each.topic in self._refusals)
             )
         ]
-        await self._update(due, timeout)
+        # On MariaDB this query needs a temporary table on disk, so it runs only where it matters.
+        is_optional = self.dialect.mariadb and not self._policy.watches_events
+        await self._update(
+            [each for each in due if not (is_optional and each.topic is Topic.EVENTS)], timeout
+        )
+        if is_optional and self._answers[Topic.VARIABLES][0].get("event_scheduler") == "ON":
+            await self._update_events(due, timeout)
         counts = self._reader_counts()
         self._readers_moved = counts != self._readers or not counts
         self._readers = counts
@@ -127,6 +133,11 @@ class PolledServer:
         instance = instance_of(self.connection.key, self._answers, self._policy, self._last)
         self._last = self._answers.copy(), instance
         return instance
+
+    async def _update_events(self, due: list[PollQuery], timeout: float) -> None:
+        is_known = Topic.EVENTS in self._answers or Topic.EVENTS in self._refusals
+        if events := [each for each in (due if is_known else self._queries) if each.topic is Topic.EVENTS]:
+            await self._update(events, timeout)
 
     @property
     def _watches_events(self) -> bool:

@@ -17,6 +17,7 @@ from services.topology.versions import Version
 
 __all__ = [
     "MARIADB_PRIVILEGES",
+    "MYSQL_57_PRIVILEGES",
     "MYSQL_PRIVILEGES",
     "MYSQL_READS",
     "SHOW_GRANTS",
@@ -66,6 +67,11 @@ MYSQL_PRIVILEGES: tuple[Privilege, ...] = (
 )
 """Of MySQL 8.0 or newer."""
 
+MYSQL_57_PRIVILEGES: tuple[Privilege, ...] = (
+    *(each for each in MYSQL_PRIVILEGES if each.name in ("PROCESS", "REPLICATION SLAVE", "RELOAD")),
+    Privilege("SUPER", "all changes, before MySQL 8.0 and MariaDB 10.5"),
+)
+
 MYSQL_READS = "performance_schema.*"
 """Where SELECT is needed: the members of a group, and how appliers are configured."""
 
@@ -106,7 +112,6 @@ _ON_DEMAND = (
     Privilege("EVENT", "ALTER EVENT"),
     Privilege("CLONE_ADMIN", "CLONE INSTANCE"),
     Privilege("BACKUP_ADMIN", "be the donor of a clone"),
-    Privilege("SUPER", "all changes, before MySQL 8.0 and MariaDB 10.5"),
 )
 
 
@@ -183,11 +188,15 @@ def _needed(version_text: str) -> tuple[Privilege, ...]:
     if "mariadb" in version_text.lower():
         return MARIADB_PRIVILEGES if numbers >= (10, 5) else ()
     if numbers < (8,):
-        return ()
+        return MYSQL_57_PRIVILEGES if numbers >= (5, 7) else ()
     return tuple(each for each in MYSQL_PRIVILEGES if each.since <= numbers)
 
 
 def _needed_for(version_text: str, abilities: Iterable[Ability]) -> tuple[Privilege, ...]:
-    known = {each.name: each for each in (*MYSQL_PRIVILEGES, *MARIADB_PRIVILEGES, *_ON_DEMAND)}
-    column = int("mariadb" in version_text.lower()) if _needed(version_text) else 2
+    every = (*MYSQL_57_PRIVILEGES, *MYSQL_PRIVILEGES, *MARIADB_PRIVILEGES, *_ON_DEMAND)
+    known, is_split = (
+        {each.name: each for each in every},
+        _needed(version_text) not in ((), MYSQL_57_PRIVILEGES),
+    )
+    column = int("mariadb" in version_text.lower()) if is_split else 2
     return tuple(known[name] for name in sorted({one.value[column] for one in abilities}))

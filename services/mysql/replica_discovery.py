@@ -20,7 +20,7 @@ def discovered_replicas(
     dump_threads: Sequence[Row],
     own_port: int,
     *,
-    registered_first: bool = False,
+    is_listed: bool = True,
     ignores_user: Callable[[str], bool] = _ignores_none,
 ) -> tuple[InstanceKey, ...]:
     """The addresses of the replicas, from SHOW REPLICAS (``registered``) and from the dump threads.
@@ -34,7 +34,8 @@ def discovered_replicas(
     does not count either: a replica that has just reconnected has two. A server found under a second name
     would look like two servers with one uuid, and neither could be promoted.
 
-    ``registered_first`` (`DiscoverByShowSlaveHosts`): dump threads are used only if SHOW REPLICAS is empty.
+    ``is_listed``: SHOW REPLICAS was not refused. Every replica registers, so a dump thread without an entry
+    there is that of a binlog reader.
     Replicas of ignored users are left out; SHOW REPLICAS shows users only if the source is configured to.
     """
     named: set[InstanceKey] = set()
@@ -47,7 +48,7 @@ def discovered_replicas(
             named.add(InstanceKey(host, port))
         elif port:
             ports.add(port)
-    if registered_first and named and not ports:
+    if is_listed and not ports:
         return tuple(sorted(named))
     hosts = [_client_host(row) for row in dump_threads if not ignores_user(str(row.get("User") or ""))]
     named_hosts = [key.hostname for key in named]

@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from services.mysql.connection import Row
 from services.topology.instance import Instance
 from services.topology.merging import has_lossless_settings
-from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES, SemiSyncNames
 
 __all__ = ["AcknowledgementWatch", "heartbeat_query", "shows_change"]
 
@@ -22,11 +21,12 @@ def heartbeat_query(known: Instance, *, counts_commits: bool = False) -> str:
     sql = "SELECT " + ", ".join(f"@@global.{name} AS {name}" for name in _settings(known))
     if counts_commits and has_lossless_settings(known):
         names = (
-            f"'Rpl_semi_sync_{_names(known).source}_{end}'" for end in ("clients", "wait_sessions", "yes_tx")
+            f"'Rpl_semi_sync_{known.semi_sync_source_names.source}_{end}'"
+            for end in ("clients", "wait_sessions", "yes_tx")
         )
         sql += f"; SHOW GLOBAL STATUS WHERE Variable_name IN ({', '.join(names)})"
     elif has_lossless_settings(known):  # SHOW STATUS costs the server more, and only rule 3 needs it
-        sql += f"; SHOW GLOBAL STATUS LIKE '{_names(known).source_clients}'"
+        sql += f"; SHOW GLOBAL STATUS LIKE '{known.semi_sync_source_names.source_clients}'"
     return sql
 
 
@@ -58,7 +58,7 @@ def _counter(results: Sequence[Sequence[Row]], suffix: str) -> int | None:
 
 
 def _settings(known: Instance) -> dict[str, str]:
-    names = _names(known)
+    names = known.semi_sync_source_names
     settings = {
         names.source_enabled: str(int(known.semi_sync_master_enabled)),
         names.wait_point: known.semi_sync_master_wait_point,
@@ -68,7 +68,3 @@ def _settings(known: Instance) -> dict[str, str]:
     if not known.is_mariadb:
         settings[names.wait_count] = str(known.semi_sync_master_wait_count)
     return settings
-
-
-def _names(known: Instance) -> SemiSyncNames:
-    return NEW_NAMES if known.semi_sync_master_new_names else OLD_NAMES

@@ -17,7 +17,6 @@ from services.planning.scheduled_events import events_warning, moving_events
 from services.topology.durability_record import NO_RECORD, Protection
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
-from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES
 
 __all__ = ["promotion_of"]
 
@@ -224,7 +223,7 @@ def _notes(failed: Instance, option: Option, followers: Followers, policy: Promo
 
 def _relaxed_settings(failed: Instance, promoted: Instance, semi_sync: SemiSync | None) -> str:
     """The assignments that restore the failed master's settings; "" if it has them."""
-    names, found = NEW_NAMES if promoted.semi_sync_master_new_names else OLD_NAMES, []
+    names, found = promoted.semi_sync_source_names, []
     if semi_sync is not None and semi_sync.wait_no_replica != failed.semi_sync_master_wait_no_replica:
         found.append(f"{names.wait_no_replica} = ON")
     if semi_sync is not None and semi_sync.timeout_ms != failed.semi_sync_master_timeout_ms:

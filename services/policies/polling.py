@@ -55,7 +55,6 @@ def watch_policy(settings: Settings) -> WatchPolicy:
 
 def _discovery(settings: Settings) -> DiscoveryPolicy:
     return DiscoveryPolicy(
-        registered_first=settings.DiscoverByShowSlaveHosts,
         ignored_users=settings.DiscoveryIgnoreReplicationUsernameFilters,
         has_credentials=bool(settings.ReplicationCredentialsQuery),
         watches_events=True in values_in_use(settings, "MoveScheduledEvents"),

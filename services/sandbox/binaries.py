@@ -10,8 +10,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from services.sandbox.conda_forge import install_mysql
 from services.sandbox.errors import BinaryNotFoundError
-from services.sandbox.flavours import MARIADB, MYSQL, Flavour
+from services.sandbox.flavours import MARIADB, MYSQL, Flavour, mysql_flavour
 from services.sandbox.processes import Child, spawn
 
 __all__ = ["Mysqld", "cache_directory", "find_mariadbd", "find_mysqld"]
@@ -20,6 +21,7 @@ _SYSTEM_FOLDERS = ("/usr/sbin", "/usr/local/sbin", "/usr/local/mysql/bin")  # no
 _VERSION_SECONDS = 30
 _FETCH_SECONDS = 2000  # more than the installer allows itself
 _INSTALLER = Path(__file__).with_name("install-mysql")
+_FROM_CONDA_FORGE = "9"
 _MYSQL_REMEDY = "install a mysqld and put it on PATH"
 _MARIADB_REMEDY = "install a mariadbd and put it on PATH (on Debian: apt-get install mariadb-server-core)"
 
@@ -71,30 +73,43 @@ def cache_directory() -> Path:
     return Path(base) / "orchestray"
 
 
-def find_mysqld() -> Mysqld:
-    """The first that is MySQL 8.4 or newer: on PATH, in the cache, or fetched into the cache now.
+def find_mysqld(version: str = "") -> Mysqld:
+    """MySQL 8.4 or newer, or of a ``version`` such as 8.0: on PATH, in the cache, or fetched into the cache.
 
     Fetching needs a network and takes a minute. Raises BinaryNotFoundError, which names each place that was
     searched, what was wrong there, and the remedy.
     """
+    if not re.fullmatch(r"(\d+(\.\d+){0,2})?", version):
+        raise BinaryNotFoundError(f"{version!r} is no version: give one such as 5.7, 8.0.19 or 9")
     unpacked = cache_directory() / "mysql" / "mysqld"
-    found, refused = _first([*_on_path("mysqld"), *([unpacked] if unpacked.exists() else [])], MYSQL)
+    found, refused = _first([*_on_path("mysqld"), *([unpacked] if unpacked.exists() else [])], MYSQL, version)
     if found:
         return found
-    fetched = _fetch(unpacked.parent)
+    refused, series = refused or ["none is on PATH"], version or _FROM_CONDA_FORGE
+    prefix = cache_directory() / f"mysql-{series}"
+    if not version and not prefix.exists():
+        if isinstance(fetched := _fetch(unpacked.parent), Mysqld):
+            return fetched
+        refused.append(fetched)
+    try:
+        fetched = _examine(install_mysql(series, prefix), MYSQL, version)
+    except BinaryNotFoundError as error:
+        fetched = str(error)
     if isinstance(fetched, Mysqld):
         return fetched
-    refused = [*(refused or ["none is on PATH"]), fetched]
-    raise BinaryNotFoundError(f"no MySQL server to run: {'; '.join(refused)}. Remedy: {_MYSQL_REMEDY}")
+    raise BinaryNotFoundError(
+        f"no MySQL server to run: {'; '.join((*refused, fetched))}. Remedy: {_MYSQL_REMEDY}"
+    )
 
 
-def find_mariadbd(at: Path | None = None) -> Mysqld:
-    """The first on PATH, or the one ``at`` a path, that is MariaDB 10.5 or newer.
+def find_mariadbd(version: str = "") -> Mysqld:
+    """MariaDB 10.5 or newer on PATH; of a ``version`` also one that ``scripts/install-mariadb`` has unpacked.
 
     Raises BinaryNotFoundError as ``find_mysqld`` does.
     """
-    places = [*_on_path("mariadbd"), *_on_path("mysqld")] if at is None else [at]
-    found, refused = _first(places, MARIADB)
+    unpacked = cache_directory() / f"mariadb-{version}" / "bin" / "mariadbd"
+    places = [*_on_path("mariadbd"), *_on_path("mysqld"), *([unpacked] if unpacked.exists() else [])]
+    found, refused = _first(places, MARIADB, version)
     if found:
         return found
     refused = refused or ["none is on PATH"]
@@ -107,18 +122,18 @@ def _on_path(name: str) -> list[Path]:
     return [Path(found)] if found else []
 
 
-def _first(candidates: Iterable[Path], flavour: Flavour) -> tuple[Mysqld | None, list[str]]:
+def _first(candidates: Iterable[Path], flavour: Flavour, version: str) -> tuple[Mysqld | None, list[str]]:
     """The first that can be used, or what is wrong with each."""
     refused: list[str] = []
     for candidate in candidates:
-        found = _examine(candidate, flavour)
+        found = _examine(candidate, flavour, version)
         if isinstance(found, Mysqld):
             return found, []
         refused.append(found)
     return None, refused
 
 
-def _examine(path: Path, flavour: Flavour) -> Mysqld | str:
+def _examine(path: Path, flavour: Flavour, wanted: str = "") -> Mysqld | str:
     """The program, or why it cannot be used."""
     try:
         answer = subprocess.run(
@@ -136,11 +151,16 @@ def _examine(path: Path, flavour: Flavour) -> Mysqld | str:
         return f"{path} does not print its version ({(answer.stderr or answer.stdout).strip()[:200]})"
     if actual is not flavour:
         return f"{path} is {actual.title}"
-    if (int(match[1]), int(match[2])) < flavour.minimum_version:
-        oldest = ".".join(map(str, flavour.minimum_version))
+    series, version = (int(match[1]), int(match[2])), match[0].removeprefix("Ver ")
+    actual = actual if actual is MARIADB or not wanted else mysql_flavour(series)
+    if wanted and not re.match(rf"{re.escape(wanted)}(?!\d)", version):
+        return f"{path} is {flavour.title} {version}"
+    if series < actual.minimum_version:
+        oldest = ".".join(map(str, actual.minimum_version))
         return f"{path} is {flavour.title} {match[1]}.{match[2]}, older than {oldest}"
-    version = match[0].removeprefix("Ver ")
-    return _mariadbd(path, version) if flavour is MARIADB else Mysqld(path, version, _settings_of(path))
+    return (
+        _mariadbd(path, version) if actual is MARIADB else Mysqld(path, version, _settings_of(path), actual)
+    )
 
 
 def _mariadbd(path: Path, version: str) -> Mysqld | str:
@@ -157,7 +177,13 @@ def _mariadbd(path: Path, version: str) -> Mysqld | str:
 
 
 def _settings_of(path: Path) -> dict[str, str]:
-    """The paths of a server that ``install-mysql`` unpacked into ``root``: it was compiled for others."""
+    """The paths of a server that was compiled for other ones: from conda-forge, or from ``install-mysql``."""
+    prefix = path.resolve().parent.parent
+    if (prefix / "conda-meta").is_dir():
+        return {
+            "lc-messages-dir": str(prefix / "share" / "mysql"),
+            "plugin-dir": str(prefix / "lib" / "plugin"),
+        }
     usr = path.resolve().parent / "root" / "usr"
     if not (usr / "sbin" / "mysqld").exists():
         return {}

@@ -69,7 +69,6 @@ def _role(view: ServerView) -> str:
 
 def _client() -> str:
     """The client on PATH, or the one that was unpacked with the server."""
-    unpacked = cache_directory() / "mysql" / "mysql"
-    if shutil.which("mysql") is None and unpacked.exists():
-        return str(unpacked)
-    return "mysql"
+    cache = cache_directory()
+    unpacked = (*cache.glob("mysql/mysql"), *sorted(cache.glob("mysql-*/bin/mysql"), reverse=True))
+    return str(unpacked[0]) if unpacked and shutil.which("mysql") is None else "mysql"

@@ -15,7 +15,7 @@ import pymysql
 from pymysql.cursors import DictCursor
 
 from services.mysql.column_values import flag
-from services.mysql.dialect import modern_columns
+from services.mysql.dialect import dialect_for, modern_columns
 from services.sandbox.accounts import Account
 from services.sandbox.containers import DEFAULT_IMAGE, end_containers
 from services.sandbox.describe import ServerView
@@ -32,7 +32,9 @@ _KILL_SECONDS = 30.0
 _QUERY_SECONDS = 3
 
 
-def bring_up(spec: TopologySpec, kind: str = DEFAULT_KIND, image: str = DEFAULT_IMAGE) -> Sandbox:
+def bring_up(
+    spec: TopologySpec, kind: str = DEFAULT_KIND, image: str = DEFAULT_IMAGE, version: str = ""
+) -> Sandbox:
     """Start a sandbox that stays when this process ends.
 
     Raises SandboxStateError if one is up, or any SandboxError of a start that failed and left nothing.
@@ -43,7 +45,7 @@ def bring_up(spec: TopologySpec, kind: str = DEFAULT_KIND, image: str = DEFAULT_
             if earlier.processes():
                 raise SandboxStateError("a sandbox is up already; stop it with: orchestray sandbox down")
             forget(earlier, directory)
-        program = program_for(kind, image)
+        program = program_for(kind, image, version)
         topology = MySQLTopology(program, new_folder("orchestray-"), spec, die_with_parent=False)
         state = Sandbox(
             topology.folder,
@@ -51,6 +53,7 @@ def bring_up(spec: TopologySpec, kind: str = DEFAULT_KIND, image: str = DEFAULT_
             topology.accounts,
             kind=kind,
             self_healing=spec.self_healing,
+            version=version,
         )
         save(state, directory)  # first, so that `down` finds the servers of a start that was cut off
         try:
@@ -71,15 +74,11 @@ def restart_dead() -> list[InstanceKey]:
         state = _existing(directory)
         if state.kind == "docker":
             raise SandboxError("containers are not restarted: use a mysql or mariadb sandbox")
-        program, dead = (
-            program_for(state.kind),
-            [one for one in state.servers if state.process(one[0]) is None],
-        )
+        program = program_for(state.kind, version=state.version)
+        dead = [one for one in state.servers if state.process(one[0]) is None]
         for name, key in dead:
-            child, deadline = (
-                launch(program, state.folder / name, die_with_parent=False),
-                time.monotonic() + START_SECONDS,
-            )
+            child = launch(program, state.folder / name, die_with_parent=False)
+            deadline = time.monotonic() + START_SECONDS
             while not _view(state, name, key).answers:
                 if child.poll() is not None or time.monotonic() > deadline:
                     raise SandboxError(f"{key} did not start: see {state.folder / name / 'error.log'}")
@@ -147,7 +146,7 @@ def _query_state(key: InstanceKey, account: Account) -> tuple[bool, Mapping[str,
     with connection, connection.cursor() as cursor:
         cursor.execute("SELECT @@global.read_only AS read_only")
         row = cursor.fetchone()
-        cursor.execute("SHOW REPLICA STATUS")
+        cursor.execute(dialect_for(connection.get_server_info()).replica_status)
         return row is not None and not flag(row["read_only"]), modern_columns(cursor.fetchone() or {})
 
 

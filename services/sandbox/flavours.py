@@ -1,13 +1,14 @@
-"""What differs between MySQL and MariaDB for a sandbox: settings, words of replication, privileges."""
+"""What differs between MariaDB and the versions of MySQL for a sandbox: settings, words, privileges."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
-from services.mysql.privileges import MARIADB_PRIVILEGES, MYSQL_PRIVILEGES, MYSQL_READS
+from services.mysql.privileges import MARIADB_PRIVILEGES, MYSQL_57_PRIVILEGES, MYSQL_PRIVILEGES, MYSQL_READS
 
-__all__ = ["FLAVOURS", "MARIADB", "MYSQL", "Flavour"]
+__all__ = ["FLAVOURS", "MARIADB", "MYSQL", "Flavour", "mysql_flavour"]
 
 _LONGEST_SEMI_SYNC_TIMEOUT = 2**64 - 1  # milliseconds; the servers accept it and wait (seen on 9.7 and 10.11)
 
@@ -37,11 +38,23 @@ class Flavour:
     healing_grants: tuple[str, ...] = ()
     account_table: str = ""
     """Has the replication account, where the server keeps it in no table of its own."""
+    has_old_words: bool = False
+    """Its statements and variables say master and slave."""
+
+    def worded(self, text: str) -> str:
+        """A statement or an option of MySQL 8.4, as this flavour spells it."""
+        return _in_old_words(text) if self.has_old_words else text
 
     @property
     def account_query(self) -> str:
         """For ``ReplicationCredentialsQuery``."""
         return f"SELECT user, password FROM {self.account_table}" if self.account_table else ""  # noqa: S608
+
+
+def _in_old_words(text: str) -> str:
+    words = {"source": "master", "replica": "slave", "SOURCE": "MASTER", "REPLICA": "SLAVE"}
+    text = text.replace("REPLICATION SOURCE", "SOURCE")
+    return re.sub(f"({'|'.join(words)})(?![a-zA-Z])", lambda word: words[word[0]], text)
 
 
 _SMALL: dict[str, str | None] = {
@@ -123,6 +136,43 @@ MARIADB = Flavour(
     executed="gtid_current_pos",
     grants=tuple(each.name for each in MARIADB_PRIVILEGES),
     account_table="sandbox.replication_account",
+    has_old_words=True,
+)
+
+# With the older semi-sync plugins, as most servers of this series have them.
+_MYSQL_80 = replace(
+    MYSQL,
+    minimum_version=(8, 0),
+    semi_sync={_in_old_words(name): _in_old_words(value or "") for name, value in MYSQL.semi_sync.items()},
+    semi_sync_source=MARIADB.semi_sync_source,
+    semi_sync_clients=MARIADB.semi_sync_clients,
+    change_source=_in_old_words(MYSQL.change_source),
+    start_replica=MARIADB.start_replica,
+    net_timeout=MARIADB.net_timeout,
+    healing_settings={"plugin-load-add": "semisync_master.so;semisync_slave.so;mysql_clone.so"},
+    has_old_words=True,
+)
+
+_MYSQL_57 = replace(
+    _MYSQL_80,
+    minimum_version=(5, 7),
+    settings={
+        **{name: value for name, value in MYSQL.settings.items() if name != "mysqlx"},
+        "log-bin": "binlog",
+        "log-slave-updates": "ON",
+        "master-info-repository": "TABLE",
+        "relay-log-info-repository": "TABLE",
+        "innodb-log-buffer-size": "1M",
+        "innodb-use-native-aio": "OFF",
+    },
+    change_source=_MYSQL_80.change_source.replace(" GET_MASTER_PUBLIC_KEY = 1,", ""),
+    grants=tuple(each.name for each in MYSQL_57_PRIVILEGES),
+    healing_settings={"plugin-load-add": "semisync_master.so;semisync_slave.so"},
+    healing_grants=(),
 )
 
 FLAVOURS: Mapping[str, Flavour] = {flavour.name: flavour for flavour in (MYSQL, MARIADB)}
+
+
+def mysql_flavour(series: tuple[int, int]) -> Flavour:
+    return next((one for one in (MYSQL, _MYSQL_80) if series >= one.minimum_version), _MYSQL_57)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from services.sandbox.binaries import Mysqld, find_mariadbd, find_mysqld
 from services.sandbox.containers import DEFAULT_IMAGE, find_in_image
+from services.sandbox.errors import BinaryNotFoundError
 
 __all__ = ["DEFAULT_KIND", "KINDS", "program_for"]
 
@@ -11,8 +12,10 @@ KINDS = ("mysql", "mariadb", "docker")
 DEFAULT_KIND = "mysql"
 
 
-def program_for(kind: str, image: str = DEFAULT_IMAGE) -> Mysqld:
-    """The server program of this kind. ``image`` is for docker. Raises BinaryNotFoundError."""
+def program_for(kind: str, image: str = DEFAULT_IMAGE, version: str = "") -> Mysqld:
+    """``image`` is for docker, ``version`` for the others. Raises BinaryNotFoundError."""
+    if kind == "docker" and version:
+        raise BinaryNotFoundError("with docker, --image chooses the version")
     if kind == "docker":
         return find_in_image(image)
-    return find_mariadbd() if kind == "mariadb" else find_mysqld()
+    return find_mariadbd(version) if kind == "mariadb" else find_mysqld(version)

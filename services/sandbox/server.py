@@ -24,6 +24,7 @@ from pymysql.cursors import DictCursor
 from services.host.ports import LOOPBACK, free_port, is_free
 from services.sandbox.binaries import Mysqld
 from services.sandbox.errors import ServerFailedError
+from services.sandbox.flavours import Flavour
 from services.sandbox.processes import Child, Process
 from services.sandbox.template import copy_template
 from services.topology.keys import InstanceKey
@@ -185,6 +186,14 @@ class MySQLServer:
         self.stop()
         self.start(timeout_seconds)
 
+    def use(self, mysqld: Mysqld) -> None:
+        """Run this program from the next start on, which upgrades the data directory."""
+        self._mysqld = mysqld
+
+    @property
+    def flavour(self) -> Flavour:
+        return self._mysqld.flavour
+
     def write_configuration(self) -> None:
         """Write ``my.cnf`` from ``options``; a running server reads it at its next start."""
         self.configuration_file.write_text(self._configuration())
@@ -278,6 +287,7 @@ class MySQLServer:
             **self._mysqld.settings,
             **({"user": "root"} if os.geteuid() == 0 else {}),
             "datadir": str(self.data_directory),
+            "tmpdir": str(self.folder),  # a starting server deletes the temporary tables there
             "socket": str(self.socket_path),
             "pid-file": str(self.folder / "mysqld.pid"),
             "general-log-file": str(self.general_log_file),

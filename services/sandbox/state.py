@@ -60,6 +60,7 @@ class Sandbox:
     servers: tuple[tuple[str, InstanceKey], ...] = ()
     kind: str = DEFAULT_KIND
     self_healing: bool = False
+    version: str = ""
 
     def process(self, name: str) -> Process | None:
         """The process last started on a server's folder, if it still runs."""
@@ -116,6 +117,7 @@ def save(state: Sandbox, directory: Path) -> None:
         "folder": str(state.folder),
         "kind": state.kind,
         "self_healing": state.self_healing,
+        "version": state.version,
         "semi_sync": state.semi_sync,
         "accounts": {name: _account(getattr(state.accounts, name)) for name in Accounts.__slots__},
         "servers": [{"name": name, "host": key.hostname, "port": key.port} for name, key in state.servers],
@@ -155,6 +157,7 @@ def load(directory: Path) -> Sandbox | None:
             servers,
             kind,
             bool(content.get("self_healing")),
+            str(content.get("version", "")),
         )
     except FileNotFoundError:
         return None

@@ -17,6 +17,7 @@ from services.topology.fast_pickle import fast_pickle
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.reported_replica import ReportedReplica
 from services.topology.scheduled_event import ScheduledEvent
+from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES, SemiSyncNames
 
 __all__ = ["CheckOutcome", "Instance", "Observation", "ThreadState"]
 
@@ -312,6 +313,16 @@ class Instance:
         """Its polls hang, as they do on MariaDB behind commits that wait for a semi-sync replica."""
         is_late = self.last_check_outcome in (CheckOutcome.STALLED, CheckOutcome.FAILED)
         return self.semi_sync_master_enabled and is_late and not self.last_check_errno
+
+    @property
+    def semi_sync_source_names(self) -> SemiSyncNames:
+        """Those of the plugin that is loaded."""
+        return NEW_NAMES if self.semi_sync_master_new_names else OLD_NAMES
+
+    @property
+    def can_persist(self) -> bool:
+        """It knows SET PERSIST."""
+        return not self.is_mariadb and not self.version.startswith("5.")
 
     @property
     def events_may_ignore_read_only(self) -> bool:

@@ -12,7 +12,6 @@ from dataclasses import dataclass
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.merging import LOSSLESS_TIMEOUT_MS
-from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES
 
 __all__ = ["Shortcoming", "lossless_settings", "shortcomings", "too_few_acknowledge"]
 
@@ -37,7 +36,7 @@ def lossless_settings(master: Instance) -> str:
 
 def shortcomings(master: Instance) -> Iterator[Shortcoming]:
     """All settings that are not lossless as of the master's last poll, the worst first."""
-    names, put = (OLD_NAMES, "SET GLOBAL") if master.is_mariadb else (NEW_NAMES, "SET PERSIST")
+    names, put = master.semi_sync_source_names, "SET PERSIST" if master.can_persist else "SET GLOBAL"
     if not master.semi_sync_master_enabled:
         # Never persisted: the server would hang after a restart as a replica.
         yield Shortcoming(f"{names.source_enabled} is OFF", f"SET GLOBAL {names.source_enabled} = ON")

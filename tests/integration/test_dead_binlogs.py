@@ -43,7 +43,7 @@ def _mariadb(_request: pytest.FixtureRequest) -> Mysqld:
     if not path.exists():
         pytest.skip("there is no MariaDB with mariadb-binlog: scripts/install-mariadb 10.5")
     remove_folders_of_killed_runs()
-    return find_mariadbd(path)
+    return find_mariadbd("10.5")
 
 
 @dataclass

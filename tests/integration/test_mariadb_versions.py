@@ -36,7 +36,7 @@ def program(version: str) -> Mysqld:
     if not path.exists():
         pytest.skip(f"there is no MariaDB {version}: scripts/install-mariadb {version}")
     remove_folders_of_killed_runs()
-    return find_mariadbd(path)
+    return find_mariadbd(version)
 
 
 @pytest.fixture(scope="module", params=VERSIONS)

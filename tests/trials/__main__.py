@@ -69,6 +69,7 @@ def _run(given: argparse.Namespace, scenarios: list[Scenario], logs: Path) -> di
             checkout=given.checkout,
             settings=dict(given.set),
             is_managed=any(one.policy for one in scenarios),
+            versions={"mysql": given.mysql, "mariadb": given.mariadb},
         )
         endings.callback(lambda: (logs / "node.log").write_text(rig.node.said))
         pool = ThreadPoolExecutor(given.jobs)
@@ -87,6 +88,7 @@ def _report(given: argparse.Namespace, scenario: Scenario, verdict: Verdict, log
     replay = ["scripts/trials", scenario.name if scenario.name.isdigit() else str(logs / "scenario.json")]
     replay += ["--operations"] if given.operations else []
     replay += ["--managed"] if given.managed else []
+    replay += [f"--{name}={value}" for name in ("mysql", "mariadb") if (value := getattr(given, name))]
     replay += [f"--checkout={given.checkout}"] if given.checkout else []
     replay += [f"--set={key}={json.dumps(value)}" for key, value in given.set]
     lines = [f"{one.rule}: {one.text}" for one in verdict.violations] or [verdict.why]
@@ -100,6 +102,8 @@ def _arguments() -> argparse.Namespace:
     add("trials", nargs="+", type=_scenarios, metavar="TRIAL", help="a seed, FIRST-LAST, or a scenario.json")
     add("--operations", action="store_true", help="request a planned operation instead of causing a fault")
     add("--managed", action="store_true", help="under a DurabilityPolicy: lift the fault, and expect healing")
+    add("--mysql", default="", metavar="VERSION", help="such as 5.7 or 8.0.19, for the odd seeds")
+    add("--mariadb", default="", metavar="VERSION", help="10.5 or 11.8, for the even seeds")
     add("--jobs", type=int, default=5, metavar="N", help="trials at a time (5)")
     add("--logs", type=Path, metavar="FOLDER", help="for the logs of failed trials (a new temporary one)")
     add("--keep", action="store_true", help="keep the logs of passed trials too")

@@ -25,12 +25,11 @@ TABLES = ("app.even", "app.odd")
 _PORT = 3306
 _NO_TIMEOUT = 2**32 - 1
 _DEFAULT_TIMEOUT = 10_000
-_MARIADB_WORDS = {"source": "master", "replica": "slave", "SOURCE": "MASTER", "REPLICA": "SLAVE"}
 _SMALL_MYSQL = {
-    "innodb-redo-log-capacity": "32M",
+    "loose-innodb-redo-log-capacity": "32M",
     "innodb-doublewrite": "OFF",
     "innodb-use-native-aio": "OFF",
-    "innodb-log-writer-threads": "OFF",
+    "loose-innodb-log-writer-threads": "OFF",
     "innodb-buffer-pool-size": "32M",
 }
 
@@ -120,10 +119,7 @@ class Cluster:
 
     def dialect(self, text: str) -> str:
         """MySQL's words as this flavour spells them."""
-        if not self.is_mariadb:
-            return text
-        text = text.replace("REPLICATION SOURCE", "SOURCE")
-        return re.sub(f"({'|'.join(_MARIADB_WORDS)})(?![a-zA-Z])", lambda word: _MARIADB_WORDS[word[0]], text)
+        return self.flavour.worded(text)
 
     def execute(self, name: str, *statements: str) -> None:
         self[name].execute(*map(self.dialect, statements))
@@ -133,9 +129,11 @@ class Cluster:
 
     def persist(self, name: str, option: str, value: int) -> None:
         """Change a setting at run time and for the next start."""
-        scope = "GLOBAL" if self.is_mariadb else "PERSIST"
-        self.execute(name, f"SET {scope} {option.replace('-', '_')} = {value}")
-        if self.is_mariadb:
+        can_persist = not self.is_mariadb and self.flavour.minimum_version >= (8, 0)
+        self.execute(
+            name, f"SET {'PERSIST' if can_persist else 'GLOBAL'} {option.replace('-', '_')} = {value}"
+        )
+        if not can_persist:
             self[name].options[self.dialect(option)] = str(value)
 
     def set_durability(self, durability: str) -> None:

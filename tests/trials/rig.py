@@ -13,8 +13,8 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from services.sandbox.accounts import Accounts
-from services.sandbox.binaries import find_mariadbd, find_mysqld
 from services.sandbox.flavours import MARIADB
+from services.sandbox.kinds import program_for
 from tests.chaos.network import networked
 from tests.chaos.world import ChaosNode
 from tests.healing import copy_hook
@@ -55,8 +55,9 @@ class Rig:
         checkout: Path | None,
         settings: Mapping[str, object],
         is_managed: bool,
+        versions: Mapping[str, str],
     ) -> None:
-        self._programs = {one: find_mysqld() if one == "mysql" else find_mariadbd() for one in set(flavours)}
+        self._programs = {one: program_for(one, version=versions[one]) for one in set(flavours)}
         self._network, why_not = endings.enter_context(networked())
         assert not why_not, why_not
         self._folder = _scratch_folder()

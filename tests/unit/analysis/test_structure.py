@@ -41,7 +41,7 @@ def test_nothing_to_fail_over_by() -> None:
     assert pair(by_position, by_position) == expected
     assert pair(by_position, {}) == expected  # all valid replicas must use it
     assert pair({**by_position, **LOST}, {}) == {}  # a lost one does not count
-    assert pair(by_position, by_position, using_pseudo_gtid=True) == {}
+    assert pair(by_position, by_position, using_pseudo_gtid=True) == expected
     assert structure(server("m"), server("a", "m", by_position)) == {}
 
 

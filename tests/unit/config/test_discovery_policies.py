@@ -84,11 +84,10 @@ def test_who_is_left_out() -> None:
 
 def test_how_replicas_are_found_and_dead_servers_dialled() -> None:
     watch, _ = policies(
-        DiscoverByShowSlaveHosts=True,
         ReplicationCredentialsQuery="SELECT 'u', 'p'",
         DeadInstancePollSecondsMultiplyFactor=1.5,
         DeadInstancePollSecondsMax=60,
         DeadInstanceDiscoveryMaxConcurrency=3,
     )
-    assert (watch.discovery.registered_first, watch.discovery.has_credentials) == (True, True)
+    assert watch.discovery.has_credentials
     assert (watch.dead_factor, watch.dead_max, watch.dead_at_once) == (1.5, 60.0, 3)

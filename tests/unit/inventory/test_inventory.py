@@ -58,6 +58,17 @@ def test_filters_keep_servers_out_even_if_they_are_named() -> None:
     assert not inventory.add(LEAF, 1.0, explicit=True)
 
 
+def test_a_listed_replica_without_a_server_is_a_binlog_reader() -> None:
+    inventory = inventory_with(replica())
+    changes = inventory.observe([failed(MASTER), failed(LEAF)], now=2.0, utc=UTC)
+    inventory.observe([replica()], now=60.0, utc=UTC)
+    assert (changes.dropped, set(inventory.instances)) == ({LEAF}, {MASTER, REPLICA})
+
+    inventory = inventory_with(replica())
+    inventory.observe([failed(LEAF, CheckOutcome.DENIED)], now=2.0, utc=UTC)
+    assert LEAF in inventory.instances
+
+
 def test_a_report_about_a_server_that_is_not_known_any_more_is_dropped() -> None:
     inventory = inventory_with(master(), replica())
     inventory.forget([REPLICA], 2.0)

@@ -140,6 +140,7 @@ def answers_of(server: str) -> dict[Topic, list[dict[str, Any]]]:
                 "server_id": 7, "read_only": 1, "super_read_only": 1, "binlog_format": "ROW",
                 "gtid_mode": "ON", "gtid_executed": f"{SOURCE_UUID}:1-9,\n{OTHER_UUID}:1",
                 "gtid_purged": f"{SOURCE_UUID}:1-2", "gtid_binlog_state": "0-5-9", "gtid_slave_pos": "0-5-9",
+                "event_scheduler": "ON",
             }
         ],
         Topic.CHANNELS: [first, status] if new_names else [_old(first), _old(status)],
@@ -160,10 +161,12 @@ def answers_of(server: str) -> dict[Topic, list[dict[str, Any]]]:
                 "hostname": "db7", "report_host": "db7.example", "version": version,
                 "version_comment": comment, "log_bin": 1, "binlog_row_image": "FULL", "server_uuid": UUID,
                 "log_replica_updates": 1, "relay_log_recovery": 1, "sync_relay_log": 10000, "sync_binlog": 1,
+                "server_time": 1_800_000_000,
             }
         ],
         Topic.LOG_START: [{"Event_type": "Gtid_list", "Info": "[0-5-2]"}],
         Topic.GRANTS: [{"Grants for o@%": "GRANT PROCESS ON *.* TO `o`@`%`"}],
+        Topic.EVENTS: [{"db": "app", "name": "job"}],
         Topic.APPLIERS: [{"Channel_Name": "west"}],
         Topic.SOURCES: [
             {

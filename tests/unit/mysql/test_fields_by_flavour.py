@@ -18,13 +18,13 @@ from services.mysql.replica_discovery import registered_replicas
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.reported_replica import ReportedReplica
-from tests.unit.mysql.recorded import ORIGINS, RDS_REPLICA_STATUS, REAL, SERVERS, answers_of
+from tests.unit.mysql.recorded import ORIGINS, RDS_REPLICA_STATUS, SERVERS, answers_of
 
 MARIADB = frozenset(name for name in SERVERS if name.startswith("MariaDB"))
 MYSQL = frozenset(SERVERS) - MARIADB
 MYSQL_8 = MYSQL - {"MySQL 5.7"}
 NEW_NAMES = MYSQL_8 - {"MySQL 8.0.11"}
-TOLD_OF_PRIVILEGES = (MYSQL_8 | MARIADB) - {"MariaDB 10.4"}
+TOLD_OF_PRIVILEGES = (MYSQL | MARIADB) - {"MariaDB 10.4"}
 EVERYWHERE = MYSQL | MARIADB
 
 SERVERS_OF_FIELD: dict[str, frozenset[str] | set[str]] = {
@@ -40,6 +40,9 @@ SERVERS_OF_FIELD: dict[str, frozenset[str] | set[str]] = {
     "log_bin_enabled": EVERYWHERE,
     "log_replica_updates_enabled": EVERYWHERE,
     "uptime_seconds": EVERYWHERE,
+    "started_at": EVERYWHERE,
+    "event_scheduler": EVERYWHERE,
+    "scheduled_events": EVERYWHERE,
     "self_coordinates": EVERYWHERE,
     "channels": EVERYWHERE,
     "channel_name": MYSQL,  # MariaDB: that without a name
@@ -121,9 +124,7 @@ def test_what_is_read_from_each_server(server: str) -> None:
     assert read == {name for name, servers in SERVERS_OF_FIELD.items() if server in servers}
 
 
-def test_the_recorded_servers_are_those_whose_dialects_are_proven() -> None:
-    proven = {name for name, (version, _) in SERVERS.items() if dialect_for(version).proven}
-    assert proven == REAL | {"MySQL 8.4"}  # which shares the words of 9.7
+def test_each_recorded_server_has_its_origin() -> None:
     assert ORIGINS.keys() >= SERVERS.keys()
 
 

@@ -213,9 +213,10 @@ def _rows(values: dict[str, str]) -> list[dict[str, Any]]:
     return [{"Variable_name": name, "Value": value} for name, value in values.items()]
 
 
-def _found(registered: list[tuple[str, int]], dumps: list[str]) -> list[str]:
+def _found(registered: list[tuple[str, int]], dumps: list[str], *, is_listed: bool = True) -> list[str]:
     rows = [{"Host": host, "Port": port} for host, port in registered]
-    return [str(key) for key in discovered_replicas(rows, [{"Host": host} for host in dumps], 3306)]
+    found = discovered_replicas(rows, [{"Host": host} for host in dumps], 3306, is_listed=is_listed)
+    return [str(key) for key in found]
 
 
 def test_replicas_that_name_themselves() -> None:
@@ -234,9 +235,10 @@ def test_a_replica_that_named_itself_is_not_found_again_under_its_address() -> N
     assert _found([("b", 3307)], ["10.0.0.1:555", "10.0.0.2:556"]) == ["b:3307"]
 
 
-def test_a_reader_beside_those_that_named_themselves_by_address() -> None:
+def test_a_binlog_reader_is_no_replica() -> None:
     found = _found([("10.0.0.1", 3307)], ["10.0.0.1:555", "10.0.0.2:556"])
-    assert found == ["10.0.0.1:3307", "10.0.0.2:3306"]
+    assert found == ["10.0.0.1:3307"]
+    assert _found([], ["10.0.0.2:556"]) == []
 
 
 def test_a_replica_that_has_just_reconnected_is_not_found_twice() -> None:
@@ -249,8 +251,8 @@ def test_one_that_reports_its_port_only_beside_one_that_names_itself() -> None:
     assert found == ["10.0.0.1:3307", "10.0.0.1:3308"]
 
 
-def test_replicas_that_report_nothing_are_taken_to_listen_where_this_server_does() -> None:
-    assert _found([], ["10.0.0.1:555", "10.0.0.2:556"]) == ["10.0.0.1:3306", "10.0.0.2:3306"]
+def test_without_the_privilege_to_list_replicas_they_are_taken_to_listen_where_this_server_does() -> None:
+    assert _found([], ["10.0.0.1:555", "10.0.0.2:556"], is_listed=False) == ["10.0.0.1:3306", "10.0.0.2:3306"]
 
 
 def test_no_replicas() -> None:

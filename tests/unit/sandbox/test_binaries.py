@@ -24,6 +24,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setattr(binaries, "_SYSTEM_FOLDERS", ())
     monkeypatch.setattr(binaries, "_INSTALLER", tmp_path / "none")
+    _program(tmp_path / "bin" / "micromamba", "echo 'no network' >&2; exit 1")
     return tmp_path
 
 
@@ -73,6 +74,34 @@ def test_it_is_fetched_if_there_is_none(machine: Path, monkeypatch: pytest.Monke
     body = f'/bin/mkdir -p "$1" && /bin/cp {ready} "$1/mysqld"'
     monkeypatch.setattr(binaries, "_INSTALLER", _program(machine / "install-mysql", body))
     assert find_mysqld().path == _unpacked(machine)
+
+
+@pytest.mark.parametrize(
+    ("wanted", "version", "packages"),
+    [("", "9.6.0", "mysql-server=9 mysql-client=9"), ("5.7", "5.7.20", "mysql=5.7.20")],
+)
+def test_conda_forge_has_other_versions_and_serves_other_distributions(
+    machine: Path, wanted: str, version: str, packages: str
+) -> None:
+    _server(machine / "bin" / "mysqld", _OLD_MYSQL)
+    ready = _server(machine / "ready", f"mysqld  Ver {version} for Linux")
+    body = f'echo "$*" >>{machine}/calls; /bin/mkdir -p "$5/bin" "$5/conda-meta"; /bin/cp {ready} "$5/bin/mysqld"'
+    _program(machine / "bin" / "micromamba", body)
+    found = find_mysqld(wanted)
+    assert (found.version, found.flavour.has_old_words) == (version, wanted == "5.7")
+    assert found.settings["plugin-dir"] == str(found.path.parents[1] / "lib" / "plugin")
+    assert find_mysqld(wanted) == found
+    (call,) = (machine / "calls").read_text().splitlines()
+    assert call.endswith(f"-c conda-forge {packages}")
+
+
+def test_an_installed_server_of_the_wanted_version_is_used(machine: Path) -> None:
+    own = _server(machine / "bin" / "mysqld", _OLD_MYSQL)
+    assert find_mysqld("8.0").path == own
+    with pytest.raises(BinaryNotFoundError, match=r"is MySQL 8\.0\.41.*conda-forge: no network"):
+        find_mysqld("8.0.4")
+    with pytest.raises(BinaryNotFoundError, match="is no version"):
+        find_mysqld("../8")
 
 
 def test_the_error_names_every_place_and_the_mend(machine: Path, monkeypatch: pytest.MonkeyPatch) -> None:
