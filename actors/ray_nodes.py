@@ -18,6 +18,7 @@ import ray
 
 from actors.handles import ask_ray
 from actors.probe_room import ProbeRoom
+from services.host.signals import signal_if
 
 __all__ = [
     "RayNode",
@@ -83,24 +84,31 @@ def end_abandoned_raylet(listed: Iterable[Listed]) -> bool:
 
 def room_of_host() -> ProbeRoom:
     """Of this host, or of the container in which it runs: Ray knows the limits of both."""
-    from ray._common.utils import get_system_memory
-    from ray._private.utils import get_num_cpus
+    try:
+        from ray._common.utils import get_system_memory
+        from ray._private.utils import get_num_cpus
 
-    processors = get_num_cpus(override_docker_cpu_warning=True, truncate=False)
-    return ProbeRoom.of_host(processors, get_system_memory() / 2**20)
+        processors, memory = (
+            get_num_cpus(override_docker_cpu_warning=True, truncate=False),
+            get_system_memory(),
+        )
+    except (ImportError, TypeError):  # these are private to Ray
+        processors, memory = (
+            len(os.sched_getaffinity(0)),
+            os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"),
+        )
+    return ProbeRoom.of_host(processors, memory / 2**20)
 
 
 def _end_parent(name: str) -> None:
     """SIGKILL to the parent of this process, if that is its name."""
     pid = os.getppid()
     with contextlib.suppress(OSError):
-        pidfd = os.pidfd_open(pid)
-        try:
-            # Still our parent, so the pid has not been given to another since.
-            if os.getppid() == pid and Path(f"/proc/{pid}/comm").read_text().strip() == name:
-                signal.pidfd_send_signal(pidfd, signal.SIGKILL)
-        finally:
-            os.close(pidfd)
+        signal_if(
+            pid,
+            signal.SIGKILL,
+            lambda: os.getppid() == pid and Path(f"/proc/{pid}/comm").read_text().strip() == name,
+        )
 
 
 def choose(nodes: Sequence[RayNode], placed: Mapping[str, str]) -> RayNode | None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -26,10 +27,16 @@ def lighten(parameters: Any, head: bool) -> None:
     No server for Ray clients: nothing uses it, its start takes 1.5 s of a processor, and no option of
     ``ray start`` is without it. The dashboard and its dozen of processes come after all others.
     """
-    _fork_workers(parameters)
-    _prevent_outside_contact(parameters)
-    if not head:
-        return
+    try:
+        _fork_workers(parameters)
+        _prevent_outside_contact(parameters)
+        if head:
+            _lighten_head(parameters)
+    except (ImportError, AttributeError) as error:
+        print(f"orchestray: this version of Ray starts without its optimisations: {error}", file=sys.stderr)  # noqa: T201
+
+
+def _lighten_head(parameters: Any) -> None:
     from ray._private import services
 
     parameters.ray_client_server_port = None

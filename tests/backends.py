@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import pickle
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -11,11 +13,23 @@ from services.store.backend import Backend, MySQLBackend, SQLiteBackend
 from services.store.mysql import GUARD_TABLE
 from services.store.mysql_migrate import prepare_mysql
 from services.store.schema import METADATA
+from tests.ndb_rules import under_ndb_rules
 from tests.servers import StandaloneServer
 
-__all__ = ["FLAVOURS", "ONE_MYSQL", "SERVERS", "as_text", "backend_on", "empty_backend", "from_text"]
+__all__ = [
+    "FLAVOURS",
+    "ONE_MYSQL",
+    "SERVERS",
+    "WITH_NDB_RULES",
+    "as_text",
+    "backend_for",
+    "backend_on",
+    "empty_backend",
+    "from_text",
+]
 
 FLAVOURS = ("sqlite", "mysql", "mariadb")
+WITH_NDB_RULES = (*FLAVOURS, "ndb-rules")
 SERVERS = {"mysql": "mysql_server", "mariadb": "statement_server"}
 """The fixture with a flavour's server; MariaDB's logs statements, which not every statement is fit for."""
 ONE_MYSQL = ("sqlite", "mysql", pytest.param("mariadb", marks=pytest.mark.long))
@@ -54,6 +68,17 @@ def empty_backend(server: StandaloneServer) -> MySQLBackend:
         *(f"ALTER TABLE {backend.database}.{name} AUTO_INCREMENT = 1" for name in _COUNTED),
     )
     return backend
+
+
+def backend_for(request: pytest.FixtureRequest, file: Path) -> Iterator[Backend]:
+    """For a fixture whose parameters are `WITH_NDB_RULES`."""
+    if request.param == "sqlite":
+        yield SQLiteBackend(file)
+    elif request.param in SERVERS:
+        yield empty_backend(request.getfixturevalue(SERVERS[request.param]))
+    else:
+        with under_ndb_rules(empty_backend(request.getfixturevalue("mysql_server"))) as backend:
+            yield backend
 
 
 def as_text(backend: Backend) -> str:

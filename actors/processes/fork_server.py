@@ -36,6 +36,7 @@ _PRELOADED = (
     "uvicorn",
 )
 _REQUEST_SECONDS = 5.0
+_LOOK_SECONDS = 1.0
 _OURS = frozenset(("actors", "api", "services"))
 
 
@@ -66,7 +67,10 @@ def serve(listener: socket.socket, owner: int) -> None:
 
 def _forked(listener: socket.socket, owner: int) -> _Wanted | None:
     """Returns in each fork, and in this process, with None, when it is to end."""
-    owner_ends = os.pidfd_open(owner)
+    from services.host.signals import open_pidfd
+
+    pidfd = open_pidfd(owner)
+    owner_ends, pause = ([], _LOOK_SECONDS) if pidfd is None else ([pidfd], None)
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # ended workers leave no zombies
     for name in _PRELOADED:
         importlib.import_module(name)
@@ -74,14 +78,17 @@ def _forked(listener: socket.socket, owner: int) -> _Wanted | None:
     gc.collect()
     gc.freeze()  # the collector writes to each object, and what is written to is not shared any more
     while True:
-        ready, _, _ = select.select([listener.fileno(), owner_ends], [], [])
-        if owner_ends in ready or _loaded() != loaded:
+        ready, _, _ = select.select([listener.fileno(), *owner_ends], [], [], pause)
+        if not ready and Path(f"/proc/{owner}").exists():
+            continue
+        if ready != [listener.fileno()] or _loaded() != loaded:
             return None  # a launcher that is waiting starts another server
         with contextlib.suppress(OSError, ValueError), _accepted(listener) as (connection, files):
             wanted = _received(connection, files)
             if os.fork() == 0:
                 listener.close()
-                os.close(owner_ends)
+                for file in owner_ends:
+                    os.close(file)
                 return wanted.with_its_own_files()
             if wanted.connection is None:
                 connection.sendall(b"1")

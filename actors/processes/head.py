@@ -24,7 +24,7 @@ from typing import Any
 from actors.processes import unused_agent, wait
 from actors.processes.launch import SOCKET_VARIABLE
 
-__all__ = ["Options", "command"]
+__all__ = ["Options", "command", "plain_command"]
 
 _OBJECT_STORE_BYTES = 80_000_000
 _PROCESSORS = 2
@@ -45,6 +45,24 @@ class Options:
 def command(options: Options) -> list[str]:
     """The command that starts it, after the interpreter."""
     return ["-m", "actors.processes.head", json.dumps(asdict(options))]
+
+
+def plain_command(options: Options) -> list[str]:
+    """The same by Ray's own command: slower and larger, but independent of Ray's private modules."""
+    values = {
+        "node-ip-address": options.address,
+        "port": options.port,
+        "num-cpus": _PROCESSORS,
+        "object-store-memory": _OBJECT_STORE_BYTES,
+        "min-worker-port": 0,
+        "max-worker-port": 0,
+        "temp-dir": options.directory,
+        "include-dashboard": bool(options.dashboard_port),
+        "dashboard-agent-listen-port": options.agent_port,
+        **({"dashboard-port": options.dashboard_port} if options.dashboard_port else {}),
+    }
+    words = (f"--{name}={value}" for name, value in values.items())
+    return ["-m", "ray.scripts.scripts", "start", "--head", "--block", "--disable-usage-stats", *words]
 
 
 def _main(options: Options) -> None:

@@ -8,8 +8,8 @@ there is none. Run with the options that the agent would get; ends with the rayl
 from __future__ import annotations
 
 import os
-import select
 import sys
+import time
 
 __all__ = ["main"]
 
@@ -22,13 +22,15 @@ _PORTS = (
 
 
 def main() -> None:
+    raylet = os.getppid()
     options = dict(word.removeprefix("--").split("=", 1) for word in sys.argv[1:] if "=" in word)
     for name in _PORTS:
         path = f"{options['session-dir']}/{name}_{options['node-id']}"
         with open(f"{path}.{os.getpid()}", "w") as file:
             file.write("-1")
         os.replace(f"{path}.{os.getpid()}", path)
-    select.select([os.pidfd_open(os.getppid())], [], [])
+    while os.getppid() == raylet:
+        time.sleep(1)
 
 
 if __name__ == "__main__":

@@ -46,6 +46,7 @@ class RunningTopology:
     ) -> None:
         self._spec, self._store = spec, store
         self._warnings: tuple[str, ...] = ()
+        self._store_warning = ""
         self._undecided = UndecidedServers()
         self._masters = MasterReports()
         self._configuration = configuration
@@ -80,6 +81,7 @@ class RunningTopology:
         running = cls(spec, run, configuration, store, periodic)
         try:
             await running.servers.store_sync.load()
+            running._store_warning = await store.database.warning()
         except BaseException:
             await store.close()
             raise
@@ -162,7 +164,7 @@ class RunningTopology:
 
     def _warn(self) -> None:
         own = warnings_of(self.servers.inventory, self.settings, time.monotonic())
-        self._warnings = (*own, *self._masters.problems)
+        self._warnings = (*own, *self._masters.problems, *filter(None, [self._store_warning]))
 
     async def reload(self, extra: str) -> tuple[str, ...]:
         """As `TopologyActor.reload`."""

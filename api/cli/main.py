@@ -2,7 +2,7 @@
 
 orchestray serve [--config FILE] …      run a node here, with its own Ray, in the foreground
 orchestray up|down|status|reload …      the same node inside a running Ray cluster
-orchestray sandbox up|down|status       a real MySQL or MariaDB topology on this machine
+orchestray sandbox up|down|status|…     a real MySQL or MariaDB topology on this machine
 orchestray analyze FILE                 what is wrong in a topology that is in a file
 orchestray compare --with URL           where this node and a running orchestrator differ
 orchestray import --from FILE           take over what people have registered in orchestrator
@@ -40,6 +40,7 @@ _COMMANDS = {
 }
 
 
+_ON_LINUX = frozenset({"serve", "sandbox", "up"})
 _OF_SEVERAL = frozenset({"api.cli.cluster", "api.cli.explain"})
 """Modules with several commands: they get the command's name too."""
 
@@ -52,6 +53,13 @@ def main(argv: Sequence[str] | None = None) -> int:
         print(f"orchestray {VERSION}")
     elif command == "--help":
         print(__doc__)
+    elif command in _ON_LINUX and sys.platform != "linux":
+        print(
+            f"orchestray {command} needs Linux: on macOS use a Linux container or virtual machine, and on "
+            "Windows WSL 2",
+            file=sys.stderr,
+        )
+        return 1
     elif command in _COMMANDS:
         module = importlib.import_module(_COMMANDS[command])
         is_one_of_several = _COMMANDS[command] in _OF_SEVERAL

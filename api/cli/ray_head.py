@@ -77,6 +77,8 @@ class RayHead:
         self._dashboard = dashboard
         self._port = self._dashboard_port = 0
         self._forks = ""
+        self.fast_start_error = ""
+        """Why a plain ``ray start`` was used; empty if it was not."""
         self._child: subprocess.Popen[bytes] | None = None
         self._token = os.environ.get("RAY_AUTH_TOKEN") or secrets.token_hex(32)
         unused = {} if dashboard else _FOR_DASHBOARD_ONLY
@@ -99,8 +101,11 @@ class RayHead:
             try:
                 self._start(self._directory / str(remaining), stop)
             except HeadFailedError as error:
-                if remaining == 0 or "in use" not in str(error):
+                is_port_taken = "in use" in str(error)
+                if remaining == 0 or (self.fast_start_error and not is_port_taken):
                     raise
+                if not is_port_taken:
+                    self.fast_start_error = str(error).splitlines()[-1]
             else:
                 return
 
@@ -121,6 +126,8 @@ class RayHead:
         while not _listens(_NODE_ADDRESS, self._port) and not stop.is_set():
             if self._child.poll() is not None or patience.is_over:
                 tail = "\n".join(log.read_text(errors="replace").splitlines()[-_LOG_LINES:])
+                self._child.kill()
+                self._child.wait()
                 raise HeadFailedError(f"Ray did not start:\n{tail}")
             stop.wait(0.05)
 
@@ -128,7 +135,7 @@ class RayHead:
         self._port, agent_port, dashboard_port = _free_ports(3)
         self._dashboard_port = dashboard_port if self._dashboard else 0
         self._forks = str(directory / "forks")
-        return head.command(
+        return (head.plain_command if self.fast_start_error else head.command)(
             head.Options(
                 directory=str(directory),
                 address=_NODE_ADDRESS,

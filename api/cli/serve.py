@@ -139,6 +139,8 @@ class _Service:
                 work / "r", dashboard=self._arguments.dashboard, token_file=directory / "ray-token"
             )
             self._head.start(self._stop)
+            if why := self._head.fast_start_error:
+                self._output.say(f"the fast start of Ray failed ({why}): using a plain `ray start`")
             if not self._stop.is_set():
                 self._up(self._head, loaded)
             if self._stop.is_set():

@@ -16,14 +16,14 @@ HOOK_KEYS = (
     "OnFailureDetectionProcesses",
     "PreFailoverProcesses",
     "FenceProcesses",
-    "PreRebuildProcesses",
-    "RebuildProcesses",
     "PostMasterFailoverProcesses",
     "PostIntermediateMasterFailoverProcesses",
     "PostFailoverProcesses",
     "PostUnsuccessfulFailoverProcesses",
     "PostGracefulTakeoverProcesses",
     "PostTakeMasterProcesses",
+    "PreRebuildProcesses",
+    "RebuildProcesses",
 )
 """The keys whose commands are run, in the order of events."""
 

@@ -202,6 +202,13 @@ class ServiceKeys:
     MySQLOrchestratorDatabase: str = key(
         TEXT, "", "name of the database; created if it does not exist", restart=True
     )
+    MySQLOrchestratorTableEngine: str = key(
+        Choice("InnoDB", "NDB"),
+        "InnoDB",
+        "storage engine of the tables that are created",
+        restart=True,
+        own=True,
+    )
     MySQLOrchestratorUser: str = key(
         TEXT, "", "account that may do everything in that database", restart=True
     )

@@ -8,12 +8,13 @@ reused pid is killed.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import fcntl
 import os
 import signal
 import time
 from pathlib import Path
+
+from services.host.signals import signal_if
 
 __all__ = ["ProcessLock", "end_holder", "holder_of"]
 
@@ -69,16 +70,7 @@ def end_holder(path: Path) -> int | None:
     if holder is None:
         return None
     pid, started = holder
-    with contextlib.suppress(ProcessLookupError):
-        pidfd = os.pidfd_open(pid)
-        try:
-            if _start_time(pid) != started:  # it has ended since, and its pid was reused
-                return None
-            signal.pidfd_send_signal(pidfd, signal.SIGKILL)
-        finally:
-            os.close(pidfd)
-        return pid
-    return None
+    return pid if signal_if(pid, signal.SIGKILL, lambda: _start_time(pid) == started) else None
 
 
 def _start_time(pid: int) -> int:

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Protocol
 
 from services.host.dying_child import dying_with_us
+from services.host.signals import signal_if
 
 __all__ = ["Child", "Process", "spawn"]
 
@@ -96,19 +97,7 @@ class Process:
 
     def signal(self, number: signal.Signals) -> bool:
         """Send a signal; False if the process has ended, even if its pid is in use again."""
-        try:
-            pidfd = os.pidfd_open(self.pid)
-        except ProcessLookupError:
-            return False
-        try:
-            if not self.is_alive:
-                return False
-            signal.pidfd_send_signal(pidfd, number)
-        except ProcessLookupError:
-            return False
-        finally:
-            os.close(pidfd)
-        return True
+        return signal_if(self.pid, number, lambda: self.is_alive)
 
     def wait_gone(self, timeout_seconds: float) -> bool:
         """True once it has ended. The caller must still reap it if it is a child of this process."""

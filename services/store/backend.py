@@ -37,6 +37,8 @@ class MySQLBackend:
     rejects_read_only: bool = False
     """A connection that finds the server read-only is replaced: a proxy may lead to another server by now."""
     deploys_schema: bool = True
+    engine: str = "InnoDB"
+    isolation: str = "REPEATABLE READ"
 
     @property
     def name(self) -> str:
@@ -75,4 +77,6 @@ def backend_of(settings: Settings) -> Backend:
         lifetime_seconds=settings.MySQLConnectionLifetimeSeconds,
         rejects_read_only=settings.MySQLOrchestratorRejectReadOnly,
         deploys_schema=not settings.SkipOrchestratorDatabaseUpdate,
+        engine=settings.MySQLOrchestratorTableEngine,
+        isolation="READ COMMITTED" if settings.MySQLOrchestratorTableEngine == "NDB" else "REPEATABLE READ",
     )

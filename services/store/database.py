@@ -61,6 +61,10 @@ class Database(ABC):
         """How many there have been, where that is counted; the number never decreases. Raises StoreError."""
         return None
 
+    async def warning(self) -> str:
+        """What is unsafe about where the tables are; "" if nothing is. Raises StoreError."""
+        return ""
+
     @abstractmethod
     async def close(self) -> None:
         """Wait for what runs, then close all connections. Bounded; a connection that hangs is abandoned."""

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from sqlalchemy import ColumnElement, Connection, insert, select, update
-from sqlalchemy.exc import IntegrityError
 
 from services.store.database import Database
 from services.store.recovery_rows import entry_columns, entry_of, find, release_detections
@@ -79,10 +78,9 @@ def add_detection_in(
         "detected_at": now,
         "related_recovery_id": detection.related_recovery_id,
     }
-    try:
-        inserted: Any = connection.execute(insert(table).values(columns))
-    except IntegrityError:
+    if connection.execute(select(table.c.id).where(table.c.active_slot == slot)).first() is not None:
         return ActiveDetection(_one(connection, table.c.active_slot == slot, now), is_new=False)
+    inserted: Any = connection.execute(insert(table).values(columns))
     number: int = inserted.inserted_primary_key[0]
     if detection.is_actionable:
         _link(connection, number, entry.analyzed_instance_key, now)

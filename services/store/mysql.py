@@ -12,6 +12,7 @@ The rules it keeps, beside those of ``engine``:
   ended, or led to a server that is not an active member of its cluster.
 - A call that reaches its limit has its session's socket shut down, so that no thread hangs with the
   server. There are as many threads as sessions, a few.
+- No transaction goes on after a failed statement, and none has savepoints: NDB has no partial rollback.
 - Every statement is one that ``binlog_format=STATEMENT`` replicates safely.
 """
 
@@ -43,6 +44,7 @@ from services.store.errors import (
 from services.store.mysql_errors import from_mysql, number_of
 from services.store.mysql_retries import Failed
 from services.store.mysql_session import READER_IDLE_SECONDS, WRITER_IDLE_SECONDS, Session
+from services.store.ndb import warning_in
 
 __all__ = ["GUARD_TABLE", "MySQLDatabase"]
 
@@ -81,6 +83,9 @@ class MySQLDatabase(PooledDatabase["_Pool"]):
     async def writes(self) -> int | None:
         count = f"SELECT writes FROM {GUARD_TABLE} WHERE id = 1"  # noqa: S608
         return await self.read(lambda connection: connection.exec_driver_sql(count).scalar() or 0)
+
+    async def warning(self) -> str:
+        return await self.read(warning_in)
 
     async def close(self) -> None:
         await self._await_under_way()

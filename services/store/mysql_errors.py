@@ -30,9 +30,10 @@ __all__ = [
 ]
 
 _DEADLOCK = 1213
-CONFLICTS = frozenset({_DEADLOCK, 3101})
+CONFLICTS = frozenset({_DEADLOCK, 1297, 3101})
 """The whole transaction was rolled back in favour of another: a deadlock, a write set that failed its
-certification (1213 on Galera, 3101 on Group Replication). Nothing was written; it may be repeated."""
+certification (1213 on Galera, 3101 on Group Replication), or after a temporary error of NDB (1297). Nothing
+was written; it may be repeated."""
 
 LOST = frozenset({0, 1053, 1317, 1927, 2006, 2013, 2014, 2055, 3169, 4031})
 """The session ended, by the network, a shutdown, a time-out or a KILL; its transaction is rolled back."""
@@ -57,6 +58,7 @@ _UNREACHABLE = frozenset({2002, 2003, 2005})
 _ERROR_DURING_COMMIT, _DEADLOCK_OF_ENGINE = 1180, 149  # "Got error 149 … during COMMIT"
 _COMMIT_UNKNOWN = frozenset({_ERROR_DURING_COMMIT})
 _TLS_REQUIRED = 3159
+_UNKNOWN_ENGINE = 1286
 
 _TEXTS: dict[int, tuple[type[StoreError], str]] = {
     LOCK_WAIT: (StoreBusyError, "another process writes to the store {path} for too long ({error})"),
@@ -66,6 +68,10 @@ _TEXTS: dict[int, tuple[type[StoreError], str]] = {
             StoreUnavailableError,
             "the store {path} belongs to no majority of its cluster at the moment ({error})",
         ),
+    ),
+    _UNKNOWN_ENGINE: (
+        StoreSchemaError,
+        "the server of the store {path} lacks the engine in MySQLOrchestratorTableEngine ({error})",
     ),
     _TLS_REQUIRED: (
         StoreAccessError,

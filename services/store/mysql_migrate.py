@@ -38,10 +38,7 @@ __all__ = ["prepare_mysql", "verify_mysql"]
 _OURS = frozenset({GUARD_TABLE})
 _IDLE_SECONDS = 60
 _RETRY_SECONDS = 0.1
-_GUARD_DDL = (
-    f"CREATE TABLE IF NOT EXISTS {GUARD_TABLE} (id INT NOT NULL PRIMARY KEY, writes BIGINT NOT NULL) "
-    "ENGINE=InnoDB"
-)
+_GUARD_DDL = f"CREATE TABLE IF NOT EXISTS {GUARD_TABLE} (id INT NOT NULL PRIMARY KEY, writes BIGINT NOT NULL)"
 
 
 def prepare_mysql(backend: MySQLBackend) -> None:

@@ -2,8 +2,9 @@
 
 - ``wait_timeout`` limits locks: a process that is paused, or cut off, in the middle of a write holds the
   locks of that write until the server ends its session.
-- REPEATABLE READ, since weaker levels cannot write with ``binlog_format=STATEMENT``. Strict ``sql_mode``:
-  nothing is cut to fit. Time zone and clock of the server are used by no statement.
+- REPEATABLE READ, since weaker levels cannot write with ``binlog_format=STATEMENT``; NDB has only READ
+  COMMITTED. Strict ``sql_mode``: nothing is cut to fit.
+  Time zone and clock of the server are used by no statement.
 - A session that another thread aborts has its socket shut down: its own thread returns at once.
 """
 
@@ -30,10 +31,12 @@ _SPARE_SECONDS = 1.0
 """A session that has been idle for nearly as long as it may is not used any more."""
 _SETTINGS = (
     "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', time_zone = '+00:00', "
-    "default_storage_engine = InnoDB, innodb_lock_wait_timeout = {lock_wait}, "
+    "default_storage_engine = {engine}, innodb_lock_wait_timeout = {lock_wait}, "
     "lock_wait_timeout = {lock_wait}, wait_timeout = {idle}, foreign_key_checks = 1, unique_checks = 1",
-    "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+    "SET SESSION TRANSACTION ISOLATION LEVEL {isolation}",
 )
+_IDS_IN_ORDER = "SET SESSION ndb_autoincrement_prefetch_sz = 1"
+"""Otherwise each SQL node hands out ids from a range of its own, and journals are read by id."""
 
 
 class _Driver(pymysql.connections.Connection):
@@ -71,14 +74,22 @@ class Session:
         )
 
     def connect(self) -> None:
+        backend = self._backend
         try:
             self.driver.connect()
             if self._aborted:  # before it had a socket to shut down
                 self.driver._sock.shutdown(socket.SHUT_RDWR)
             self.driver._read_timeout = self._backend.read_timeout_seconds
             with self.driver.cursor() as cursor:
-                for setting in _SETTINGS:
-                    cursor.execute(setting.format(lock_wait=LOCK_WAIT_SECONDS, idle=self._idle_seconds))
+                for setting in (*_SETTINGS, *([_IDS_IN_ORDER] if backend.engine == "NDB" else [])):
+                    cursor.execute(
+                        setting.format(
+                            lock_wait=LOCK_WAIT_SECONDS,
+                            idle=self._idle_seconds,
+                            engine=backend.engine,
+                            isolation=backend.isolation,
+                        )
+                    )
         except BaseException:
             self.driver._force_close()
             raise

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import defaultdict
 
 from sqlalchemy import Connection, insert, or_, select
-from sqlalchemy.exc import IntegrityError
 
 from services.planning.request import TAKEOVERS
 from services.store.database import Database
@@ -42,15 +41,12 @@ class OperationStore:
             same = find(connection, now, is_same)
             if same is not None:
                 return same
-            try:
-                connection.execute(
-                    insert(RECOVERIES).values({**recovery_columns(operation), "active_slot": slot})
-                )
-            except IntegrityError:
-                running = find(connection, now, RECOVERIES.c.active_slot == slot)
-                if running is None:
-                    raise
+            running = find(connection, now, RECOVERIES.c.active_slot == slot)
+            if running is not None:
                 return ClusterBusyError(running)
+            connection.execute(
+                insert(RECOVERIES).values({**recovery_columns(operation), "active_slot": slot})
+            )
             registered = find(connection, now, is_same)
             assert registered is not None
             return registered

@@ -15,7 +15,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from sqlalchemy import ColumnElement, Connection, Table, and_, delete, insert, or_, select, update
-from sqlalchemy.exc import IntegrityError
 
 from services.planning.request import TAKEOVERS
 from services.store.database import Database
@@ -241,14 +240,11 @@ def begin_in(connection: Connection, recovery: Recovery, automatic: bool) -> Rec
         detected = _newest_detection(connection, entry.analyzed_instance_key, now)
         recovery = replace(recovery, last_detection_id=detected)
     columns = {**recovery_columns(recovery), "active_slot": entry.cluster_id}
-    try:
-        connection.execute(insert(RECOVERIES).values(columns))
-    except IntegrityError:
-        running = find(connection, now, RECOVERIES.c.active_slot == entry.cluster_id)
-        if running is None:
-            raise
+    running = find(connection, now, RECOVERIES.c.active_slot == entry.cluster_id)
+    if running is not None:
         _note_blocked(connection, recovery, running)
         return ClusterBusyError(running)
+    connection.execute(insert(RECOVERIES).values(columns))
     if not automatic:
         earlier = [is_server(RECOVERIES, entry.analyzed_instance_key)]
         _acknowledge(connection, earlier, recovery.processing_node_hostname, "recovered by hand", now)

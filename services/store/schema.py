@@ -6,6 +6,7 @@ Rules for it, which a test checks:
 - texts compare by their bytes in both (by default in SQLite, by the collation elsewhere);
 - "at most one" is a unique column that is NULL when it does not count, since every database
   allows any number of NULLs there;
+- no table names its engine: that is the session's (``MySQLOrchestratorTableEngine``);
 - every table has a primary key, and none a foreign key: a group of MySQL servers in which each accepts writes
   refuses tables that cascade. Code that deletes a row deletes the rows that belong to it.
 
@@ -70,7 +71,6 @@ VERSION_TABLE = "orchestray_schema"
 METADATA = MetaData()
 
 _BYTEWISE: dict[str, Any] = {
-    "mysql_engine": "InnoDB",
     "mysql_charset": "utf8mb4",
     "mysql_collate": "utf8mb4_bin",
 }

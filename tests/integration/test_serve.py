@@ -320,6 +320,33 @@ def test_the_sandbox_fails_over(make_node: MakeNode) -> None:
     assert_nothing_left(node, GONE_SECONDS - (time.monotonic() - began))  # no mysqld either
 
 
+@pytest.mark.parametrize(
+    ("lack", "is_plain"),
+    [
+        ("del os.pidfd_open, signal.pidfd_send_signal", False),
+        pytest.param(
+            "if 'actors.processes.head' in sys.orig_argv: sys.modules['ray._private.parameter'] = None",
+            True,
+            marks=pytest.mark.long,
+        ),
+    ],
+    ids=["pidfd", "private module of Ray"],
+)
+def test_it_runs_without(
+    make_node: MakeNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lack: str, is_plain: bool
+) -> None:
+    (tmp_path / "sitecustomize.py").write_text(f"import os, signal, sys\n{lack}\n")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    node = make_node(None, "--sandbox", "--replicas", "2").start()
+    assert ("using a plain `ray start`" in node.said) == is_plain
+    pid = int(node.wait_said(r"kill the master:  kill -9 (\d+)\n")[1])
+    wait_until(lambda: sum(one["IsLastCheckValid"] for one in node.instances().values()) == 3, 60)
+    os.kill(pid, signal.SIGKILL)
+    node.wait_said("promoted .* in place of", 30)
+    assert node.stop() == 0
+    assert_nothing_left(node)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["mysql", "mariadb"])
 def test_the_self_healing_sandbox_brings_a_killed_master_back(make_node: MakeNode, kind: str) -> None:

@@ -37,11 +37,11 @@ def test_a_lossless_cluster_and_an_asynchronous_one_have_no_finding() -> None:
 
 def test_semi_sync_that_is_on_at_the_replicas_and_off_at_the_master() -> None:
     """As after a restart of a master on which it was switched on at run time."""
-    servers = server("m"), *replicas(**WILLING)
+    servers = server("m", semi_sync_master_new_names=True), *replicas(**WILLING)
     assert structure(*servers) == {"m": [CODE]}
     assert gap(*servers) == (
         "a failover from m:3306 can lose committed writes: rpl_semi_sync_source_enabled is OFF, although 2 "
-        "replica(s) have semi-sync enabled (fix: SET PERSIST rpl_semi_sync_source_enabled = ON)"
+        "replica(s) have semi-sync enabled (fix: SET GLOBAL rpl_semi_sync_source_enabled = ON)"
     )
     assert finding("m", *servers).description == gap(*servers), "there is no problem that is worse"
 
@@ -64,10 +64,13 @@ def test_each_setting_that_falls_short_is_named_with_its_mend(
     assert mend in text
 
 
-def test_mariadb_has_names_and_statements_of_its_own() -> None:
-    mariadb = {"version": "10.11.6-MariaDB", "semi_sync_master_wait_point": "AFTER_COMMIT"}
-    text = gap(server("m", "", {**LOSSLESS, **mariadb}), *replicas(**WILLING))
-    assert "SET GLOBAL rpl_semi_sync_master_wait_point = 'AFTER_SYNC'" in text
+@pytest.mark.parametrize(
+    ("version", "scope"), [("10.11.6-MariaDB", "GLOBAL"), ("5.7.44", "GLOBAL"), ("8.0.33", "PERSIST")]
+)
+def test_the_advice_fits_version_and_plugin(version: str, scope: str) -> None:
+    old = {"semi_sync_master_new_names": False, "semi_sync_master_wait_point": "AFTER_COMMIT"}
+    text = gap(server("m", "", {**LOSSLESS, **old}, version=version), *replicas(**WILLING))
+    assert f"SET {scope} rpl_semi_sync_master_wait_point = 'AFTER_SYNC'" in text
 
 
 def test_of_a_master_that_cannot_be_read_nothing_is_said() -> None:

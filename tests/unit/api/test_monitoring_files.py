@@ -62,7 +62,7 @@ async def labels(node: MemoryNode, http: httpx.AsyncClient) -> dict[str, set[str
 
 
 async def test_every_metric_and_label_exists(labels: dict[str, set[str]]) -> None:
-    assert len(_rules()) == 8
+    assert len(_rules()) == 9
     assert len(_queries()) > 20
     for query in (*_rules(), *_queries()):
         names = set(NAME.findall(query))

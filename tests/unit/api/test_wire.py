@@ -68,6 +68,11 @@ IsReadOnly Reasons Severity
 """
 
 NOT_ON_THE_WIRE = {
+    "durability",
+    "started_at",
+    "event_scheduler",
+    "scheduled_events",
+    "sees_all_events",
     "super_read_only",
     "last_io_errno",
     "last_sql_errno",

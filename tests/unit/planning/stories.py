@@ -25,6 +25,7 @@ UUIDS = {
 }
 LOSSLESS: dict[str, Any] = {
     "semi_sync_master_enabled": True,
+    "semi_sync_master_new_names": True,
     "semi_sync_master_status": True,
     "semi_sync_master_wait_point": "AFTER_SYNC",
     "semi_sync_master_timeout_ms": LOSSLESS_TIMEOUT_MS,

@@ -65,7 +65,7 @@ def test_it_is_closed_before_anything_else_and_acknowledges_as_the_others_do() -
 def test_one_with_transactions_of_its_own_is_never_touched() -> None:
     reason = refusal(master("m:1-7"), successor(), follower())
     assert "m:3306 has 2 transactions that a:3306 has not: m:6-7" in reason
-    assert "gtid-errant-inject-empty -i m:3306" in reason and "clone" in reason
+    assert "gtid-errant-inject-empty -i m:3306" in reason and "-c rebuild -i m:3306" in reason
 
 
 def test_without_gtid_it_is_unknown_what_it_has() -> None:

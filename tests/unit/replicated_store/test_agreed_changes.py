@@ -20,6 +20,7 @@ from services.store.orchestrator_import import ImportStore
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.schema import LEASE, METADATA, RAFT_NUMBERS, SETTINGS
 from services.store.store import Store
+from services.topology.durability_record import DurabilityRecord, Protection
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import AuditEntry, DeposedMaster, JournalEntry, JournalPhase
 from services.topology.registration_records import (
@@ -132,6 +133,11 @@ CALLS: tuple[tuple[str, tuple[Any, ...], dict[str, Any]], ...] = (
     ("witnesses.begin", ("c1", REPLICA, 60), {"term": TERM}),
     ("witnesses.begin", ("c9", REPLICA, 60), {"term": TERM}),
     ("witnesses.end", ("c9",), {}),
+    (
+        "durability.put",
+        ("c1", REPLICA, DurabilityRecord(protection=Protection.PROTECTED, replicas=(REPLICA,))),
+        {"term": TERM},
+    ),
     ("recoveries.register", (recovery("1:a", term=TERM),), {}),
     ("recoveries.register", (recovery("1:a", term=TERM),), {}),  # the same again
     ("recoveries.register", (recovery("2:b", term=TERM),), {}),  # ClusterBusyError

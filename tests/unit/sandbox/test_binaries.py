@@ -85,7 +85,7 @@ def test_conda_forge_has_other_versions_and_serves_other_distributions(
 ) -> None:
     _server(machine / "bin" / "mysqld", _OLD_MYSQL)
     ready = _server(machine / "ready", f"mysqld  Ver {version} for Linux")
-    body = f'echo "$*" >>{machine}/calls; /bin/mkdir -p "$5/bin" "$5/conda-meta"; /bin/cp {ready} "$5/bin/mysqld"'
+    body = f'echo "$*" >>{machine}/calls; /bin/mkdir -p $5/bin $5/conda-meta; /bin/cp {ready} $5/bin/mysqld'
     _program(machine / "bin" / "micromamba", body)
     found = find_mysqld(wanted)
     assert (found.version, found.flavour.has_old_words) == (version, wanted == "5.7")

@@ -1,4 +1,4 @@
-"""``store`` and ``backend``: every test of what the store promises runs on SQLite, MySQL and MariaDB.
+"""``store`` and ``backend``: the store's tests run on SQLite, MySQL and MariaDB, and by NDB's rules.
 
 A module about one of them says so: ``backend`` of its own.
 """
@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 from sqlalchemy import Connection, Engine, event
 
-from services.store.backend import Backend, SQLiteBackend
+from services.store.backend import Backend
 from services.store.store import Store
-from tests.backends import FLAVOURS, SERVERS, empty_backend
+from tests.backends import WITH_NDB_RULES, backend_for
 
 
 @pytest.fixture
@@ -22,11 +22,9 @@ def path(tmp_path: Path) -> Path:
     return tmp_path / "orchestray.db"
 
 
-@pytest.fixture(params=FLAVOURS)
-def backend(request: pytest.FixtureRequest, path: Path) -> Backend:
-    if request.param == "sqlite":
-        return SQLiteBackend(path)
-    return empty_backend(request.getfixturevalue(SERVERS[request.param]))
+@pytest.fixture(params=WITH_NDB_RULES)
+def backend(request: pytest.FixtureRequest, path: Path) -> Iterator[Backend]:
+    yield from backend_for(request, path)
 
 
 @pytest.fixture

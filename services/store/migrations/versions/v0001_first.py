@@ -23,7 +23,7 @@ CLUSTER_NAME = sa.String(270)
 OPTIONS: dict[str, Any] = {
     f"{family}_{option}": value
     for family in ("mysql", "mariadb")
-    for option, value in (("engine", "InnoDB"), ("charset", "utf8mb4"), ("collate", "utf8mb4_bin"))
+    for option, value in (("charset", "utf8mb4"), ("collate", "utf8mb4_bin"))
 }
 NUMBERED = {**OPTIONS, "sqlite_autoincrement": True}
 

@@ -13,7 +13,7 @@ down_revision = "0001"
 OPTIONS: dict[str, Any] = {
     f"{family}_{option}": value
     for family in ("mysql", "mariadb")
-    for option, value in (("engine", "InnoDB"), ("charset", "utf8mb4"), ("collate", "utf8mb4_bin"))
+    for option, value in (("charset", "utf8mb4"), ("collate", "utf8mb4_bin"))
 }
 
 

@@ -1,0 +1,32 @@
+"""What `scripts/venv` says on a machine that cannot run orchestray."""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+
+@pytest.mark.parametrize(
+    ("program", "body", "told"),
+    [
+        ("uname", "echo Darwin", "on macOS use a Linux container"),
+        (
+            "python3",
+            '[ "$1" = --version ] && echo Python 3.99',
+            "Python 3.10 to 3.14, and python3 is Python 3.99",
+        ),
+    ],
+)
+def test_it_stops_at_once_and_names_the_fix(tmp_path, program, body, told):
+    (tmp_path / "scripts").mkdir()
+    script = shutil.copy(Path(__file__).parents[2] / "scripts" / "venv", tmp_path / "scripts")
+    for tool in {"uname", "dirname"} - {program}:
+        (tmp_path / tool).symlink_to(shutil.which(tool))
+    (tmp_path / program).write_text(f"#!/bin/sh\n{body}\n")
+    (tmp_path / program).chmod(0o755)
+    environment = {**os.environ, "PATH": str(tmp_path), "PYTHON": ""}
+    done = subprocess.run([script], env=environment, capture_output=True, text=True, timeout=30, check=False)
+    assert done.returncode == 1 and told in done.stderr
+    assert not (tmp_path / ".venv").exists()
