@@ -76,6 +76,7 @@ class Writers:
                 ) as link,
             ):
                 stream.connect(str(server.socket_path))
+                link._secure = True  # as PyMySQL treats a socket of its own
                 link.connect(stream)
                 while not self._stop.wait(pause):
                     row = next(self._rows)
