@@ -82,7 +82,7 @@ class Writers:
                     row = next(self._rows)
                     link.cursor().execute("INSERT INTO app.written VALUES (%s, @@port)", (row,))
                     self.acknowledged.append((row, server.port, time.monotonic()))
-            if self._stop.wait(0.02):
+            if self._stop.wait(0.04):
                 return
 
     def stop(self):
@@ -163,7 +163,10 @@ class Healing:
     def until(self, condition, seconds=30):
         def quietly():
             with contextlib.suppress(pymysql.Error, OSError):
-                return condition()
+                if value := condition():
+                    return value
+            time.sleep(0.15)  # each look costs the servers and the node several requests
+            return None
 
         return wait_until(quietly, seconds, self.story)
 

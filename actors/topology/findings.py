@@ -200,7 +200,11 @@ class Findings:
         code = AnalysisCode.DURABILITY_POLICY_NOT_MET if is_managed else AnalysisCode.SEMI_SYNC_NOT_LOSSLESS
         message = f"{code}: {gap}"
         if not gap:
-            now = f"{_LOSSLESS} again" if state else "disabled, and was enabled before"
+            now = (
+                f"{_LOSSLESS} {'now' if is_managed else 'again'}"
+                if state
+                else "disabled, and was enabled before"
+            )
             message = f"{master.key}: semi-sync is {now}"
         if gap or before:
             self._event("analysis", message, master.key, cluster.name)

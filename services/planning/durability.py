@@ -55,6 +55,7 @@ class Transition(str, Enum):
 
 
 DURABILITY_OPERATIONS = frozenset(one.value for one in Transition)
+_RETRY_SECONDS = 60
 
 
 def due_plans(
@@ -148,6 +149,7 @@ class _Planner:
             yield self._plan(Transition.SUSPEND if is_lapse else Transition.RECORD, self._recording(observed))
             return
         yield from self._unblock_replicas()
+        yield from self._reconnect() if self._is_booted and not self._reliable else ()
         joins = list(self._join())
         yield from joins if self._is_blocked else ()
         yield from self._degrade() if self._is_blocked else ()
@@ -156,6 +158,8 @@ class _Planner:
         yield from self._leave()
         if not self._is_blocked and self._master.is_last_check_valid:
             yield from () if self._is_booted else self._protect()
+            is_young = not self._is_booted and self._master.uptime_seconds < _RETRY_SECONDS
+            yield from self._reconnect() if is_young else ()
             yield from self._forget()
         yield from self._give_up_on_replicas() if self._is_booted else ()
 
@@ -184,8 +188,12 @@ class _Planner:
             if one.semi_sync_master_enabled and one.read_only:
                 what = "disable source-side semi-sync, for which its SQL thread would wait"
                 yield self._plan(Transition.UNBLOCK_APPLIER, step(one, StepKind.SEMI_SYNC_SOURCE_OFF, what))
+
+    def _reconnect(self) -> Iterator[OperationPlan]:
+        """By default, a replica tries to reach a restarted master only once a minute."""
+        for one in self._changeable:
             is_retrying = one.master_key == self._master.key and one.receiver_state is ThreadState.OTHER
-            if self._is_booted and is_retrying and not self._reliable:
+            if is_retrying and (self._is_booted or one.applier_state is ThreadState.RUNNING):
                 what = "restart its IO thread instead of waiting for its next attempt"
                 yield self._plan(Transition.RECONNECT, step(one, StepKind.RESTART_RECEIVER, what))
 

@@ -190,6 +190,7 @@ class Model:
         if self.record.started_at and (good or self.policy.may_continue):
             assert self.can_commit, "it stays blocked"
         if good and self.can_commit:
+            assert not any(one.is_up and one.is_retrying for one in self.replicas), "a replica stays away"
             assert self.record.is_protected, "it stays unprotected"
 
 
