@@ -36,6 +36,7 @@ CHANGING_COMMANDS = {
     "stop-replica": ("-i {leaf}", "{leaf}"),
     "start-replica": ("-i {leaf}", "{leaf}"),
     "restart-replica": ("-i {leaf}", "{leaf}"),
+    "disable-gtid": ("-i {leaf}", "{leaf}"),
     "stop-replica-nice": ("-i {leaf}", "{leaf}"),
     "reset-replica": ("-i {leaf}", "{leaf}"),
     "change-master-credentials": ("-i {leaf}", "{leaf}"),
@@ -59,6 +60,7 @@ below two."""
 REFUSED_COMMANDS = {
     "match": "-i {leaf} -d {master}", "match-up": "-i {leaf}", "match-up-replicas": "-i {leaf}",
     "make-co-master": "-i {leaf}", "rejoin": "-i {leaf}", "rebuild": "-i {master} --confirm",
+    "enable-gtid": "-i {master}",
     "reattach-replica": "-i {leaf}", "reattach-replica-master-host": "-i {leaf}", "skip-query": "-i {leaf}",
     "gtid-errant-reset-master": "-i {leaf}", "gtid-errant-inject-empty": "-i {leaf}",
     "purge-binary-logs": "-i {leaf} -n none.000001",

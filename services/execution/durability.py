@@ -21,6 +21,8 @@ from services.topology.log_prefix import LogPrefix
 __all__ = ["await_replicas", "confirm_blocked", "record_durability"]
 
 _BLOCKED_SECONDS = 1.0
+_STILL_BLOCKED_SECONDS = 0.3
+"""Where a poll has already seen commits wait for a second."""
 _LOOK_SECONDS = 0.02
 
 
@@ -69,7 +71,8 @@ async def confirm_blocked(step: Step, env: Environment) -> None:
     """A replica that merely reconnects, or that only we cannot reach, is no reason to weaken semi-sync."""
     master, began = await env.sessions.on(step.instance), time.monotonic()
     _, before = await commit_counters(master)
-    while (waited := time.monotonic() - began) < _BLOCKED_SECONDS:
+    seconds = _STILL_BLOCKED_SECONDS if step.argument == COMMITS_WAIT else _BLOCKED_SECONDS
+    while (waited := time.monotonic() - began) < seconds:
         await env.reconsider(step, waited)
         await asyncio.sleep(_LOOK_SECONDS)
         waiting, acknowledged = await commit_counters(master)

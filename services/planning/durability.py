@@ -324,7 +324,7 @@ class _Planner:
         return step(self._master, StepKind.AWAIT_REPLICAS, what, argument=" ".join((str(count), *keys)))
 
     def _confirm_blocked(self) -> Step:
-        what = "check that no commit is acknowledged for a second"
+        what = "check that no commit has been acknowledged for a second"
         return step(
             self._master, StepKind.CONFIRM_BLOCKED, what, argument=COMMITS_WAIT if self._is_stuck else ""
         )

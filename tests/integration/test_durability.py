@@ -79,6 +79,7 @@ def test_a_restarted_master_is_made_writable_but_not_one_that_a_dba_set_read_onl
 
 
 @long
+@pytest.mark.alone
 @pytest.mark.parametrize("fault", ["kill", "pause"])
 def test_a_pair_continues_without_its_replica_and_is_protected_again(program, fault):
     with healing(program, 1) as cluster:
@@ -90,7 +91,8 @@ def test_a_pair_continues_without_its_replica_and_is_protected_again(program, fa
         }
         cluster.write()
         getattr(replica, fault)()
-        assert cluster.resume() < 5, cluster.story()
+        print(f"alone after {(seconds := cluster.resume()):.1f} s")
+        assert seconds < 5, cluster.story()
         cluster.until(lambda: "UnprotectedMaster" in cluster.findings(master))
         replica.start() if fault == "kill" else replica.resume()
         cluster.settled()

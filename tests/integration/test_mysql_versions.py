@@ -105,11 +105,13 @@ def leave_native_passwords(cluster, master):
         one.execute("STOP SLAVE IO_THREAD", "CHANGE MASTER TO GET_MASTER_PUBLIC_KEY = 1", "START SLAVE")
     master.execute(
         "ALTER USER root@localhost IDENTIFIED WITH caching_sha2_password BY ''",
+        "ALTER USER root@localhost IDENTIFIED BY ''",  # the former has left it expired
         *(
             f"ALTER USER {one.user} IDENTIFIED WITH caching_sha2_password BY '{one.password}'"
             for one in (accounts.orchestray, accounts.replication, accounts.application)
         ),
     )
+    cluster.until(lambda: all(one.query("SELECT 1") for one in cluster.servers))
 
 
 @long
@@ -168,7 +170,9 @@ def test_the_way_from_pseudo_gtid_to_gtid(version):
                 "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 0",
                 "START REPLICA",
             )
-            one.execute(*map(one.flavour.worded, change))
+            one.execute(
+                *map(one.flavour.worded, change), f"SET GLOBAL super_read_only = {int(version != '5.7')}"
+            )
         for mode in ("ON_PERMISSIVE", "OFF_PERMISSIVE", "OFF"):
             for one in cluster.servers:
                 one.execute(f"SET GLOBAL gtid_mode = {mode}")

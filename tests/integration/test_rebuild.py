@@ -117,6 +117,7 @@ def test_refusals_and_an_empty_server(mysqld):
 
 
 @long
+@pytest.mark.alone
 def test_a_clone_delays_no_failover_and_can_be_cancelled_and_repeated(mysqld):
     with healing(mysqld, 3, options=WITH_PROGRESS) as cluster:
         master, donor, other, target = cluster.servers
@@ -148,7 +149,7 @@ def test_the_next_leader_completes_a_rebuild_and_restores_the_delay(mysqld):
         cluster.watch().settled({donor})
         cluster.supervise(target)
         slow_rebuild(cluster, target, donor)
-        cluster.node.actor("Leader").signal(signal.SIGKILL)
+        cluster.node.actor("leader").signal(signal.SIGKILL)
         target.execute("SET GLOBAL clone_max_data_bandwidth = 0")
         assert ended(cluster)["State"] == "done", cluster.story()
         (channel,) = target.query("SHOW REPLICA STATUS")

@@ -66,6 +66,8 @@ _CONTROL = (
     _one("reattach-replica", "Undo detach-replica"),
     _one("detach-replica-master-host", "The same as detach-replica"),
     _one("reattach-replica-master-host", "The same as reattach-replica"),
+    _one("enable-gtid", "Make a replica replicate by GTID"),
+    _one("disable-gtid", "Make a replica replicate by file and position"),
     _one("skip-query", "Skip the statement at which a replica stopped"),
     _one("gtid-errant-reset-master", "Reset the master's state on a replica to drop errant transactions"),
     _one("gtid-errant-inject-empty", "Inject empty transactions on the master for errant ones"),
