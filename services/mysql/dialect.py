@@ -291,7 +291,7 @@ class Dialect:
 
     def dump_threads(self, *, performance_schema: bool) -> str:
         """The clients that read the binary log: ``Host``, which is ``address:port`` of the client, and
-        ``User``.
+        ``User``. On MySQL also the event scheduler, if it has no event to run.
 
         On MariaDB the result has all sessions, with their ``Command``: reading
         ``information_schema.processlist`` needs a temporary Aria table there, and has crashed a 10.11.18.
@@ -303,7 +303,10 @@ class Dialect:
             if performance_schema and self.since >= _PROCESSLIST_TABLE
             else "information_schema.processlist"
         )
-        return f"SELECT HOST AS Host, USER AS User FROM {table} WHERE COMMAND LIKE 'Binlog Dump%'"
+        return (
+            f"SELECT HOST AS Host, USER AS User, COMMAND AS Command FROM {table} WHERE COMMAND LIKE "
+            "'Binlog Dump%' OR (USER = 'event_scheduler' AND STATE = 'Waiting on empty queue')"
+        )
 
 
 _ROLES_OF_MEMBERS = (8, 0, 2)

@@ -29,6 +29,7 @@ __all__ = ["Answers", "DiscoveryPolicy", "binlog_start_of", "instance_of", "with
 
 Answers = Mapping[Topic, list[Row]]
 _DUMP = "Binlog Dump"
+_SCHEDULER = "event_scheduler"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -113,6 +114,12 @@ def _with_answers(
         instance = with_fields(instance, _replicas(instance.key, answers, policy))
     if changed(Topic.SOURCES, Topic.GRANTS, Topic.PLUGINS, Topic.SETTINGS):
         instance = with_fields(instance, _rights(instance.version, answers, policy))
+    if changed(Topic.GRANTS, Topic.DUMPS):
+        # MariaDB's process list is not read at every poll, so it proves nothing.
+        has_none = not instance.is_mariadb and any(row.get("User") == _SCHEDULER for row in rows(Topic.DUMPS))
+        instance = with_fields(
+            instance, {"sees_all_events": has_none or is_granted("EVENT", rows(Topic.GRANTS))}
+        )
     return instance
 
 
@@ -165,7 +172,6 @@ def _rights(version: str, answers: Answers, policy: DiscoveryPolicy) -> dict[str
     )
     return {
         "replication_credentials_available": policy.has_credentials or kept,
-        "sees_all_events": is_granted("EVENT", answers.get(Topic.GRANTS, [])),
         "lacking_privileges": "; ".join(filter(None, lacking)),
     }
 

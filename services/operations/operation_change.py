@@ -251,6 +251,7 @@ def _summary_of(plan: OperationPlan, outcome: OperationOutcome, took: float) -> 
         message = f"{plan.name} of {plan.subject} was not done: {outcome.error}"
     elif outcome.successor != NO_KEY:
         message = f"{outcome.successor} took the place of {plan.subject} in {took:.3f} s"
+        failures = "; ".join(filter(None, (failures, plan.warning)))
     elif plan.name in DURABILITY_OPERATIONS:
         main = next((one for one in plan.steps if one.instance != plan.subject), plan.steps[-1])
         message = f"{plan.name} of {main.instance} done in {took:.3f} s: {main.what}"

@@ -49,7 +49,8 @@ def reviewed(
         or first_shortage(_undone(plan, lasting, servers), cluster)
     ):
         return OperationRefusal(str(shortage))
-    warning = "; ".join((*pauses, *(str(found) for key, found in after.items() if key not in before)))
+    shortages = (str(found) for key, found in after.items() if key not in before)
+    warning = "; ".join(filter(None, (plan.warning, *pauses, *shortages)))
     relieved = sorted((before.keys() | interrupted) - after.keys() - set(deposed))
     return replace(
         plan,

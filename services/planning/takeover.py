@@ -140,10 +140,10 @@ def _plan_for(
         successor=chosen.key,
         steps=steps,
         left_out=tuple(left.items()),
+        warning=events_warning(master, policy.promotion.durability),
         notes=(
             *(f"{key}: {why}" for key, why in left.items()),
             *downtimed,
-            *filter(None, [events_warning(master, policy.promotion.durability)]),
             *([] if replicates_by_gtid(chosen) else unchecked),
         ),
     )

@@ -179,7 +179,7 @@ class Instance:
 
     event_scheduler: bool = False
     scheduled_events: tuple[ScheduledEvent, ...] = ()  # the enabled ones that the account may see
-    sees_all_events: bool = False
+    sees_all_events: bool = False  # it has the EVENT privilege, or there is no enabled event
 
     # group replication
     replication_group_name: str = ""

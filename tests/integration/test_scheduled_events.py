@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+from services.sandbox.binaries import find_mysqld
 from tests.healing import healing
 
 pytestmark = [pytest.mark.timeout(120), pytest.mark.long]
@@ -59,6 +60,16 @@ def test_without_the_option_the_rehearsal_warns_and_the_demoted_master_writes_no
         if cluster.is_mariadb:
             assert "GRANT SUPER" in cluster.client("graceful-master-takeover", "-i", old.key).stderr
             old.execute("GRANT SUPER ON *.* TO orchestray")
-        assert cluster.client("graceful-master-takeover", "-i", old.key).returncode == 0
+        done = cluster.client("graceful-master-takeover", "-i", old.key)
+        assert done.returncode == 0 and "set MoveScheduledEvents" in done.stderr
         time.sleep(2.5)  # two runs of the events
         assert written_by(old) == len(new.query("SELECT id FROM app.written"))
+
+
+@pytest.mark.parametrize("version", ["5.7", ""])
+def test_without_the_privilege_the_warning_comes_only_if_there_are_events(version):
+    with healing(find_mysqld(version), 1, options={"event-scheduler": "ON"}) as cluster:
+        master = cluster.watch(InstancePollSeconds=1).settled()
+        assert "scheduled events" not in str(cluster.rehearsal(master)["Notes"])
+        master.execute(f"CREATE EVENT app.job {JOB.format('')}")
+        cluster.until(lambda: "grant EVENT" in str(cluster.rehearsal(master)["Notes"]))
