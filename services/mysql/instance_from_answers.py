@@ -73,9 +73,8 @@ def instance_of(
         if uptime is not None:  # the usual poll
             return with_fields(instance, {"uptime_seconds": uptime})
     instance = _with_answers(instance, answers, set(Topic) if last is None else new, policy)
-    if Topic.EVENTS in new:
-        events = sorted(ScheduledEvent(row["db"], row["name"]) for row in answers[Topic.EVENTS])
-        instance = with_fields(instance, {"scheduled_events": tuple(events)})
+    if new & {Topic.EVENTS, Topic.GRANTS, Topic.DUMPS}:
+        instance = with_fields(instance, _events(instance, answers))
     if last is None and (now := answers[Topic.SETTINGS][0].get("server_time")):
         instance = with_fields(instance, {"started_at": int(now) - instance.uptime_seconds})
     return instance
@@ -114,12 +113,6 @@ def _with_answers(
         instance = with_fields(instance, _replicas(instance.key, answers, policy))
     if changed(Topic.SOURCES, Topic.GRANTS, Topic.PLUGINS, Topic.SETTINGS):
         instance = with_fields(instance, _rights(instance.version, answers, policy))
-    if changed(Topic.GRANTS, Topic.DUMPS):
-        # MariaDB's process list is not read at every poll, so it proves nothing.
-        has_none = not instance.is_mariadb and any(row.get("User") == _SCHEDULER for row in rows(Topic.DUMPS))
-        instance = with_fields(
-            instance, {"sees_all_events": has_none or is_granted("EVENT", rows(Topic.GRANTS))}
-        )
     return instance
 
 
@@ -156,6 +149,18 @@ def _replicas(key: InstanceKey, answers: Answers, policy: DiscoveryPolicy) -> di
             ignores_user=policy.ignores_user,
         ),
         "registered_replicas": registered_replicas(registered),
+    }
+
+
+def _events(instance: Instance, answers: Answers) -> dict[str, Any]:
+    """MariaDB's process list is not read at every poll, so an idle scheduler there proves nothing."""
+    events = (ScheduledEvent(row["db"], row["name"]) for row in answers.get(Topic.EVENTS, []))
+    is_idle = not instance.is_mariadb and any(
+        row.get("User") == _SCHEDULER for row in answers.get(Topic.DUMPS, [])
+    )
+    return {
+        "scheduled_events": tuple(sorted(events)),
+        "sees_all_events": is_idle or is_granted("EVENT", answers.get(Topic.GRANTS, [])),
     }
 
 
