@@ -14,31 +14,10 @@ from dataclasses import dataclass
 from services.analysis.policy import AnalysisPolicy
 from services.topology.commit_wait import CommitWait
 from services.topology.instance import CheckOutcome, Instance, ThreadState
+from services.topology.network_errors import NETWORK_ERRNOS
 from services.topology.versions import Version
 
-__all__ = ["NETWORK_ERRNOS", "Facts", "has_just_started", "observe", "receiver_in_network_error"]
-
-NETWORK_ERRNOS = frozenset(
-    {
-        # Errors of the client library itself: there was no MySQL answer (MySQL errmsg.h).
-        2002,  # CR_CONNECTION_ERROR
-        2003,  # CR_CONN_HOST_ERROR: refused, no route, timed out
-        2005,  # CR_UNKNOWN_HOST
-        2006,  # CR_SERVER_GONE_ERROR
-        2012,  # CR_SERVER_HANDSHAKE_ERR
-        2013,  # CR_SERVER_LOST
-        2055,  # CR_SERVER_LOST_EXTENDED
-        # The same, found by a server's own network layer (MySQL mysqld_error.h).
-        1158,  # ER_NET_READ_ERROR
-        1159,  # ER_NET_READ_INTERRUPTED
-        1160,  # ER_NET_ERROR_ON_WRITE
-        1161,  # ER_NET_WRITE_INTERRUPTED
-    }
-)
-"""Errors of a receiver that are evidence against its source.
-
-Not 2026 (CR_SSL_CONNECTION_ERROR): a living server causes it too, with a certificate that is not accepted.
-"""
+__all__ = ["Facts", "has_just_started", "observe", "receiver_in_network_error"]
 
 _ANSWER_ERRNOS = frozenset(
     {

@@ -10,10 +10,11 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from services.analysis.codes import AnalysisCode, Emergency, RecoveryKind
-from services.analysis.facts import NETWORK_ERRNOS, Facts
+from services.analysis.facts import Facts
 from services.analysis.problems import Problem
 from services.topology.commit_wait import WaitCause
 from services.topology.instance import ThreadState
+from services.topology.network_errors import NETWORK_ERRNOS
 
 __all__ = ["LIVING_MASTER_PROBLEMS", "more_exact"]
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from services.analysis.facts import Facts
 from services.topology.durability import awaits_reopening
+from services.topology.durability_record import HELD
 from services.topology.instance import Instance, ThreadState
 from services.topology.tree import LOST_IN_RECOVERY
 
@@ -16,7 +17,8 @@ def way_out(facts: Facts) -> str:
     is_lost = master.is_downtimed and master.downtime_reason == LOST_IN_RECOVERY
     if facts.is_valid and facts.is_read_only_master and not is_lost and not master.master_key.is_detached:
         if awaits_reopening(master):
-            return f"{master.key} has booted read-only: DurabilityPolicy makes it writable once that is safe"
+            why = "waits for a replica" if master.durability.started_at == HELD else "has booted read-only"
+            return f"{master.key} {why}: DurabilityPolicy makes it writable once that is safe"
         return (
             f"{master.key} is the master and is read-only; unless that is intended, make it writable with "
             f"`orchestray -c set-writeable -i {master.key}`"

@@ -7,13 +7,14 @@ import time
 
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
+from services.execution.fencing import fence
 from services.execution.relay_logs import channel_of, start_would_discard
 from services.execution.retrieved import execute_retrieved, why_not_retrieved_again
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_file
 from services.mysql.session import ActingSession
-from services.planning.plan import Step
+from services.planning.plan import ENDING_SESSIONS, Step
 
 __all__ = [
     "close",
@@ -122,7 +123,9 @@ async def restart_applier(step: Step, env: Environment) -> None:
 async def close(step: Step, env: Environment) -> None:
     """``argument``: "all" binds privileged accounts too, where the flavour can."""
     session = await env.sessions.on(step.instance)
-    if step.argument == "all" or session.dialect.read_only_levels:
+    if step.argument == ENDING_SESSIONS:
+        await fence(session, step=str(step.number))
+    elif step.argument == "all" or session.dialect.read_only_levels:
         await session.set_read_only(step=str(step.number))
     else:
         await session.act("SET GLOBAL read_only = 1", step=str(step.number))

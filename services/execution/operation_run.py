@@ -31,7 +31,7 @@ from services.topology.records import JournalEntry, JournalPhase
 __all__ = ["OperationRun"]
 
 _ROLLBACK_KIND = "rollback"
-_NOT_ATOMIC = frozenset({StepKind.RESTART_RECEIVER, StepKind.RELEASE_WRITES})
+_NOT_ATOMIC = frozenset({StepKind.RESTART_RECEIVER, StepKind.RELEASE_WRITES, StepKind.CLOSE})
 
 
 def _never() -> str:

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import re
+
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
 from services.execution.following import follow
 from services.execution.relay_logs import channel_and_executed, executed_on, read_text, retrieved_by
+from services.mysql.session import ActingSession
 from services.planning.plan import Step
 from services.topology.keys import InstanceKey
 from services.topology.rejoining import forgotten
+from services.topology.transactions import TransactionSet
 
 __all__ = ["check_no_extra", "rejoin"]
 
@@ -22,7 +26,7 @@ async def rejoin(step: Step, env: Environment) -> None:
     if not await session.is_read_only():
         raise StepFailedError(step, "it takes writes")
     executed = await executed_on(session)
-    theirs = await executed_on(await env.sessions.on(step.source))
+    theirs = await _logged_on(await env.sessions.on(step.source))
     own = executed - theirs
     if own:
         raise StepFailedError(step, f"it has {own.count} transactions that {step.source} has not: {own}")
@@ -40,7 +44,15 @@ async def check_no_extra(step: Step, env: Environment) -> None:
         held = held | read_text(session, retrieved_by(channel))
     if (
         extra := held
-        - await executed_on(await env.sessions.on(step.source))
+        - await _logged_on(await env.sessions.on(step.source))
         - read_text(session, step.gtid_set)
     ):
         raise StepFailedError(step, f"it has {extra}, which {step.source} lacks")
+
+
+async def _logged_on(master: ActingSession) -> TransactionSet:
+    """A commit that waits for semi-sync reaches replicas before MySQL counts it as executed."""
+    if master.dialect.mariadb:
+        return await executed_on(master)
+    (row,) = await master.read("SELECT @@global.gtid_owned AS owned")  # first: it may be executed meanwhile
+    return read_text(master, re.sub(r"#\d+", "", row["owned"] or "")) | await executed_on(master)

@@ -8,13 +8,13 @@ import time
 from dataclasses import dataclass
 from enum import Enum
 
-from services.analysis.facts import NETWORK_ERRNOS
 from services.execution.relay_logs import channel_of, start_would_discard
 from services.mysql.channels_from_rows import apply_replica_status
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
 from services.mysql.session import ActingSession
 from services.topology.instance import Instance
+from services.topology.network_errors import NETWORK_ERRNOS
 
 __all__ = [
     "Found",

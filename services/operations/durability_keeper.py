@@ -43,16 +43,23 @@ class DurabilityKeeper:
         why = why_not_reopen(master, view.instances)
         return ((master.key, f"it stays read-only: {why}"),) if why else ()
 
-    def _next_plan(self, view: ClusterView) -> OperationPlan | None:
+    async def make_available(self, master: InstanceKey, mandate: Mandate) -> None:
+        """Before a server copies or reads a master whose commits may be waiting for it."""
+        view = await self._runner.observer.fresh_view_of(master)
+        if view.cluster.master_key == master:
+            await self._converge(view, mandate, is_needed=True)
+
+    def _next_plan(self, view: ClusterView, *, is_needed: bool = False) -> OperationPlan | None:
         cluster, master = view.cluster, view.instance(view.cluster.master_key)
         if master is None or cluster.is_fragment or view.unread or not self._coordinator.may_heal(cluster.id):
             return None
         if not self._runner.locks.is_free(cluster.id, State.OPERATING):
             return None
-        plans = due_plans(master, view.instances, durability_policy(self._runner.settings_of(view)))
+        policy = durability_policy(self._runner.settings_of(view))
+        plans = due_plans(master, view.instances, policy, is_needed=is_needed)
         return next((plan for plan in plans if self._attempts.is_due(plan.id)), None)
 
-    async def _converge(self, view: ClusterView, mandate: Mandate) -> None:
+    async def _converge(self, view: ClusterView, mandate: Mandate, *, is_needed: bool = False) -> None:
         cluster, store = view.cluster, self._runner.store
 
         async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
@@ -68,7 +75,7 @@ class DurabilityKeeper:
 
         view = view.with_durability(await store.durability.of_cluster(cluster.id))
         for _ in range(_PLANS_IN_A_ROW):
-            plan = self._next_plan(view)
+            plan = self._next_plan(view, is_needed=is_needed)
             if plan is None:
                 return
             request = OperationRequest(
@@ -79,6 +86,6 @@ class DurabilityKeeper:
             except ChangeRefusedError:  # the runner has reported it
                 self._attempts.postpone(plan.id, _LONGEST_PAUSE_SECONDS)
             else:
-                again = self._next_plan(view)
+                again = self._next_plan(view, is_needed=is_needed)
                 if again is not None and again.steps == plan.steps:  # it had no effect, or none yet
                     self._attempts.postpone(plan.id, _LONGEST_PAUSE_SECONDS)

@@ -53,7 +53,7 @@ class RebuildPlanner:
 
     async def make_plan(self, *, has_left: bool = False) -> None:
         self._is_former = self._is_former or has_left
-        await self._poll()
+        await self.poll()
         settings = self._runner.settings_of(self.view)
         request = RebuildRequest(
             target=self.target,
@@ -77,7 +77,7 @@ class RebuildPlanner:
             await asyncio.sleep(_PAUSE_SECONDS)
 
     async def steps_after_copy(self, delay_seconds: int) -> Sequence[Step]:
-        await self._poll()
+        await self.poll()
         policy = operation_policy(self._runner.settings_of(self.view), REBUILD)
         servers = policy.servers(self.view.instances)
         try:
@@ -86,7 +86,7 @@ class RebuildPlanner:
         except RefusedError as error:
             raise ChangeRefusedError(str(error)) from None
 
-    async def _poll(self) -> None:
+    async def poll(self) -> None:
         masters = {one.id: one.master_key for one in await self._runner.store.clusters.load()}
         if self.cluster_id not in masters:
             raise ChangeRefusedError(f"no cluster is known for {self.target}: name a donor with -d")

@@ -25,6 +25,7 @@ from services.lifecycle.hooks import while_leading
 from services.lifecycle.runner import ChangeRunner
 from services.mysql.errors import MySQLError
 from services.mysql.session import MandateOverError
+from services.operations.donors import Donors
 from services.operations.rebuild_planner import RebuildPlanner
 from services.planning.operation import OperationPlan
 from services.planning.plan import Step, StepKind, in_sequence
@@ -42,8 +43,8 @@ _FAILOVER_SECONDS = 1.0
 
 
 class RebuildRun:
-    def __init__(self, runner: ChangeRunner, run: ChangeRun, planner: RebuildPlanner) -> None:
-        self._runner, self._run, self._planner = runner, run, planner
+    def __init__(self, runner: ChangeRunner, run: ChangeRun, planner: RebuildPlanner, donors: Donors) -> None:
+        self._runner, self._run, self._planner, self._donors = runner, run, planner, donors
         self._env = replace(run.env, reconsider=self._check_stop, copy_by_hook=self._copy_by_hook)
         self._executor = Executor(self._env)
         self._cluster_lock: ClusterLock | None = None
@@ -95,15 +96,34 @@ class RebuildRun:
 
     async def _attempt(self) -> None:
         if not self._is_copied:
+            await self._await_donor()  # while it still replicates
             async with self._holding_cluster():
                 await self._leave()
-            self._calm_at = time.monotonic()
-            await self._through([self._step(StepKind.COPY_DATA)])
+            await self._await_donor()  # the plan may name another one now
+            await self._copy()
             self._is_copied = True
         await self._through([self._step(StepKind.AWAIT_RESTART)])
         await self._planner.await_poll()
         async with self._holding_cluster():
             await self._join()
+
+    async def _await_donor(self) -> None:
+        """The copy that it waits for has a time limit."""
+        donor = self._planner.plan.successor
+        if self._donors.is_busy(donor):
+            await self._run.journal.note(f"waiting for another copy from {donor} to end")
+        while self._donors.is_busy(donor):
+            if why := self._run.lock.stop_reason() or self._term_is_over():
+                raise ChangeRefusedError(why)
+            await asyncio.sleep(_LOOK_SECONDS)
+
+    async def _copy(self) -> None:
+        view, donor = self._planner.view, self._planner.plan.successor
+        with self._donors.using(donor):
+            if donor == view.cluster.master_key and (master := view.instance(donor)) is not None:
+                await self._donors.unblock(master, self._env.mandate)
+            self._calm_at = time.monotonic()
+            await self._through([self._step(StepKind.COPY_DATA)])
 
     async def _leave(self) -> None:
         await self._planner.make_plan(has_left=self._has_left)

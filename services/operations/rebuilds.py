@@ -18,6 +18,8 @@ from services.lifecycle.errors import ChangeRefusedError
 from services.lifecycle.runner import ActiveChange, ChangeRunner
 from services.mysql.errors import MySQLError
 from services.mysql.session import Mandate
+from services.operations.donors import Donors
+from services.operations.durability_keeper import DurabilityKeeper
 from services.operations.lost_servers import find_loss
 from services.operations.operation_change import conclusion_of, recall_channels
 from services.operations.progress import request_entry
@@ -45,8 +47,8 @@ _LOOK_SECONDS = 0.01
 class Rebuilds:
     """Belongs to the leader's event loop."""
 
-    def __init__(self, coordinator: Coordinator) -> None:
-        self._runner = coordinator.runner
+    def __init__(self, coordinator: Coordinator, keeper: DurabilityKeeper) -> None:
+        self._runner, self.donors = coordinator.runner, Donors(keeper)
         coordinator.resumption.kinds[REBUILD] = self._resume
 
     async def is_running(self, key: InstanceKey) -> bool:
@@ -69,6 +71,10 @@ class Rebuilds:
         if await self.is_running(key):
             raise ChangeRefusedError(f"{key} is being rebuilt already: see `orchestray -c operations`")
         planner = await self._planner(request, expendable)
+        await planner.poll()
+        master = planner.view.instance(planner.view.cluster.master_key)
+        if master is not None and master.may_await_acknowledgement and request.force and not dry_run:
+            await self.donors.unblock(master, mandate)
         await planner.make_plan()
         await self._check(planner, mandate)
         if dry_run:
@@ -80,7 +86,7 @@ class Rebuilds:
                 f"a rebuild deletes all data on {key}: review it with --dry-run, then add --confirm "
                 "(?confirm=true)"
             )
-        active = self._runner.start(_RebuildChange(self._runner, planner, request), mandate)
+        active = self._runner.start(_RebuildChange(self._runner, planner, self.donors, request), mandate)
         return OperationResult(
             plan=planner.plan, recovery=await _registration_of(active), instances=planner.view.instances
         )
@@ -124,7 +130,7 @@ class Rebuilds:
         cluster_id, run.is_cancellable = cluster_of_slot(run.recovery.analysis_entry.cluster_id), True
         planner = RebuildPlanner(self._runner, cluster_id, run.subject, is_former=True)
         await recall_channels(self._runner.store, run, cluster_id)
-        outcome = await RebuildRun(self._runner, run, planner).resume(entries)
+        outcome = await RebuildRun(self._runner, run, planner, self.donors).resume(entries)
         return _conclusion(self._runner, run, planner, outcome)
 
 
@@ -145,9 +151,11 @@ class _RebuildChange(Change):
     state = State.OPERATING
     hooks_before = (HookKind.PRE_REBUILD,)
 
-    def __init__(self, runner: ChangeRunner, planner: RebuildPlanner, request: OperationRequest) -> None:
+    def __init__(
+        self, runner: ChangeRunner, planner: RebuildPlanner, donors: Donors, request: OperationRequest
+    ) -> None:
         super().__init__(planner.view, request.key, str(request))
-        self._runner, self._planner, self._by = runner, planner, request.by
+        self._runner, self._planner, self._donors, self._by = runner, planner, donors, request.by
 
     @property
     def cluster_ids(self) -> Sequence[str]:
@@ -200,7 +208,7 @@ class _RebuildChange(Change):
 
     async def execute(self, run: ChangeRun) -> Conclusion:
         await recall_channels(self._runner.store, run, self._planner.cluster_id)
-        outcome = await RebuildRun(self._runner, run, self._planner).run()
+        outcome = await RebuildRun(self._runner, run, self._planner, self._donors).run()
         return _conclusion(self._runner, run, self._planner, outcome)
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:

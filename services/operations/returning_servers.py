@@ -20,7 +20,7 @@ from services.operations.rebuilds import Rebuilds
 from services.operations.service import OperationService
 from services.planning.operation import OperationResult
 from services.planning.rebuild import REBUILD
-from services.planning.rejoin import REJOIN, extra_transactions, stranded_replicas
+from services.planning.rejoin import REJOIN, extra_transactions, stranded_replicas, without_relay_log
 from services.planning.request import OperationRequest
 from services.policies.polling import login
 from services.recovery.downtimes import end_downtime
@@ -109,6 +109,8 @@ class ReturningServers:
         if server is None or master is None or server.master_key != seen.master_key:
             return False
         policy = self._runner.settings_of(view).RejoinPolicy
+        if policy in _AUTOMATIC and server.is_last_check_valid and master.may_await_acknowledgement:
+            await self._rebuilds.donors.unblock(master, mandate)  # the next attempt can read it
         if policy == "none" or not server.is_last_check_valid or not master.is_last_check_valid:
             return False
         if policy in _AUTOMATIC and await self._may_change(server, master, loss):
@@ -116,16 +118,13 @@ class ReturningServers:
                 await self.rejoin(OperationRequest(name=REJOIN, key=server.key, by=_BY), mandate)
                 return True
             if policy == "rebuild":
-                await self._rebuild(server, master, loss, mandate)
+                await self._drop_extra(server, master, loss, mandate)
                 return True
         await self._say(way_back(server, master), server.key, view.cluster.name)
         return False
 
     async def _may_change(self, server: Instance, master: Instance, loss: Loss) -> bool:
-        was_stopped = server.is_replica and ThreadState.STOPPED in (
-            server.receiver_state,
-            server.applier_state,
-        )
+        was_stopped = server.is_replica and server.receiver_state is ThreadState.STOPPED
         is_reconfigured = not server.read_only or (was_stopped and not server.last_io_errno)
         if (
             is_reconfigured
@@ -137,19 +136,26 @@ class ReturningServers:
         off = await self._store.registrations.recoveries_off(utc_now())
         return not any(one.cluster_id in ("", loss.cluster_id) for one in off)
 
-    async def _rebuild(self, server: Instance, master: Instance, loss: Loss, mandate: Mandate) -> None:
+    async def _drop_extra(self, server: Instance, master: Instance, loss: Loss, mandate: Mandate) -> None:
+        """By a rebuild, unless the extra transactions are only in its relay log."""
         key, way = server.key, way_back(server, master)
         last = await self._store.operations.latest(REBUILD, key)
         if last is not None and not last.is_successful and last.recovery_start_timestamp >= loss.at:
             if last.is_running:
                 return
             raise ChangeRefusedError(f"its rebuild failed or was vetoed, and is not repeated; {way}")
-        if server.sql_delay_seconds or server.has_replication_filters:
-            raise ChangeRefusedError(f"a delayed or filtered replica is rebuilt only on request; {way}")
         expendable, why = await expendable_transactions(self._store, loss)
         if later := extra_transactions(server, master) - parse_gtids(expendable, mariadb=server.is_mariadb):
             why = why or f"{later} may have been written after the failover"
             raise ChangeRefusedError(f"its extra transactions may have been acknowledged ({why}); {way}")
+        if not extra_transactions(without_relay_log(server), master):
+            await self.rejoin(OperationRequest(name=REJOIN, key=key, argument=expendable, by=_BY), mandate)
+            return
+        is_stopped = server.is_replica and server.applier_state is ThreadState.STOPPED
+        if server.sql_delay_seconds or server.has_replication_filters or is_stopped:
+            raise ChangeRefusedError(
+                f"a delayed, filtered or stopped replica is rebuilt only on request; {way}"
+            )
         request = OperationRequest(name=REBUILD, key=key, force=True, by=_BY)
         await self._rebuilds.request(request, mandate, expendable=expendable)
 
@@ -183,7 +189,7 @@ class ReturningServers:
         async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
             return await self._observer.fresh_view_of(loss.master, (key, *others))
 
-        named = replace(request, other=loss.master, argument=loss.had)
+        named = replace(request, other=loss.master, argument=request.argument or loss.had)
         result = await self._operations.run(named, mandate, view_of, dry_run=dry_run)
         if request.name == REJOIN and not dry_run and server.downtime_reason == LOST_IN_RECOVERY:
             await end_downtime(self._store.registrations, key, "it has rejoined its cluster")

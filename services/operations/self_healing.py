@@ -30,9 +30,9 @@ class SelfHealing:
         spawn: Callable[[Coroutine[Any, Any, None]], None],
     ) -> None:
         attempts = Attempts(spawn)
-        self.rebuilds = Rebuilds(coordinator)
-        self.returning = ReturningServers(coordinator.runner, settings, operations, self.rebuilds, attempts)
         self._keeper = DurabilityKeeper(coordinator, operations, attempts)
+        self.rebuilds = Rebuilds(coordinator, self._keeper)
+        self.returning = ReturningServers(coordinator.runner, settings, operations, self.rebuilds, attempts)
 
     def consider(self, view: ClusterView, mandate: Mandate) -> NotRecovered:
         """Call it after the coordinator has seen the view: recoveries go first."""

@@ -20,7 +20,7 @@ from services.planning.control_replication import semi_sync_replica_off, semi_sy
 from services.planning.control_subject import Subject, step
 from services.planning.frozen import acknowledges
 from services.planning.operation import OperationPlan
-from services.planning.plan import COMMITS_WAIT, Step, StepKind, in_sequence
+from services.planning.plan import COMMITS_WAIT, ENDING_SESSIONS, Step, StepKind, in_sequence
 from services.planning.read_only_master import why_not_only_master, why_not_reopen
 from services.planning.scheduled_events import restarting_events
 from services.topology.commit_wait import lacks_acknowledgement
@@ -32,9 +32,10 @@ from services.topology.durability import (
     is_remote,
     is_unprotected,
 )
-from services.topology.durability_record import NO_RECORD, DurabilityRecord, Protection
+from services.topology.durability_record import HELD, NO_RECORD, DurabilityRecord, Protection
 from services.topology.instance import CheckOutcome, Instance, ThreadState
 from services.topology.merging import has_lossless_settings
+from services.topology.network_errors import NETWORK_ERRNOS
 
 __all__ = ["DURABILITY_OPERATIONS", "Transition", "due_plans"]
 
@@ -49,6 +50,7 @@ class Transition(str, Enum):
     LEAVE = "remove-semi-sync-replica"
     LOWER_COUNT = "lower-wait-count"
     SUSPEND = "suspend-protection"
+    HOLD = "hold-writes"
     PROTECT = "enable-protection"
     RESTORE = "restore-protection"
     REOPEN = "reopen-master"
@@ -59,15 +61,20 @@ _RETRY_SECONDS = 60
 
 
 def due_plans(
-    master: Instance, cluster: Sequence[Instance], policy: DurabilityPolicy
+    master: Instance, cluster: Sequence[Instance], policy: DurabilityPolicy, *, is_needed: bool = False
 ) -> Iterator[OperationPlan]:
-    """The most urgent first. Each is safe alone; after one has run, the others must be planned again."""
+    """The most urgent first. Each is safe alone; after one has run, the others must be planned again.
+
+    ``is_needed``: a server must copy or read the master to become its replica.
+    """
     is_up = master.is_last_check_valid or master.may_await_acknowledgement
     has_source = master.is_replica and not master.is_co_master
     if not is_up or has_source or master.is_group_member or master.is_downtimed or master.maintenance:
         return
     if policy.is_managed:
-        yield from _Planner(master, cluster, policy).plans()
+        planner = _Planner(master, cluster, policy)
+        yield from planner.plans()
+        yield from planner.hold() if is_needed else ()
     elif master.durability != NO_RECORD:
         yield _plan(Transition.RECORD, master, recording(master, NO_RECORD))
 
@@ -192,8 +199,8 @@ class _Planner:
     def _reconnect(self) -> Iterator[OperationPlan]:
         """By default, a replica tries to reach a restarted master only once a minute."""
         for one in self._changeable:
-            is_retrying = one.master_key == self._master.key and one.receiver_state is ThreadState.OTHER
-            if is_retrying and (self._is_booted or one.applier_state is ThreadState.RUNNING):
+            is_retrying = one.receiver_state is ThreadState.OTHER
+            if one.master_key == self._master.key and (is_retrying or _is_left_stopped(one)):
                 what = "restart its IO thread instead of waiting for its next attempt"
                 yield self._plan(Transition.RECONNECT, step(one, StepKind.RESTART_RECEIVER, what))
 
@@ -258,6 +265,21 @@ class _Planner:
         elif self._policy.may_continue:
             yield self._suspend()
 
+    def hold(self) -> Iterator[OperationPlan]:
+        """Waiting commits block CLONE and backups, and on MariaDB even reading the master's position."""
+        master, record = self._master, self._record
+        if not self._is_blocked or self._available or self._wanted or self._policy.may_continue:
+            return
+        if record != NO_RECORD and record == self._observed():
+            what = "set it read-only and disconnect its clients, so that it can get a replica"
+            yield self._plan(
+                Transition.HOLD,
+                self._confirm_blocked(),
+                self._recording(replace(record, protection=Protection.SUSPENDED, started_at=HELD)),
+                step(master, StepKind.CLOSE, what, argument=ENDING_SESSIONS),
+                step(master, StepKind.SEMI_SYNC_SOURCE_ON, "keep it read-only until a replica acknowledges"),
+            )
+
     def _give_up_on_replicas(self) -> Iterator[OperationPlan]:
         is_needed = self._record.is_protected or self._master.semi_sync_master_enabled
         is_allowed = self._policy.may_continue and not why_not_reopen(self._master, self._cluster)
@@ -299,14 +321,16 @@ class _Planner:
     def _reopen(self) -> Iterator[OperationPlan]:
         master, record = self._master, self._record
         count = min(full_count(master), len(self._reliable))
-        needs_replicas = record.is_protected or master.semi_sync_master_enabled or not record.started_at
+        needs_replicas = (
+            record.is_protected or master.semi_sync_master_enabled or record.started_at in (0, HELD)
+        )
         if why_not_reopen(master, self._cluster) or (needs_replicas and not count):
             return
         protection = (self._caught_up(self._reliable, count), *self._waiting_for(count))
         yield self._plan(
             Transition.REOPEN,
             *(protection if needs_replicas else (self._recording(record),)),
-            step(master, StepKind.OPEN, "make it writable after its restart"),
+            step(master, StepKind.OPEN, "make it writable again"),
             *restarting_events(master, self._policy),
         )
 
@@ -338,3 +362,9 @@ class _Planner:
 
 def _including(record: DurabilityRecord, *replicas: Instance) -> DurabilityRecord:
     return replace(record, replicas=tuple(sorted({*record.replicas, *(one.key for one in replicas)})))
+
+
+def _is_left_stopped(replica: Instance) -> bool:
+    """By an abandoned failover: with its source down, a start would have lost MariaDB's relay log."""
+    is_stopped = replica.receiver_state is replica.applier_state is ThreadState.STOPPED
+    return replica.using_mariadb_gtid and is_stopped and replica.last_io_errno in NETWORK_ERRNOS

@@ -14,6 +14,7 @@ from services.topology.keys import NO_KEY, InstanceKey
 __all__ = [
     "COMMITS_WAIT",
     "DISCARD_SURPLUS",
+    "ENDING_SESSIONS",
     "EVEN_IF_STALLED",
     "FOLLOWING",
     "MOVING",
@@ -107,6 +108,8 @@ EVEN_IF_STALLED = "even-if-stalled"
 """Argument of STOP_RECEIVER: also on MariaDB with a stopped SQL thread, where that cannot be undone."""
 DISCARD_SURPLUS = "discard-surplus"
 """Argument of REPOINT by GTID: its relay log ends with transactions that were never acknowledged."""
+ENDING_SESSIONS = "ending-sessions"
+"""Argument of CLOSE: clients are disconnected, and their waiting commits end unconfirmed."""
 COMMITS_WAIT = "commits-wait"
 """Argument of CONFIRM_BLOCKED: waiting commits are the only evidence, so they must still wait."""
 

@@ -9,6 +9,7 @@ from services.planning.control_subject import ControlPolicy, Subject
 from services.planning.holdings import executed_by, holdings_of, none_of, numbered_by_others
 from services.planning.move_checks import Servers
 from services.planning.operation import OperationPlan, OperationRefusal
+from services.topology.durability_record import HELD
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 
@@ -59,7 +60,8 @@ def why_not_reopen(master: Instance, cluster: Sequence[Instance]) -> str:
                 f"it has lost {lost} in its restart, and {one.key} has that; stop {master.key}, so that a "
                 "replica is promoted"
             )
-        is_unproven = not record.started_at or (master.sync_binlog != 1 and one.key in record.replicas)
+        may_have_lost = record.started_at != HELD and master.sync_binlog != 1
+        is_unproven = not record.started_at or (may_have_lost and one.key in record.replicas)
         is_released = any(left.key == one.key and left.is_released for left in master.departures)
         if not one.is_last_check_valid and is_unproven and not is_released:
             return f"{one.key} is unreachable and may be ahead of it; start or forget {one.key}"

@@ -14,7 +14,9 @@ from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.plan import Step, StepKind, in_sequence
 from services.planning.rejoin import RejoinRules, extra_transactions, joining_steps
 from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
+from services.topology.commit_wait import lacks_acknowledgement
 from services.topology.durability import is_left_alone
+from services.topology.durability_record import NO_RECORD
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.rejoining import why_not_comparable
@@ -202,6 +204,10 @@ def _why_not_donor(donor: Instance, target: Instance, master: Instance, request:
         (is_replica and not (donor.replication_running and uses_gtid(donor)), "does not replicate by GTID"),
         (is_replica and donor.master_key != master.key and request.donor == NO_KEY, "is an indirect replica"),
         (is_replica and donor.has_replication_filters, "has replication filters"),
+        (
+            lacks_acknowledgement(donor.commit_wait) and donor.durability == NO_RECORD,
+            "has commits that wait for a replica, and would block the copy: disable its semi-sync first",
+        ),
         (donor.sql_delay_seconds > 0, "is delayed"),
         (donor.has_several_sources, "has several sources"),
         (is_replica and bool(donor.gtid_errant), "has errant transactions"),

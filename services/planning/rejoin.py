@@ -11,10 +11,11 @@ from services.planning.control_subject import step
 from services.planning.holdings import numbered_by_others
 from services.planning.move_checks import RefusedError, Servers
 from services.planning.operation import OperationPlan, OperationRefusal
-from services.planning.plan import Step, StepKind, in_sequence
+from services.planning.plan import DISCARD_SURPLUS, Step, StepKind, in_sequence
 from services.planning.scheduled_events import stopping_events
 from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.topology.cluster import Cluster
+from services.topology.durability import awaits_reopening
 from services.topology.gtid import GtidSyntaxError
 from services.topology.gtid_text import parse_gtids
 from services.topology.instance import Instance, ThreadState
@@ -36,6 +37,7 @@ __all__ = [
     "plan_rejoin",
     "plan_return",
     "stranded_replicas",
+    "without_relay_log",
 ]
 
 REJOIN = "rejoin"
@@ -68,6 +70,10 @@ def extra_transactions(server: Instance, master: Instance) -> TransactionSet:
     return numbered_by_others(extra, master, ()) if is_following else extra
 
 
+def without_relay_log(replica: Instance) -> Instance:
+    return replace(replica, retrieved_gtid_set="", gtid_io_pos="")
+
+
 def plan_rejoin(
     deposed: InstanceKey, successor: InstanceKey, servers: Servers, rules: RejoinRules, had: str = ""
 ) -> OperationPlan | OperationRefusal:
@@ -86,22 +92,23 @@ def plan_rejoin(
 
 
 def plan_return(
-    lost: InstanceKey, master: InstanceKey, servers: Servers, rules: RejoinRules
+    lost: InstanceKey, master: InstanceKey, servers: Servers, rules: RejoinRules, expendable: str = ""
 ) -> OperationPlan | OperationRefusal:
-    """Its IO thread is stopped before the comparison: it may be fetching from the deposed master."""
+    """Its IO thread is stopped before the comparison: it may be fetching from the deposed master.
+
+    ``expendable`` transactions were never acknowledged, and are discarded from its relay log.
+    """
     try:
         replica, new = servers.server(lost), servers.server(master)
         if not uses_gtid(replica):
             return OperationRefusal(f"{lost} does not replicate by GTID: rebuild it")
-        _check(replica, new, servers, "")
+        _check(without_relay_log(replica) if expendable else replica, new, servers, "")
     except (RefusedError, GtidSyntaxError) as error:
         return OperationRefusal(str(error))
-    threads = threads_to_keep(replica)
+    threads, what = threads_to_keep(replica), f"check that {master} has all its transactions"
     steps = (
         step(replica, StepKind.STOP_RECEIVER, "stop its IO thread", undo="start it again"),
-        step(
-            replica, StepKind.CHECK_NO_EXTRA, f"check that {master} has all its transactions", source=master
-        ),
+        step(replica, StepKind.CHECK_NO_EXTRA, what, source=master, gtid_set=expendable),
         *_without_semi_sync(replica, rules),
         step(
             replica,
@@ -110,6 +117,8 @@ def plan_return(
             source=master,
             source_name=new.unresolved_hostname,
             threads=threads if threads == "receiver" else "",
+            argument=DISCARD_SURPLUS if expendable else "",
+            gtid_set=expendable,
         ),
     )
     return OperationPlan(name=REJOIN, subject=lost, steps=in_sequence(steps))
@@ -166,7 +175,7 @@ def _model(old: Instance, new: Instance, servers: Servers, *, queries_account: b
 def _check(old: Instance, new: Instance, servers: Servers, had: str) -> None:
     if old.downtime_reason == REBUILDING:
         raise RefusedError(way_back(old, new))
-    if new.read_only or (new.is_replica and not new.is_co_master):
+    if (new.read_only and not awaits_reopening(new)) or (new.is_replica and not new.is_co_master):
         raise RefusedError(f"{new.key} is not a master that takes writes")
     reason = why_not_comparable(old, new)
     if reason:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from services.planning.control import CONTROLS, plan_control
 from services.planning.control_subject import ControlPolicy, Subject
-from services.planning.durability import DURABILITY_OPERATIONS, due_plans
+from services.planning.durability import DURABILITY_OPERATIONS, Transition, due_plans
 from services.planning.move_checks import Servers
 from services.planning.moves import MOVES, MoveRequest, plan_move
 from services.planning.operation import PLAN_CHANGED, OperationPlan, OperationRefusal
@@ -113,7 +113,7 @@ def _rejoin(
         return plan_rejoin(instance.key, request.other, servers, policy.rejoin, request.argument)
     if not instance.is_replica or instance.master_key == request.other:
         return OperationRefusal(f"{instance.key} is not a deposed master")
-    return plan_return(instance.key, request.other, servers, policy.rejoin)
+    return plan_return(instance.key, request.other, servers, policy.rejoin, request.argument)
 
 
 def _if_still_due(
@@ -122,11 +122,9 @@ def _if_still_due(
     """``request.argument`` is the id of a plan of the durability policy."""
     if instance.key in policy.control.deposed:
         return OperationRefusal(f"{instance.key} is a deposed master")
-    due = (
-        one
-        for one in due_plans(instance, instances, policy.takeover.promotion.durability)
-        if one.id == request.argument
-    )
+    is_needed = request.name == Transition.HOLD
+    plans = due_plans(instance, instances, policy.takeover.promotion.durability, is_needed=is_needed)
+    due = (one for one in plans if one.id == request.argument)
     return next(due, OperationPlan(name=request.name, subject=request.key, steps=()))
 
 

@@ -8,7 +8,10 @@ from enum import Enum
 
 from services.topology.keys import InstanceKey
 
-__all__ = ["NO_RECORD", "DurabilityRecord", "Protection"]
+__all__ = ["HELD", "NO_RECORD", "DurabilityRecord", "Protection"]
+
+HELD = 1
+"""In place of a start time: the policy has made the master read-only, and reopens it as after a restart."""
 
 
 class Protection(str, Enum):
@@ -31,7 +34,7 @@ class DurabilityRecord:
     is_cross_zone: bool = False
     """Only replicas in other data centres acknowledged, when that was last possible."""
     started_at: int = 0
-    """``Instance.started_at`` when the master was last seen writable; 0 if it never was."""
+    """``Instance.started_at`` when the master was last seen writable; 0 if it never was; or `HELD`."""
 
     @property
     def is_protected(self) -> bool:

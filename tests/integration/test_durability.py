@@ -148,6 +148,21 @@ def test_the_survivor_of_a_pair_writes_alone_and_rebuilds_the_other(program):
 
 
 @long
+def test_the_blocked_survivor_of_a_pair_is_the_donor_and_commits_again(program):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        cluster.watch().settled()
+        cluster.write(timeout=60)
+        cluster.crash_with_extra(master)
+        cluster.until(lambda: "semi-sync ACK" in str(replica.query("SHOW PROCESSLIST")))
+        cluster.supervise()
+        assert cluster.settled(seconds=60) is replica
+        assert cluster.operations("hold-writes")
+        cluster.resume()
+        cluster.check_data()
+
+
+@long
 def test_a_replica_dies_and_later_the_master_and_both_return(program):
     with healing(program, 3) as cluster:
         master, lost, *others = cluster.servers

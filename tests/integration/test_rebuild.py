@@ -78,6 +78,19 @@ def test_no_automatic_rebuild_without_proof_and_consent(program, why):
 
 
 @long
+def test_two_rebuilds_from_one_donor_take_turns(mysqld):
+    with healing(mysqld, 3) as cluster:
+        master, donor, *targets = cluster.servers
+        cluster.watch().settled()
+        cluster.supervise()
+        for one in targets:
+            assert cluster.client("rebuild", "-i", one.key, "-d", donor.key, "--confirm").returncode == 0
+        cluster.until(lambda: [one["State"] for one in cluster.operations("rebuild")] == ["done"] * 2, 90)
+        assert cluster.settled() is master
+        assert "Too many concurrent" not in cluster.node.said
+
+
+@long
 def test_refusals_and_an_empty_server(mysqld):
     with healing(mysqld, 2, below_last=1) as cluster:
         master, first, middle, _ = cluster.servers

@@ -18,7 +18,7 @@ from services.planning.frozen import Frozen
 from services.planning.master_recovery import plan_promotion
 from services.planning.plan import Plan, StepKind
 from services.topology.durability import DurabilityPolicy
-from services.topology.durability_record import NO_RECORD, DurabilityRecord
+from services.topology.durability_record import HELD, NO_RECORD, DurabilityRecord
 from services.topology.instance import CheckOutcome, ThreadState
 from tests.unit.planning import stories
 
@@ -118,9 +118,9 @@ class Model:
             semi_sync_replica_status=one.status,
         )
 
-    def next_plan(self):
+    def next_plan(self, *, is_needed=False):
         servers = self.poll()
-        return next(due_plans(servers[0], servers, self.policy), None)
+        return next(due_plans(servers[0], servers, self.policy, is_needed=is_needed), None)
 
     def apply(self, step):
         server = next((one for one in self.replicas if one.name == step.instance.hostname), self)
@@ -144,7 +144,14 @@ class Model:
                 assert server is not self or self.policy.may_continue, "it goes on alone under block"
                 server.waits = False
             case StepKind.OPEN:
+                assert self.waits or self.record.started_at != HELD or self.policy.may_continue, (
+                    "it commits alone"
+                )
                 self.read_only = False
+            case StepKind.CLOSE:
+                self.read_only, self.waits = True, False
+            case StepKind.SEMI_SYNC_SOURCE_ON:
+                self.waits = True
             case _:
                 assert step.kind in (StepKind.CONFIRM_BLOCKED, StepKind.RELEASE_WRITES), step
 
@@ -199,7 +206,7 @@ def simulate(seed, mutate=lambda plan: plan.steps):
     rng, interruptions, was_protected = random.Random(seed), Counter(), False
     model = Model(rng)
     for _ in range(30):
-        stale, plan = model.poll(), model.next_plan()
+        stale, plan = model.poll(), model.next_plan(is_needed=rng.random() < 0.5)
         for step in mutate(plan) if plan else ():
             could_commit = model.can_commit
             model.apply(step)

@@ -35,5 +35,5 @@ def test_a_wrong_order_is_caught(transition, postponed):
     def mutate(plan):
         return sorted(plan.steps, key=lambda step: plan.name == transition and step.kind is postponed)
 
-    with pytest.raises(AssertionError, match=r"unrecorded|overstates"):
+    with pytest.raises(AssertionError, match=r"unrecorded|overstates|commits alone"):
         [simulate(seed, mutate) for seed in range(200)]

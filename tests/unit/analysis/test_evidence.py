@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from services.analysis import AnalysisPolicy
-from services.analysis.facts import NETWORK_ERRNOS
 from services.topology.instance import CheckOutcome, ThreadState
+from services.topology.network_errors import NETWORK_ERRNOS
 from services.topology.tree import ClusterIdentity
 from tests.unit.analysis.stories import (
     APPLIER_STOPPED,
