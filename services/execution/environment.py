@@ -88,7 +88,7 @@ class Sessions:
         """The same for a channel that is about to be created."""
         self._known[key] = replace(self._known.get(key) or Instance(key=key), channel_name=name)
 
-    async def on(self, key: InstanceKey) -> ActingSession:
+    async def on(self, key: InstanceKey, *, timeout: float | None = None) -> ActingSession:
         """The session on a server; a new one if there is none or it was lost. Raises as its ``open``."""
         async with self._turns.setdefault(key, asyncio.Lock()):
             silent = self._silent.pop(key, None)
@@ -96,7 +96,8 @@ class Sessions:
                 raise silent
             session = self._open.get(key)
             if session is None or session.closed:
-                session = await self._connect(key, self._login, self._mandate, timeout=self._timing.statement)
+                timeout = timeout or self._timing.statement
+                session = await self._connect(key, self._login, self._mandate, timeout=timeout)
                 self._open[key] = session
             if key in self._known:
                 session.use_channel_of(self._known[key])
@@ -108,10 +109,15 @@ class Sessions:
     async def prepare(self, instances: Iterable[Instance]) -> None:
         """Open sessions on all of them side by side. An error is raised only when the session is needed.
 
-        A server that did not answer now is not waited for a second time then.
+        A server that did not answer now is not waited for a second time then. One whose host was already
+        unreachable gets the short bound, because a failover waits for it.
         """
-        keys = [instance.key for instance in instances]
-        found = await asyncio.gather(*(self.on(key) for key in keys), return_exceptions=True)
+        keys = {
+            one.key: self._timing.dial if one.last_check_outcome is CheckOutcome.UNREACHABLE else None
+            for one in instances
+        }
+        opening = (self.on(key, timeout=timeout) for key, timeout in keys.items())
+        found = await asyncio.gather(*opening, return_exceptions=True)
         for key, error in zip(keys, found, strict=True):
             if isinstance(error, ConnectError) and error.outcome.is_silence:
                 self._silent[key] = error

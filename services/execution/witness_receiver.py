@@ -70,13 +70,15 @@ async def reconnect(session: ActingSession, net_timeout: int) -> None:
     """Restart the receiver, so that it connects again, with this time-out in seconds."""
     await set_net_timeout(session, net_timeout)
     dialect = session.dialect
-    stop = [dialect.stop_receiver]
+    restore = ""
     if dialect.mariadb:
         with contextlib.suppress(StatementError):  # without the privilege, the STOP only takes longer
             (row,) = await session.read(f"SELECT @@global.{_KILL_TIMEOUT} AS seconds")
             await session.act(f"SET GLOBAL {_KILL_TIMEOUT} = {_KILL_SECONDS}", step="witness")
-            stop.append(f"SET GLOBAL {_KILL_TIMEOUT} = {int(row['seconds'])}")
-    await session.act(*stop, step="witness", timeout=_STOP_SECONDS)
+            restore = f"SET GLOBAL {_KILL_TIMEOUT} = {int(row['seconds'])}"
+    await session.act(dialect.stop_receiver, step="witness", timeout=_STOP_SECONDS)
+    if restore:  # not in the same packet: the STOP can outlast the raft lease that its guard was made from
+        await session.act(restore, step="witness")
     if not await start_would_discard(session):  # the SQL thread may have stopped meanwhile
         await session.act(dialect.start_receiver, step="witness", timeout=_STOP_SECONDS)
 

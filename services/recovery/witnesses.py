@@ -17,7 +17,6 @@ from weakref import WeakValueDictionary
 import structlog
 
 from services.config import Settings
-from services.execution.environment import Timing
 from services.execution.witness_receiver import (
     Found,
     Report,
@@ -41,6 +40,8 @@ __all__ = ["Witnesses"]
 
 _ERRORS = (MySQLError, MandateOverError, StoreError)
 _SETTLE_SECONDS = 0.2
+_OPEN_SECONDS = 1.0
+"""A witness that was lost with the master must not delay the verdict of the others."""
 _log = structlog.get_logger(__name__)
 
 
@@ -114,7 +115,7 @@ class Witnesses:
     @contextlib.asynccontextmanager
     async def _session(self, key: InstanceKey) -> AsyncIterator[ActingSession]:
         settings, mandate = self._settings(), self._current_mandate()
-        session = await ActingSession.open(key, login(settings), mandate, timeout=Timing().statement)
+        session = await ActingSession.open(key, login(settings), mandate, timeout=_OPEN_SECONDS)
         try:
             yield session
         finally:

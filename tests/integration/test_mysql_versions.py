@@ -103,15 +103,20 @@ def leave_native_passwords(cluster, master):
     accounts = cluster.topology.accounts
     for one in set(cluster.servers) - {master}:
         one.execute("STOP SLAVE IO_THREAD", "CHANGE MASTER TO GET_MASTER_PUBLIC_KEY = 1", "START SLAVE")
+    for one in cluster.servers:  # locally: replicated, an empty password arrives expired
+        one.execute(
+            "SET sql_log_bin = 0, GLOBAL super_read_only = 0",
+            "ALTER USER root@localhost IDENTIFIED WITH caching_sha2_password BY ''",
+            "ALTER USER root@localhost IDENTIFIED BY ''",  # the former has left it expired
+            f"SET GLOBAL super_read_only = {int(one is not master)}",
+        )
     master.execute(
-        "ALTER USER root@localhost IDENTIFIED WITH caching_sha2_password BY ''",
-        "ALTER USER root@localhost IDENTIFIED BY ''",  # the former has left it expired
         *(
             f"ALTER USER {one.user} IDENTIFIED WITH caching_sha2_password BY '{one.password}'"
             for one in (accounts.orchestray, accounts.replication, accounts.application)
         ),
     )
-    cluster.until(lambda: all(one.query("SELECT 1") for one in cluster.servers))
+    cluster.settled()
 
 
 @long
