@@ -22,7 +22,7 @@ from typing import IO
 from actors.processes import head
 from api.cli.node_command import Command, ForkedCommand, OwnCommand
 from services.host.dying_child import dying_with_us
-from services.host.ports import free_port
+from services.host.ports import LOOPBACK, free_port
 from services.host.processor_time import LoadAwareDeadline
 
 __all__ = ["HeadFailedError", "RayHead"]
@@ -30,11 +30,11 @@ __all__ = ["HeadFailedError", "RayHead"]
 _START_SECONDS = 60.0
 _TRIES = 3  # a port that was free may be taken by the time that Ray listens on it
 _LOG_LINES = 15
-_NODE_ADDRESS = "127.0.0.11"
-"""Ray replaces 127.0.0.1 by an address that others can reach; it keeps this one."""
 
 _RAY_SETTINGS = {
     "RAY_AUTH_MODE": "token",
+    # On Linux too, this keeps Ray on 127.0.0.1. With any other address it listens on all interfaces.
+    "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",
     "RAY_DISABLE_IMPORT_WARNING": "1",
     "RAY_GRACEFUL_SHUTDOWN_DRAIN_TIMEOUT_S": "0",  # the head ends at once when this process does
     "RAY_worker_niceness": "0",  # with Ray's default of 15, failovers wait for other programs on a busy host
@@ -86,11 +86,11 @@ class RayHead:
 
     @property
     def address(self) -> str:
-        return f"{_NODE_ADDRESS}:{self._port}"
+        return f"{LOOPBACK}:{self._port}"
 
     @property
     def dashboard_url(self) -> str:
-        return f"http://127.0.0.1:{self._dashboard_port}" if self._dashboard_port else ""
+        return f"http://{LOOPBACK}:{self._dashboard_port}" if self._dashboard_port else ""
 
     def start(self, stop: threading.Event) -> None:
         """Start it and wait until it answers, or until ``stop``. Raises HeadFailedError or OSError."""
@@ -123,7 +123,7 @@ class RayHead:
                 start_new_session=True,
             )
         patience = LoadAwareDeadline(_START_SECONDS)
-        while not _listens(_NODE_ADDRESS, self._port) and not stop.is_set():
+        while not _listens(LOOPBACK, self._port) and not stop.is_set():
             if self._child.poll() is not None or patience.is_over:
                 tail = "\n".join(log.read_text(errors="replace").splitlines()[-_LOG_LINES:])
                 self._child.kill()
@@ -138,7 +138,7 @@ class RayHead:
         return (head.plain_command if self.fast_start_error else head.command)(
             head.Options(
                 directory=str(directory),
-                address=_NODE_ADDRESS,
+                address=LOOPBACK,
                 port=self._port,
                 agent_port=agent_port,
                 dashboard_port=self._dashboard_port,

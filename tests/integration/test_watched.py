@@ -71,7 +71,7 @@ def _exported(watched: Watched) -> str:
     assert session is not None, titles
     (port,) = [file.read_text() for file in Path(session[1]).glob("metrics_export_port_*")]
     headers = {"Authorization": f"Bearer {Path(found[1]).read_text().strip()}"}
-    request = urllib.request.Request(f"http://127.0.0.11:{port}/metrics", headers=headers)
+    request = urllib.request.Request(f"http://127.0.0.1:{port}/metrics", headers=headers)
     with urllib.request.urlopen(request, timeout=20) as reply:
         return str(reply.read().decode())
 
@@ -95,6 +95,15 @@ def test_ray_has_figures_of_every_probe(watched: Watched) -> None:
         assert found["servers", str(server.key), ""] == 1
         assert found["outcomes", str(server.key), "ok"] == 1
         assert found["late_seconds", str(server.key), ""] < 5
+
+
+def test_a_single_node_listens_only_on_loopback(watched: Watched) -> None:
+    actors_of(watched, "")  # the dashboard starts last
+    ours = {f"pid={pid}," for pid in watched.node.marked.processes()}
+    sockets = subprocess.run(["ss", "-Hltnp"], capture_output=True, text=True, timeout=10, check=True).stdout
+    listening = [line for line in sockets.splitlines() if any(pid in line for pid in ours)]
+    assert len(listening) > 10
+    assert [line for line in listening if not re.search(r"127\.0\.0\.1|\[::1\]", line.split()[3])] == []
 
 
 def test_the_dashboard_asks_for_its_token(watched: Watched) -> None:
