@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 
 from services.mysql.session import Mandate
 from services.operations.durability_keeper import DurabilityKeeper
-from services.topology.instance import Instance
+from services.requests.errors import NodeError
+from services.store.errors import StoreError
 from services.topology.keys import InstanceKey
 
 __all__ = ["Donors"]
+
+_LOOK_SECONDS = 2.0
 
 
 class Donors:
@@ -24,15 +28,24 @@ class Donors:
         """MySQL serves one CLONE at a time."""
         return donor in self._busy
 
-    @contextmanager
-    def using(self, donor: InstanceKey) -> Iterator[None]:
+    @asynccontextmanager
+    async def using(self, donor: InstanceKey, mandate: Mandate, *, is_master: bool) -> AsyncIterator[None]:
+        """A master's commits may begin to wait at any time during the copy."""
         self._busy.add(donor)
+        watching = asyncio.ensure_future(self._keep_unblocked(donor, mandate)) if is_master else None
         try:
             yield
         finally:
             self._busy.discard(donor)
+            if watching is not None:
+                watching.cancel()
 
-    async def unblock(self, master: Instance, mandate: Mandate) -> None:
+    async def _keep_unblocked(self, master: InstanceKey, mandate: Mandate) -> None:
+        while True:
+            with suppress(StoreError, NodeError):
+                await self.unblock(master, mandate)
+            await asyncio.sleep(_LOOK_SECONDS)
+
+    async def unblock(self, master: InstanceKey, mandate: Mandate) -> None:
         """Ends commits that wait for the very replica that needs the master in order to return."""
-        if master.semi_sync_master_enabled and not master.read_only:
-            await self._keeper.make_available(master.key, mandate)
+        await self._keeper.make_available(master, mandate)

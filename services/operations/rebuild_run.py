@@ -118,10 +118,9 @@ class RebuildRun:
             await asyncio.sleep(_LOOK_SECONDS)
 
     async def _copy(self) -> None:
-        view, donor = self._planner.view, self._planner.plan.successor
-        with self._donors.using(donor):
-            if donor == view.cluster.master_key and (master := view.instance(donor)) is not None:
-                await self._donors.unblock(master, self._env.mandate)
+        donor = self._planner.plan.successor
+        is_master = donor == self._planner.view.cluster.master_key
+        async with self._donors.using(donor, self._env.mandate, is_master=is_master):
             self._calm_at = time.monotonic()
             await self._through([self._step(StepKind.COPY_DATA)])
 

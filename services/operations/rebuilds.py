@@ -74,7 +74,7 @@ class Rebuilds:
         await planner.poll()
         master = planner.view.instance(planner.view.cluster.master_key)
         if master is not None and master.may_await_acknowledgement and request.force and not dry_run:
-            await self.donors.unblock(master, mandate)
+            await self.donors.unblock(master.key, mandate)
         await planner.make_plan()
         await self._check(planner, mandate)
         if dry_run:

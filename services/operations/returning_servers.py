@@ -110,7 +110,7 @@ class ReturningServers:
             return False
         policy = self._runner.settings_of(view).RejoinPolicy
         if policy in _AUTOMATIC and server.is_last_check_valid and master.may_await_acknowledgement:
-            await self._rebuilds.donors.unblock(master, mandate)  # the next attempt can read it
+            await self._rebuilds.donors.unblock(master.key, mandate)  # the next attempt can read it
         if policy == "none" or not server.is_last_check_valid or not master.is_last_check_valid:
             return False
         if policy in _AUTOMATIC and await self._may_change(server, master, loss):

@@ -52,11 +52,11 @@ class RejoinRules:
 
 
 def stranded_replicas(cluster: Cluster, instances: Iterable[Instance]) -> list[Instance]:
-    """Reachable ones that a failover lost, and that do not follow a current master."""
+    """Reachable ones that a failover may have lost, and that do not follow a current master."""
     return [
         one
         for one in instances
-        if one.downtime_reason == LOST_IN_RECOVERY
+        if (cluster.is_fragment or one.downtime_reason == LOST_IN_RECOVERY)
         and one.is_last_check_valid
         and one.is_replica
         and (cluster.is_fragment or one.master_key != cluster.master_key)

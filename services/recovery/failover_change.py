@@ -26,6 +26,8 @@ from services.recovery.ready_sessions import ReadySessions
 from services.recovery.recovery_change import RecoveryChange, RecoveryContext, RecoveryRequest, outcome_of
 from services.recovery.silent_masters import SilentMasters
 from services.recovery.start_queue import Urgency, urgency_of
+from services.store.times import utc_now
+from services.topology.aliases import LOST_IN_RECOVERY
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.records import MASTER_RECOVERY, JournalEntry
@@ -148,6 +150,10 @@ def _conclusion(
         context.silent.replaced(cluster_id)
         # If the successor died too, downtimes on its replicas would block the next failover.
         lost = [key for key in result.lost if result.verified and (view is None or view.instance(key))]
+        if run.settings.RejoinPolicy in ("auto", "rebuild"):  # an operator's downtime must keep pausing it
+            downtimes = await runner.store.registrations.downtimes(utc_now())
+            kept = {one.key for one in downtimes if one.reason != LOST_IN_RECOVERY}
+            lost = [key for key in lost if key not in kept]
         await register_downtimes(
             runner.store.registrations,
             [run.subject, *lost],

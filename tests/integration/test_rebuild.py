@@ -188,3 +188,21 @@ def test_a_lost_replica_that_a_dba_has_stopped_is_left_alone(program):
         assert not cluster.source_of(lost)
         assert cluster.client("rejoin", "-i", lost.key).stderr == ""
         assert cluster.source_of(lost) == new.port
+
+
+@long
+def test_a_lost_replica_returns_only_after_the_downtime_of_a_dba(program):
+    with healing(program, 3) as cluster:
+        master, lost, *others = cluster.servers
+        cluster.watch().settled()
+        cluster.node.api(f"begin-downtime/{lost.host}/{lost.port}/dba/disks/1h")
+        lost.kill()
+        cluster.node.wait_said("no longer blocks a failover", 20)
+        master.kill()
+        new = cluster.master(others)
+        cluster.node.wait_said("promoted .* in place of")
+        lost.start()
+        cluster.node.wait_said(f"-c rejoin -i {lost.key}` makes it", 20)
+        assert cluster.source_of(lost) != new.port
+        cluster.node.api(f"end-downtime/{lost.host}/{lost.port}")
+        cluster.until(lambda: cluster.source_of(lost) == new.port, 60)
