@@ -67,18 +67,19 @@ def plain_command(options: Options) -> list[str]:
 
 def _main(options: Options) -> None:
     os.environ[SOCKET_VARIABLE] = options.forks
-    with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(options.forks)
-        Path(options.forks).chmod(0o600)
-        listener.listen(1024)
-        importlib.import_module("ray._private.node")  # before the fork, so that both have it
+    importlib.import_module("ray._private.node")  # before the fork, so that both have it
+    # Ray 2.60 reads the raylet's process id at import. There, the first worker starts the fork server.
+    if not sys.modules["ray"].__version__.startswith("2.60."):
+        with socket.socket(socket.AF_UNIX) as listener:
+            listener.bind(options.forks)
+            Path(options.forks).chmod(0o600)
+            listener.listen(1024)
+            if os.fork() == 0:
+                from actors.processes.fork_server import serve
 
-        if os.fork() == 0:
-            from actors.processes.fork_server import serve
-
-            os.setsid()
-            serve(listener, os.getppid())
-            return
+                os.setsid()
+                serve(listener, os.getppid())
+                return
     processes = _start_ray(options)
     _close_on_exec()
     os.execv(sys.executable, [sys.executable, "-I", "-S", wait.__file__, *map(str, processes)])
