@@ -97,7 +97,8 @@ def test_it_brings_the_script_that_fetches_a_mysql(installed: Path, tmp_path: Pa
     for tool in ("bash", "uname", "env", "timeout"):
         (tmp_path / tool).symlink_to(shutil.which(tool) or "")
     program = f"""
-import os
+import os, sys
+sys.modules["rattler"] = None  # or it would download a server from conda-forge
 os.environ.update(PATH={str(tmp_path)!r}, XDG_CACHE_HOME={str(tmp_path)!r})
 from services.sandbox import binaries
 binaries._SYSTEM_FOLDERS = ()
