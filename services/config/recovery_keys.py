@@ -185,7 +185,7 @@ class RecoveryKeys(TopologyKeys):
         FLAG, False, "enable the old master's scheduled events on the new one; needs `EVENT`", own=True
     )
     RebuildTimeoutSeconds: int = key(
-        POSITIVE, 86400, "time limit for the copy of a rebuild, and for each of its hooks", own=True
+        POSITIVE, 86400, "time limit for the copy of a rebuild, and for each of its hooks", unit="s", own=True
     )
     PromotionIgnoreHostnameFilters: tuple[str, ...] = key(HOST_FILTERS, (), "servers that are not promoted")
     PreventCrossDataCenterMasterFailover: bool = key(

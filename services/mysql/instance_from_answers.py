@@ -75,6 +75,7 @@ def instance_of(
     instance = _with_answers(instance, answers, set(Topic) if last is None else new, policy)
     if new & {Topic.EVENTS, Topic.GRANTS, Topic.DUMPS}:
         instance = with_fields(instance, _events(instance, answers))
+    # Only once for a connection, so that rounding cannot make it waver.
     if last is None and (now := answers[Topic.SETTINGS][0].get("server_time")):
         instance = with_fields(instance, {"started_at": int(now) - instance.uptime_seconds})
     return instance

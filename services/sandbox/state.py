@@ -91,7 +91,6 @@ def settings_for(account: Account, seed: InstanceKey, account_query: str) -> dic
         "MySQLTopologyUser": account.user,
         "MySQLTopologyPassword": account.password,
         "DiscoverySeeds": [str(seed)],
-        "DiscoverByShowSlaveHosts": True,  # servers differ by port only
         "HostnameResolveMethod": "none",
         "MySQLHostnameResolveMethod": "@@report_host",
         "RecoverMasterClusterFilters": ["*"],

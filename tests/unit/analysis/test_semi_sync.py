@@ -51,7 +51,7 @@ def test_semi_sync_that_is_on_at_the_replicas_and_off_at_the_master() -> None:
     [
         ({"semi_sync_master_timeout_ms": 10_000}, "timeout is 10000 ms", "timeout = 4294967295"),
         ({"semi_sync_master_wait_point": "AFTER_COMMIT"}, "wait_point is AFTER_COMMIT", "= 'AFTER_SYNC'"),
-        ({"semi_sync_master_wait_no_replica": False}, "wait_no_replica is OFF", "wait_no_replica = ON"),
+        ({"semi_sync_master_wait_no_replica": False}, "wait_no_slave is OFF", "wait_no_slave = ON"),
         ({"semi_sync_master_status": False}, "status was OFF", ""),
         ({"semi_sync_master_wait_count": 3}, "wait for 3 replica(s), but only 2 have", "on 1 more"),
     ],

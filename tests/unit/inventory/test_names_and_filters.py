@@ -212,8 +212,8 @@ def test_long_unseen_servers_are_listed() -> None:
     inventory.restore([Instance(key=ALIAS, last_seen_timestamp="2026-11-01T00:00:00Z")], 1.0)
     limit, all_later = "2026-11-20T00:00:00Z", "2026-11-23T00:00:00Z"
     assert inventory.polls.long_unseen(9999.0, limit, 3600.0) == (), "a node that was away looks first"
-    refused = [Observation(key=key, outcome=CheckOutcome.REFUSED, error="why") for key in (ALIAS, REPLICA)]
-    inventory.observe(refused, now=2.0, utc=UTC)
+    away = [Observation(key=key, outcome=CheckOutcome.UNREACHABLE, error="why") for key in (ALIAS, REPLICA)]
+    inventory.observe(away, now=2.0, utc=UTC)
     assert inventory.polls.long_unseen(600.0, limit, 3600.0) == (), "not before it has been tried for a while"
     assert inventory.polls.long_unseen(602.0, limit, 3600.0) == (ALIAS,)
     assert inventory.polls.long_unseen(3700.0, limit, 3600.0) == (REPLICA, ALIAS), "and who was never seen"

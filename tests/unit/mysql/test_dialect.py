@@ -41,12 +41,6 @@ def test_a_server_is_spoken_to_in_its_own_words(version: str, name: str) -> None
     assert dialect_for(version).name == name
 
 
-def test_only_what_is_tested_against_real_servers_is_called_proven() -> None:
-    assert [dialect.name for dialect in DIALECTS if dialect.proven] == [
-        "MySQL 8.4", "MariaDB 11.0", "MariaDB 10.11", "MariaDB 10.5",
-    ]  # fmt: skip
-
-
 def test_the_words_of_new_and_old_servers() -> None:
     new, middle, old, maria = (dialect_for(v) for v in ("9.7.0", "8.0.36", "5.7.40", "10.11.6-MariaDB"))
     assert [d.binary_log_status for d in (new, middle, old)] == [

@@ -35,7 +35,7 @@ def test_any_error_packet_is_an_answer(errno: int, outcome: CheckOutcome) -> Non
 def test_the_text_names_the_instance_and_the_mend() -> None:
     text = str(ConnectError(KEY, CheckOutcome.REJECTED, "Host is blocked", 1129))
     assert text.startswith("db1:3306: Host is blocked (")
-    assert "FLUSH HOSTS" in text
+    assert "mysqladmin flush-hosts" in text
     assert str(StatementError(KEY, "You have an error", 1064)) == "db1:3306: You have an error"
 
 

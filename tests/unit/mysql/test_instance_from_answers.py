@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -43,6 +44,7 @@ def test_what_is_made_from_the_last_is_what_is_made_anew(server: str, steps: lis
     answers: Answers = _RECORDED[server]
     policy = DiscoveryPolicy()
     last: tuple[Answers, Instance] | None = None
+    started_at = instance_of(KEY, answers, policy).started_at  # fixed while a connection lasts
     for step in (None, *steps):
         if isinstance(step, Topic):
             answers = {**answers, step: []}
@@ -53,7 +55,7 @@ def test_what_is_made_from_the_last_is_what_is_made_anew(server: str, steps: lis
             rows = answers.get(topic, [])
             answers = {**answers, topic: [row | _known(row, changes) for row in rows]}
         instance = instance_of(KEY, answers, policy, last)
-        assert instance == instance_of(KEY, answers, policy)
+        assert instance == replace(instance_of(KEY, answers, policy), started_at=started_at)
         last = answers, instance
 
 

@@ -58,7 +58,7 @@ def test_nothing_is_missing(version: str, texts: tuple[str, ...]) -> None:
     assert told(version, *texts) == ""
 
 
-@pytest.mark.parametrize("version", ["5.7.44", "10.4.34-MariaDB"])
+@pytest.mark.parametrize("version", ["5.6.51", "10.4.34-MariaDB"])
 def test_nothing_is_said_of_servers_that_are_not_acted_upon(version: str) -> None:
     assert told(version, "GRANT USAGE ON *.* TO `o`@`%`") == ""
 

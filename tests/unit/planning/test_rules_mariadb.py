@@ -190,7 +190,8 @@ def test_rule_2_without_log_slave_updates_nobody_can_follow_it() -> None:
 
 def test_rule_3_settings_are_called_as_mariadb_calls_them() -> None:
     assert lossless_settings(master(**LOSSLESS)) == ""
-    complaint = lossless_settings(master(**{**LOSSLESS, "semi_sync_master_timeout_ms": 10000}))
+    short = {**LOSSLESS, "semi_sync_master_new_names": False, "semi_sync_master_timeout_ms": 10000}
+    complaint = lossless_settings(master(**short))
     assert complaint == "rpl_semi_sync_master_timeout is 10000 ms, not its maximum"
 
 

@@ -62,6 +62,7 @@ async def test_every_table_gets_the_engine(statement_server):
 
 
 async def test_a_server_without_ndb_is_refused_by_the_key(mysql_server):
+    mysql_server.execute("CREATE DATABASE no_ndb")
     with pytest.raises(StoreError, match="MySQLOrchestratorTableEngine"):
         await Store.open(backend_on(mysql_server, "no_ndb", engine="NDB"))
 
