@@ -84,6 +84,9 @@ class Console:
     def with_findings(self) -> set[str]:
         return {self._name(one["AnalyzedInstanceKey"]) for one in self.call("replication-analysis")}
 
+    def is_rebuilding(self, name: str) -> bool:
+        return self.call("instance", name)["DowntimeReason"] == "rebuild-incomplete"
+
     def forget(self) -> None:
         for route in ("end-deposal", "forget"):
             for name in self._cluster.servers:

@@ -73,7 +73,9 @@ class ManagedTrial(Trial):
         if not seen.master or len(seen.after) < len(self._cluster.servers):
             return False
         is_whole = not stranded(seen) and seen.after[seen.master].lossless
-        return is_whole or (not must_heal(self._scenario) and waited > _REPORT_SECONDS)
+        if is_whole or must_heal(self._scenario):
+            return is_whole
+        return waited > _REPORT_SECONDS and not any(map(self._console.is_rebuilding, stranded(seen)))
 
     def _are_equal(self, seen: Evidence) -> bool:
         cluster, partial = self._cluster, {*NOT_APPLYING, Condition.FILTERED}
