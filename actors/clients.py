@@ -81,6 +81,7 @@ class LeaderClient(ActorClient["LeaderActor"]):
     # for Topology
     consider = _leader(lambda leader: leader.consider, seconds=2.0)
     fence_deposed = _leader(lambda leader: leader.fence_deposed, seconds=2.0)
+    stand_by = _leader(lambda leader: leader.stand_by, seconds=2.0)
     masters = _leader(lambda leader: leader.masters, seconds=2.0)
     agree = _leader(lambda leader: leader.agree, seconds=6.0)  # more than a proposal takes at most
 

@@ -47,6 +47,9 @@ def _spare_the_collector() -> None:
     """Leave out of garbage collections what exists now: it stays, and a failover should not wait for them."""
     gc.collect()
     gc.freeze()
+    # Polls replace many long-lived objects and make few cycles. With the default thresholds, full
+    # collections take a quarter of the processor time in a large fleet.
+    gc.set_threshold(20_000, 20, 50)
 
 
 class Periodic:

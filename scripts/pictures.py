@@ -16,10 +16,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from bench import Service
 from pictures_stage import CLUSTERS, SETTINGS, NamedTopology, address, await_that, trouble
 from playwright.sync_api import Page, sync_playwright
 
+from scripts.benchmarks.harness import Service
 from services.sandbox.binaries import find_mysqld
 from services.sandbox.topology import new_folder
 

@@ -18,10 +18,10 @@ from services.sandbox.binaries import Mysqld, find_mariadbd, find_mysqld
 from services.sandbox.errors import BinaryNotFoundError
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from services.store.sqlite import SQLiteDatabase
-from tests.pairs import WITH_PAIR, Pair
-from tests.servers import Stage, StandaloneServer, remove_folders_of_killed_runs
+from tests.support.backends.pairs import WITH_PAIR, Pair
+from tests.support.mysql.servers import Stage, StandaloneServer, remove_folders_of_killed_runs
 
-pytest.register_assert_rewrite("tests.recovery_world")  # its assertions are many tests'
+pytest.register_assert_rewrite("tests.support.changes.recovery_world")  # its assertions are many tests'
 
 # The duration of an example depends on the load of the machine, so it must not fail a test.
 hypothesis.settings.register_profile("no deadline", deadline=None)

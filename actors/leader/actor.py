@@ -203,6 +203,10 @@ class LeaderActor:
         running.coordinator.acknowledged()
         return number
 
+    async def stand_by(self, keys: tuple[InstanceKey, ...]) -> None:
+        """Keep idle connections to these distant replicas."""
+        self._periodic.spawn(self._running().coordinator.stand_by(keys))
+
     # key-value stores and proxies
 
     async def masters(

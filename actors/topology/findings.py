@@ -28,6 +28,7 @@ from services.topology.tree import Cluster, Topology
 __all__ = ["Findings", "view_of"]
 
 _REMIND_SECONDS = 0.9  # what is still to be acted upon is reported to the Leader again
+_REMIND_IDLE_SECONDS = 10.0  # the same for a failure of this age that it can only record
 _NO_PROBLEM = "NoProblem"
 _GAP_SECONDS = 3.0
 _UNCOVERED_SECONDS = 10.0
@@ -80,6 +81,7 @@ class Findings:
         self._spawn = spawn
         self._event = event
         self._urgent: dict[str, tuple[float, _Urgent]] = {}  # by cluster: reported to the Leader, and when
+        self._urgent_since: dict[str, float] = {}
         self._codes: dict[InstanceKey, str] = {}
         self._semi_sync = Lasting(_GAP_SECONDS)
         self._waiting: set[str] = set()  # clusters whose semi-sync has changed a moment ago
@@ -109,6 +111,7 @@ class Findings:
             cluster = topology.cluster_by_name(name)
             if cluster is None:
                 self._urgent.pop(name, None)
+                self._urgent_since.pop(name, None)
                 self._waiting.discard(name)
             else:
                 self._report_cluster(cluster, inventory, topology, findings.of(name), now)
@@ -129,19 +132,28 @@ class Findings:
         urgent: _Urgent = tuple(
             (f.analyzed_instance_key, f.analysis) for f in wrong if f.actionable or f.is_detected
         )
+        recorded_only: set[tuple[InstanceKey, str]] = {
+            (f.analyzed_instance_key, f.analysis) for f in wrong if not f.actionable
+        }
         silent = master is not None and master.last_check_outcome.is_silence
-        if master is not None and silent and topology.replicas_of(master.key):
+        if master is not None and silent and (replicas := topology.replicas_of(master.key)):
             urgent = (*urgent, (master.key, master.last_check_outcome.value))
+            if all(one.last_check_outcome.is_silence for one in replicas):
+                recorded_only.add(urgent[-1])
         if master is not None and master.departures:
             absent = still_connected(master, topology.replicas_of(master.key))
             urgent = (*urgent, *((one.key, "absent") for one in absent))
         urgent = (*urgent, *_to_heal(cluster, topology, inventory.policy.analysis))
         reported_at, reported = self._urgent.get(cluster.name, (0.0, ()))
-        if urgent == reported and (not urgent or now - reported_at < _REMIND_SECONDS):
+        if urgent != reported:
+            self._urgent_since[cluster.name] = now
+        is_old = now - self._urgent_since.get(cluster.name, now) > _REMIND_IDLE_SECONDS
+        pause = _REMIND_IDLE_SECONDS if is_old and recorded_only.issuperset(urgent) else _REMIND_SECONDS
+        if urgent == reported and (not urgent or now - reported_at < pause):
             return
         self._urgent[cluster.name] = (now, urgent)
         if not urgent:
-            del self._urgent[cluster.name]
+            del self._urgent[cluster.name], self._urgent_since[cluster.name]
         self._spawn(self._have_considered(_view(inventory, topology, cluster, wrong, now)))
 
     def _report_uncovered(self, topology: Topology, policy: AnalysisPolicy, now: float) -> None:

@@ -11,6 +11,7 @@ import structlog
 from actors.clients import LeaderClient
 from actors.spec import Configuration, NodeSpec
 from actors.tasks import Periodic
+from actors.topology.distant_replicas import DistantReplicas
 from actors.topology.findings import Findings
 from actors.topology.gateway_set import GatewaySet
 from actors.topology.known_servers import KnownServers
@@ -49,6 +50,7 @@ class RunningTopology:
         self._store_warning = ""
         self._undecided = UndecidedServers()
         self._masters = MasterReports()
+        self._distant = DistantReplicas()
         self._configuration = configuration
         self._periodic = periodic
         settings = configuration.settings
@@ -95,6 +97,7 @@ class RunningTopology:
         self._periodic.spawn(servers.polling.adopt())
         every(1.0, self._tick)
         every(1.0, self._report_masters)
+        every(2.0, lambda: self._distant.send(servers.now(), self.settings))
         every(0.5, servers.keep_names)
         every(60.0, servers.forget_unseen)
         every(60.0, partial(servers.take_snapshots, RegularSnapshots(time.monotonic())))

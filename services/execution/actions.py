@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 
 from services.execution.appliers import abort_applier, pin_relay_log, stop_both_threads
 from services.execution.by_position import see_log_end
-from services.execution.channel_settings import read_channel
+from services.execution.channel_settings import ChannelState, read_channel
 from services.execution.detaching import detach
 from services.execution.draining import drain, wait_executed
 from services.execution.environment import Environment
@@ -19,6 +20,7 @@ from services.execution.recovery_record import remark
 from services.execution.relay_logs import (
     channel_of,
     executed_on,
+    has_backlog,
     keep_applier_running,
     read_text,
     replicates_by_gtid,
@@ -26,12 +28,13 @@ from services.execution.relay_logs import (
 from services.execution.replication_account import ChannelTemplate
 from services.mysql.channel_options import options_in
 from services.mysql.column_values import flag
-from services.mysql.errors import ConnectError, LostError, StatementError
+from services.mysql.errors import ConnectError, LostError, MySQLError, StatementError
 from services.mysql.instance_from_rows import apply_semi_sync
 from services.mysql.poll_queries import SEMI_SYNC_VARIABLES
 from services.mysql.session import ActingSession, MandateOverError
 from services.planning.plan import EVEN_IF_STALLED, START_APPLIER, SemiSync, Step, StepKind
 from services.topology.instance import Instance
+from services.topology.keys import InstanceKey
 from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.topology.transactions import TransactionSet
 
@@ -66,9 +69,13 @@ async def stop_receiver(step: Step, env: Environment) -> None:
     if step.may_hang:
         await issue_stop(step, env)
         return
+    statement, number = session.dialect.stop_receiver, str(step.number)
     try:
-        statement = session.dialect.stop_receiver
-        await session.act(statement, step=str(step.number), timeout=env.timing.dial)
+        if (known := env.ahead.with_stop.pop(step.instance, None)) is None:
+            await session.act(statement, step=number, timeout=env.timing.dial)
+        else:
+            read = await session.act_and_read(statement, known, step=number, timeout=env.timing.dial)
+            env.ahead.put_stopped(read)
     except LostError as error:
         if not error.timed_out:
             raise
@@ -155,7 +162,7 @@ async def apply_semi_sync_source(
     session: ActingSession, wanted: SemiSync, *, enabled: bool, step: str
 ) -> str:
     """Set the source side. Returns what is not as wanted afterwards, "" if all is."""
-    for names in (NEW_NAMES, OLD_NAMES):
+    for names in dict.fromkeys((session.semi_sync_names, NEW_NAMES, OLD_NAMES)):
         settings = {
             names.wait_point: wanted.wait_point,
             names.wait_count: str(wanted.wait_count),
@@ -173,6 +180,7 @@ async def apply_semi_sync_source(
             if error.errno != _UNKNOWN_VARIABLE:
                 raise
             continue  # no such plugin
+        session.semi_sync_names = names
         found = {name: str(value) for name, value in rows[0].items()}
         return ", ".join(
             f"{name} is {found.get(name)}" for name, value in settings.items() if found.get(name) != value
@@ -194,7 +202,20 @@ async def depose(step: Step, env: Environment) -> None:
 
 async def open_for_writes(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
+    for key in env.ahead.with_opening:
+        env.ahead.channels[key] = asyncio.ensure_future(_follower_channel(key, env))
     await session.set_writable(step=str(step.number), timeout=env.timing.statement)
+
+
+async def _follower_channel(key: InstanceKey, env: Environment) -> ChannelState | None:
+    """None unless it is at rest and can be read at once: then the step that needs it reads it again."""
+    if (session := env.sessions.at_hand(key)) is None:
+        return None
+    try:
+        known = await read_channel(session, with_semi_sync=True)
+    except MySQLError:
+        return None
+    return None if known.status is None or has_backlog(session, known.status, known.executed) else known
 
 
 async def forget_source(step: Step, env: Environment) -> None:
@@ -211,9 +232,11 @@ async def forget_source(step: Step, env: Environment) -> None:
 
 async def repoint(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
-    if step.semi_sync_replica:
+    reading = env.ahead.channels.pop(step.instance, None)
+    known = None if reading is None else await reading
+    if step.semi_sync_replica and not (known is not None and known.is_semi_sync_enabled):
         await semi_sync_replica_on(step, session)
-    await point_and_start(step, env, session)
+    await point_and_start(step, env, session, known)
     await wait_receiving(step, env, session)
 
 

@@ -105,10 +105,12 @@ class DeadMasterRecovery:
             freeze = closed_first(freeze)
         self._executor.announce(plan_entry(self._env, freeze, replicas, failed.executed))
         self._touched += freeze.steps
+        self._env.ahead.with_stop = {replica.key: replica for replica in replicas}
         try:
             unstopped = await self._executor.run(freeze.steps)
         except StepFailedError as error:
             return await self._abandon(error=str(error))
+        self._env.ahead.with_stop = {}
         if is_alive:
             failed = as_closed(failed, self._env.decided[freeze.steps[0].number])
         seen = tuple(one for one in replicas if one.seen_at)
@@ -245,6 +247,8 @@ class DeadMasterRecovery:
         turning = turning_point(plan.steps)
         opening = turning.stage
         self._touched += [step for step in plan.steps if step.stage < opening]
+        repointed = (step for step in plan.steps if step.kind is StepKind.REPOINT and not step.place)
+        self._env.ahead.with_opening = tuple(step.instance for step in repointed)
         try:
             failures = await self._executor.run([step for step in plan.steps if step.stage <= opening])
         except StepFailedError as error:

@@ -10,13 +10,15 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from typing import Protocol
 
+from services.execution.read_ahead import ReadAhead
 from services.execution.recovery_record import RecoveryRecord
 from services.execution.replication_account import ChannelTemplate, ReplicationAccount
 from services.execution.saved_state import BEFORE_KIND, state_to_json
 from services.execution.wait_reports import Waits
 from services.mysql.connection import Login
-from services.mysql.errors import ConnectError
+from services.mysql.errors import ConnectError, LostError
 from services.mysql.session import ActingSession, Mandate
+from services.mysql.standby import StandbyConnections
 from services.planning.plan import Step
 from services.topology.durability_record import DurabilityRecord
 from services.topology.instance import CheckOutcome, Instance
@@ -29,6 +31,7 @@ DECIDED_KIND = "decided"
 """Kind of the journal entries that ``Environment.decide`` writes."""
 CHANNEL_KIND = "channel"
 """Kind of the journal entries that ``Environment.remember_channel`` writes."""
+_STANDBY_SECONDS = 0.15
 
 
 class Journal(Protocol):
@@ -66,7 +69,16 @@ class Timing:
 class Sessions:
     """The acting sessions of one recovery, one per server, opened when first needed."""
 
-    def __init__(self, login: Login, mandate: Mandate, timing: Timing, *, dry_run: bool = False) -> None:
+    def __init__(
+        self,
+        login: Login,
+        mandate: Mandate,
+        timing: Timing,
+        *,
+        dry_run: bool = False,
+        standby: StandbyConnections | None = None,
+    ) -> None:
+        self._standby = standby
         self._connect = ActingSession.open_for_reading if dry_run else ActingSession.open
         self._login = login
         self._mandate = mandate
@@ -97,11 +109,29 @@ class Sessions:
             session = self._open.get(key)
             if session is None or session.closed:
                 timeout = timeout or self._timing.statement
-                session = await self._connect(key, self._login, self._mandate, timeout=timeout)
+                session = await self._on_standby(key)
+                session = session or await self._connect(key, self._login, self._mandate, timeout=timeout)
                 self._open[key] = session
+                if key in self._known:
+                    session.semi_sync_names = self._known[key].semi_sync_source_names
             if key in self._known:
                 session.use_channel_of(self._known[key])
             return session
+
+    async def _on_standby(self, key: InstanceKey) -> ActingSession | None:
+        """A connection that is silent proves nothing about its server: a firewall may have dropped it."""
+        connection = self._standby.take(key, self._login) if self._standby is not None else None
+        if connection is None:
+            return None
+        try:
+            return await ActingSession.on(connection, self._login, self._mandate, timeout=_STANDBY_SECONDS)
+        except (LostError, ConnectError):
+            return None
+
+    def at_hand(self, key: InstanceKey) -> ActingSession | None:
+        """The session on a server, if it is open and no STOP is pending there."""
+        session = self._open.get(key)
+        return None if session is None or session.closed or key in self._stopping else session
 
     def has_reached(self, key: InstanceKey) -> bool:
         return key in self._open
@@ -232,6 +262,7 @@ class Environment:
     """Other names that replicas may use for a server, and that server."""
     same: dict[tuple[InstanceKey, InstanceKey], asyncio.Task[bool | None]] = field(default_factory=dict)
     """Pairs of endpoints that were compared in this recovery; see ``source_names``."""
+    ahead: ReadAhead = field(default_factory=ReadAhead)
     waits: Waits = field(default_factory=Waits)
     record: RecoveryRecord = field(default_factory=RecoveryRecord)
     decided: dict[int, str] = field(default_factory=dict)

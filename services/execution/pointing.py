@@ -9,7 +9,13 @@ from dataclasses import replace
 
 from services.execution.appliers import pin_relay_log, stop_both_threads
 from services.execution.by_position import stop_for_position
-from services.execution.channel_settings import at_position, change_source, read_channel, start_statements
+from services.execution.channel_settings import (
+    ChannelState,
+    at_position,
+    change_source,
+    read_channel,
+    start_statements,
+)
 from services.execution.draining import wait_executed
 from services.execution.environment import Environment
 from services.execution.errors import StepFailedError
@@ -30,6 +36,7 @@ from services.mysql.connection import Row
 from services.mysql.session import ActingSession
 from services.planning.plan import DISCARD_SURPLUS, Step, StepKind
 from services.topology.coordinates import BinlogCoordinates
+from services.topology.transactions import TransactionSet
 
 __all__ = ["point_and_start", "wait_receiving"]
 
@@ -37,11 +44,13 @@ _STEADY_SECONDS = 0.1
 """A source that refuses a connected replica does so within this time."""
 
 
-async def point_and_start(step: Step, env: Environment, session: ActingSession) -> None:
+async def point_and_start(
+    step: Step, env: Environment, session: ActingSession, known: ChannelState | None = None
+) -> None:
     """To ``step.source``. A channel that has auto-position keeps its applier running, and its relay log."""
     source = await source_endpoint(step, env)
     await env.sessions.stopped(step.instance)
-    known, dialect = await read_channel(session), session.dialect
+    known, dialect = known or await read_channel(session), session.dialect
     channel = known.status
     if channel is None:
         raise StepFailedError(step, "it has no replication channel any more")
@@ -58,7 +67,7 @@ async def point_and_start(step: Step, env: Environment, session: ActingSession) 
     elif step.argument == DISCARD_SURPLUS:
         await _stop_before_surplus(step, env, session, channel)
     elif dialect.mariadb:
-        await _stop_mariadb(step, env, session, channel)
+        await _stop_mariadb(step, env, session, channel, known.executed)
     else:
         if not by_gtid:
             await stop_both_threads(step, env, session)
@@ -85,14 +94,16 @@ async def _stop_before_surplus(step: Step, env: Environment, session: ActingSess
     remark(f"discarded {surplus} from its relay log: never acknowledged to a client")
 
 
-async def _stop_mariadb(step: Step, env: Environment, session: ActingSession, channel: Row) -> None:
+async def _stop_mariadb(
+    step: Step, env: Environment, session: ActingSession, channel: Row, executed: TransactionSet
+) -> None:
     """The CHANGE discards the relay log, so the replica first applies what the new source has purged."""
     if channel["Replica_IO_Running"] != "No":
         if step.starts("applier"):
             await keep_applier_running(step, session)
         await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
-    now, executed = await channel_and_executed(session)
-    channel = now or channel
+        now, executed = await channel_and_executed(session)
+        channel = now or channel
     backlog = read_text(session, retrieved_by(channel)) - executed
     if backlog and channel["Replica_SQL_Running"] == "Yes" and not int(channel["SQL_Delay"]):
         needed = backlog & await purged_on(await env.sessions.on(step.source))

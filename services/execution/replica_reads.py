@@ -71,8 +71,10 @@ async def with_progress(env: Environment, frozen: Frozen) -> Frozen:
 
 
 async def _read(env: Environment, replica: Instance) -> Instance:
-    session = await env.sessions.on(replica.key)
-    read = await session.read_replica(replica, timeout=env.timing.statement)
+    read = env.ahead.take_stopped(replica.key)
+    if read is None:
+        session = await env.sessions.on(replica.key)
+        read = await session.read_replica(replica, timeout=env.timing.statement)
     # ReplicationLagQuery is not run again here, and a stopped channel reports no lag.
     lags = [lag for lag in (replica.replication_lag_seconds, read.replication_lag_seconds) if lag]
     return named_as_known(replace(read, replication_lag_seconds=max(lags, default=None)), env)

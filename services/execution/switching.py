@@ -29,6 +29,7 @@ from services.execution.fencing import end_client_sessions
 from services.execution.takeover_checks import position_in, position_of, position_query, wait_for_all
 from services.host import round_trips
 from services.mysql.errors import LostError, MySQLError, StatementError
+from services.mysql.server_socket import ignore_outcome
 from services.mysql.session import ActingSession, MandateOverError
 from services.planning.plan import Step
 
@@ -78,19 +79,21 @@ async def _hand_over(
     unbound: Collection[str] | None,
 ) -> None:
     (old, beside), number = on_old, str(step.number)
+    semi_sync = [f"SET GLOBAL {new.semi_sync_names.source_enabled} = 1"] if step.semi_sync is not None else []
+    clock = asyncio.ensure_future(new.read_clock())  # beside the closing, where it costs no time
+    clock.add_done_callback(ignore_outcome)
     try:
         executed = await _close(step, env, old, beside)
+        await clock
         if unbound is None or unbound:
             executed = await _end_unbound(step, env, old, unbound)
         await _wait_executed(step, env, new, executed)
         await env.during_switch()
-        if step.semi_sync is not None:
-            await apply_semi_sync_source(new, step.semi_sync, enabled=True, step=number)
     except Exception as error:  # including those of the journal
         await _open_again(step, env, error)
         raise
     try:
-        await new.set_writable(step=number, timeout=env.timing.statement)
+        await new.set_writable(*semi_sync, step=number, timeout=env.timing.statement)
     except LostError as error:
         unknown = f"whether {step.instance} is open is not known: {error}"
         raise RecoveryInterruptedError(unknown) from None

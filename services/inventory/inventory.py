@@ -112,7 +112,8 @@ class Inventory(NamedInstances):
         return self.polls.has_report(key) and not self.policy.ignores_host(key)
 
     def _absent_seconds(self, master: InstanceKey, now: float) -> float:
-        cluster = self.topology(now).cluster_of(master)
+        # Not brought up to date for each master: that would double the cost of merging reports.
+        cluster = self._known.topology.last.cluster_of(master) or self.topology(now).cluster_of(master)
         return self.policy.absent_seconds(cluster.name, cluster.alias) if cluster is not None else 0.0
 
     def identity(self, cluster_id: str) -> ClusterIdentity | None:

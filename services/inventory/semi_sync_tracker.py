@@ -9,7 +9,7 @@ from services.inventory.known_instances import KnownInstances
 from services.inventory.poll_changes import Changes
 from services.planning.acknowledgers import after_master_poll, after_replica_poll, may_be_out_of_order
 from services.planning.frozen import acknowledges
-from services.topology.departure import DepartureCause
+from services.topology.departure import NO_POSITION, Departure, DepartureCause, Position
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import InstanceKey
 from services.topology.merging import has_lossless_settings
@@ -44,9 +44,11 @@ class SemiSyncTracker:
 
     def moved(self, instance: Instance) -> None:
         """Call after a report in which only positions changed."""
-        for master in (instance, self._known.all.get(instance.master_key)):
-            if master is not None and (master.departures or _has_lapsed(master)):
-                self._touched.setdefault(master.key, master)
+        if instance.departures or _has_lapsed(instance):
+            self._touched.setdefault(instance.key, instance)
+        master = self._known.all.get(instance.master_key)
+        if master is not None and (_has_lapsed(master) or any(map(_awaits_replicas, master.departures))):
+            self._touched.setdefault(master.key, master)
 
     def settle(self, changes: Changes, now: float) -> Changes:
         """Update the masters that the last reports concern, and add the consequences to ``changes``."""
@@ -106,6 +108,14 @@ class SemiSyncTracker:
 
 def _tracked(master: Instance) -> tuple[object, ...]:
     return master.departures, master.semi_sync_lapse_end, master.semi_sync_unbroken
+
+
+def _awaits_replicas(departure: Departure) -> bool:
+    """Whether the progress of other replicas can change it. Otherwise only a poll of the master can."""
+    return departure.cause is not DepartureCause.UNREACHABLE or departure.bound not in (
+        NO_POSITION,
+        Position(),
+    )
 
 
 def _has_lapsed(master: Instance) -> bool:

@@ -164,14 +164,17 @@ class PolledServer:
         rows = [] if Topic.STATUS in self._refusals else self._answers.get(Topic.STATUS, [])
         return [str(row["Value"]) for row in rows if row["Variable_name"] in READER_COUNTS]
 
-    async def poll_replica(self, known: Instance, *, timeout: float, with_status: bool = False) -> Instance:
+    async def poll_replica(
+        self, known: Instance, *, timeout: float, with_status: bool = False, before: Sequence[str] = ()
+    ) -> Instance:
         """``known`` with its variables, its channels and the end of its binary log read again.
 
-        ``with_status``: also its uptime and semi-sync state. Raises StatementError too.
+        ``with_status``: also its uptime and semi-sync state. The statements ``before`` run first, in the same
+        round trip. Raises StatementError too.
         """
         with_status = with_status and self._refusals.keys().isdisjoint(_STATUS_TOPICS)
         topics = (*_REPLICATION_TOPICS, *(_STATUS_TOPICS if with_status else ()))
-        answers = await self._run([each for each in self._queries if each.topic in topics], timeout)
+        answers = await self._run([each for each in self._queries if each.topic in topics], timeout, before)
         if with_status:
             known = apply_semi_sync(known, answers[Topic.PLUGINS], answers[Topic.STATUS])
         instance = apply_variables(known, answers[Topic.VARIABLES][0])
@@ -202,14 +205,16 @@ class PolledServer:
         results = [result.rows for result in self._beat]
         return self._acknowledgements.have_just_stalled(results) or shows_change(known, results)
 
-    async def _run(self, queries: Sequence[PollQuery], timeout: float) -> dict[Topic, list[Row]]:
+    async def _run(
+        self, queries: Sequence[PollQuery], timeout: float, before: Sequence[str] = ()
+    ) -> dict[Topic, list[Row]]:
         """All in one round trip."""
-        known = [
-            result for each in queries for result in self._results.get(each.topic, [None] * each.result_sets)
-        ]
-        sql = "; ".join(each.statement for each in queries)
+        known: list[Result | None] = [None] * len(before)
+        for each in queries:
+            known += self._results.get(each.topic) or [None] * each.result_sets
+        sql = "; ".join([*before, *(each.statement for each in queries)])
         results = await self.connection.query_texts(sql, timeout=timeout, known=known)
-        answers, place = {}, 0
+        answers, place = {}, len(before)
         for each in queries:
             self._results[each.topic] = results[place : place + each.result_sets]
             answers[each.topic] = results[place].rows

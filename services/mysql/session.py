@@ -22,25 +22,29 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from datetime import datetime, timedelta
 from typing import Protocol
 
+from services.host import round_trips
 from services.mysql.column_values import flag
 from services.mysql.connection import Connection, Login, Row
 from services.mysql.dialect import Dialect
-from services.mysql.errors import ConnectError, LostError, MySQLError, StatementError
+from services.mysql.errors import MySQLError, StatementError
 from services.mysql.poll import HELLO, PolledServer
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import InstanceKey
+from services.topology.semi_sync_names import NEW_NAMES
 
 __all__ = ["ActingSession", "Mandate", "MandateOverError", "NewerTermError"]
 
 _NEWER_TERMS_CHECKED = 64
 _KEEP_ALIVE_SECONDS = 0.3
 _CLOCK_SECONDS = 1.0
-"""A reading of the server's clock is used for this time. Before the server is made writable, the clock is
-read again."""
+"""A reading of the server's clock is used for this time, plus `_CLOCK_ROUND_TRIPS`."""
+_OPENING_CLOCK_SECONDS = 0.25
+"""The same for the statement that makes the server writable."""
+_CLOCK_ROUND_TRIPS = 4
 _GUARD_FAILED = 1242  # "Subquery returns more than 1 row": how the guard stops a statement
 _DENIED_LOCK_SECONDS = 3.0
 """A killed session ends only after two seconds if it was stopping a receiver that hangs in its connect."""
@@ -76,6 +80,14 @@ class Mandate(Protocol):
         ...
 
 
+def _require(mandate: Mandate, key: InstanceKey) -> float:
+    """The seconds that remain. Raises MandateOverError if there are none."""
+    remaining = mandate.remaining_seconds()
+    if remaining <= 0:
+        raise MandateOverError(f"{key}: the right to act has ended (term {mandate.term})")
+    return remaining
+
+
 def _lock_of(mandate: Mandate) -> str:
     return f"orchestray:{mandate.setup}"
 
@@ -109,6 +121,8 @@ class ActingSession:
         self.key = connection.key
         self.dialect: Dialect = server.dialect
         self.several_sources = self.several_channels = False
+        self.semi_sync_names = NEW_NAMES
+        """Those of the source plugin that worked last, or are expected to."""
         self._server = server
         self._connection = connection
         self._mandate = mandate
@@ -118,6 +132,7 @@ class ActingSession:
         self._turn = asyncio.Lock()
         self._clock: tuple[float, datetime] | None = None
         self._keeper: asyncio.Task[None] | None = None
+        self._used_at = time.monotonic()
 
     @classmethod
     async def open(
@@ -127,10 +142,18 @@ class ActingSession:
 
         Raises NewerTermError, MandateOverError, or the errors of ``services.mysql.errors``.
         """
-        if mandate.remaining_seconds() <= 0:
-            raise MandateOverError(f"{key}: the right to act has ended (term {mandate.term})")
-        connection = await Connection.open(key, login, timeout=timeout)
+        _require(mandate, key)
+        return await cls.on(
+            await Connection.open(key, login, timeout=timeout), login, mandate, timeout=timeout
+        )
+
+    @classmethod
+    async def on(
+        cls, connection: Connection, login: Login, mandate: Mandate, *, timeout: float
+    ) -> ActingSession:
+        """As ``open``, on a connection that is logged in. The session owns it from now on."""
         try:
+            _require(mandate, connection.key)
             sql = f"{_FENCES}; {HELLO}; {_query_for_locks(mandate)}"
             rows = await connection.query(sql, timeout=timeout)
             session = cls(connection, PolledServer.on(connection, rows[1][0]), mandate, login)
@@ -210,8 +233,7 @@ class ActingSession:
         """Kill a session that holds one of our locks, without waiting for its end."""
         if thread_id is None:
             return
-        if self._mandate.remaining_seconds() <= 0:
-            raise MandateOverError(f"{self.key}: the right to act has ended (term {self._mandate.term})")
+        _require(self._mandate, self.key)
         with contextlib.suppress(StatementError):  # it may have ended by itself
             kill = f"{self._comment('lock')} KILL {int(thread_id)}"
             await self._connection.query(kill, timeout=timeout)
@@ -222,17 +244,27 @@ class ActingSession:
 
     async def read_all(self, *statements: str, timeout: float = 1.0) -> list[list[Row]]:
         """Rows of each statement, in one round trip."""
-        async with self._turn:
+        async with self._using():
             return await self._connection.query("; ".join(statements), timeout=timeout)
 
     async def read_replica(self, known: Instance, *, timeout: float = 1.0) -> Instance:
         """``known`` with its current replication state. Raises as ``PolledServer.poll_replica``."""
-        async with self._turn:
-            read = await self._server.poll_replica(known, timeout=timeout)
-            # The source's server id is 0 until a receiver has connected.
-            if not read.master_server_id or known.last_check_outcome is not CheckOutcome.OK:
-                read = await self._server.poll_restarted(read, timeout=timeout)
-            return read
+        async with self._using():
+            return await self._read_replica(known, (), timeout)
+
+    async def act_and_read(self, statement: str, known: Instance, *, step: str, timeout: float) -> Instance:
+        """``act`` and ``read_replica`` in one round trip."""
+        async with self._using():
+            texts = self._behind_guards([statement], await self._server_deadline(timeout), step)
+            with self._reporting_guard(step):
+                return await self._read_replica(known, texts, timeout)
+
+    async def _read_replica(self, known: Instance, before: Sequence[str], timeout: float) -> Instance:
+        read = await self._server.poll_replica(known, timeout=timeout, before=before)
+        # The source's server id is 0 until a receiver has connected.
+        if not read.master_server_id or known.last_check_outcome is not CheckOutcome.OK:
+            read = await self._server.poll_restarted(read, timeout=timeout)
+        return read
 
     async def act(
         self, *statements: str, step: str, then: str = "", timeout: float = _STATEMENT_SECONDS
@@ -243,17 +275,20 @@ class ActingSession:
         stopped one of the statements, StatementError if the server refused one, and LostError if it is not
         known which have run. After one that did not run, none of the later ones did.
         """
-        async with self._turn:
+        async with self._using():
             deadline = await self._server_deadline(timeout)
             return await self._guarded(statements, deadline, step, timeout, then=then)
 
-    async def set_writable(self, *, step: str, timeout: float = _STATEMENT_SECONDS) -> None:
-        """Make the server writable, by a statement that contains the deadline in the server's clock."""
-        async with self._turn:
-            deadline = await self._server_deadline(timeout, fresh=True)
+    async def set_writable(self, *first: str, step: str, timeout: float = _STATEMENT_SECONDS) -> None:
+        """Make the server writable, by a statement that contains the deadline in the server's clock.
+
+        The statements ``first`` precede it in the same round trip; if one fails, the server stays read-only.
+        """
+        async with self._using():
+            deadline = await self._server_deadline(timeout, max_age=_OPENING_CLOCK_SECONDS)
             opening = self.dialect.set_writable_if(f"SYSDATE(6) < '{deadline}'")
             look = f"SELECT {self.dialect.is_read_only} AS read_only"
-            rows = await self._guarded([opening], deadline, step, timeout, then=look)
+            rows = await self._guarded([*first, opening], deadline, step, timeout, then=look)
         if flag(rows[0]["read_only"]):
             raise MandateOverError(
                 f"{self.key}: the deadline passed before the server could be made writable"
@@ -280,35 +315,46 @@ class ActingSession:
         # The time is taken after the reading, so that the deadline on the server's clock is never too late.
         self._clock = time.monotonic(), datetime.fromisoformat(str(row["server_time"]))
 
-    async def _server_deadline(self, timeout: float, *, fresh: bool = False) -> str:
-        """The end of the mandate on the server's clock, which is read again if ``fresh``."""
-        if fresh or self._clock is None or time.monotonic() - self._clock[0] > _CLOCK_SECONDS:
-            sql = f"SELECT {_SERVER_TIME}"
-            self._set_clock((await self._connection.query(sql, timeout=timeout))[0][0])
+    async def read_clock(self, *, timeout: float = _STATEMENT_SECONDS) -> None:
+        """Ahead of time, so that ``set_writable`` need not."""
+        async with self._using():
+            await self._read_clock(timeout)
+
+    async def _read_clock(self, timeout: float) -> None:
+        self._set_clock((await self._connection.query(f"SELECT {_SERVER_TIME}", timeout=timeout))[0][0])
+
+    async def _server_deadline(self, timeout: float, *, max_age: float = _CLOCK_SECONDS) -> str:
+        """The end of the mandate on the server's clock."""
+        max_age += round_trips.allowance(_CLOCK_ROUND_TRIPS, self.key.hostname)
+        if self._clock is None or time.monotonic() - self._clock[0] > max_age:
+            await self._read_clock(timeout)
         assert self._clock is not None
         read_at, server_time = self._clock
         now = time.monotonic()  # before the next line, because this process may be paused in between
-        remaining = self._mandate.remaining_seconds()
-        if remaining <= 0:
-            raise MandateOverError(f"{self.key}: the right to act has ended (term {self._mandate.term})")
+        remaining = _require(self._mandate, self.key)
         deadline = server_time + timedelta(seconds=now - read_at + remaining)
         return deadline.isoformat(sep=" ", timespec="microseconds")
 
     async def _guarded(
         self, statements: Sequence[str], deadline: str, step: str, timeout: float, *, then: str = ""
     ) -> list[Row]:
-        remaining = self._mandate.remaining_seconds()
-        if remaining <= 0:
-            raise MandateOverError(f"{self.key}: the right to act has ended (term {self._mandate.term})")
+        texts = self._behind_guards(statements, deadline, step)
+        with self._reporting_guard(step):
+            sql = "; ".join([*texts, then] if then else texts)
+            return (await self._connection.query(sql, timeout=timeout))[-1]
+
+    def _behind_guards(self, statements: Sequence[str], deadline: str, step: str) -> list[str]:
+        _require(self._mandate, self.key)
         guard = (
             f"{self.dialect.guard} IF(SYSDATE(6) < '{deadline}' AND "
             f"IS_USED_LOCK('{self._lock}') = {self._holder}, 1, (SELECT 1 UNION ALL SELECT 2))"
         )
-        texts = [text for sql in statements for text in (guard, f"{self._comment(step)} {sql}")]
+        return [text for sql in statements for text in (guard, f"{self._comment(step)} {sql}")]
+
+    @contextlib.contextmanager
+    def _reporting_guard(self, step: str) -> Iterator[None]:
         try:
-            return (
-                await self._connection.query("; ".join([*texts, then] if then else texts), timeout=timeout)
-            )[-1]
+            yield
         except StatementError as error:
             if error.errno == _GUARD_FAILED:
                 raise MandateOverError(f"{self.key}: the server's guard stopped step {step}") from None
@@ -317,14 +363,26 @@ class ActingSession:
     def _comment(self, step: str) -> str:
         return f"/* orchestray term={self._mandate.term} step={step} */"
 
+    @contextlib.asynccontextmanager
+    async def _using(self) -> AsyncIterator[None]:
+        async with self._turn:
+            try:
+                yield
+            finally:
+                self._used_at = time.monotonic()
+
     async def _keep_alive(self) -> None:
+        """Pings only an idle session: a statement would have to wait for the ping's round trip."""
         while not self._connection.closed:
-            await asyncio.sleep(_KEEP_ALIVE_SECONDS)
+            await asyncio.sleep(self._used_at + _KEEP_ALIVE_SECONDS - time.monotonic())
             async with self._turn:
+                if time.monotonic() - self._used_at < _KEEP_ALIVE_SECONDS:
+                    continue
                 try:
                     await self._connection.ping(timeout=1.0)
-                except (LostError, ConnectError, MySQLError):
+                except MySQLError:
                     self._connection.abort()
+                self._used_at = time.monotonic()
 
     @property
     def thread_id(self) -> int:

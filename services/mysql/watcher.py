@@ -31,6 +31,7 @@ from services.mysql.server_socket import speaks_http
 from services.mysql.watch_policy import DEAD_AT_ONCE, WatchPolicy
 from services.topology.commit_wait import lacks_acknowledgement
 from services.topology.instance import CheckOutcome, Instance, Observation, ThreadState
+from services.topology.instance_fields import with_fields
 from services.topology.keys import InstanceKey
 
 __all__ = ["DEAD_AT_ONCE", "WatchPolicy", "Watcher"]
@@ -280,6 +281,8 @@ class Watcher:
                 self._server.connection, self._server.dialect, instance, timeout=self._policy.connect_timeout
             )
         self._classifier.poll_succeeded()
+        if round_trips.allowance(1, self.key.hostname):
+            instance = with_fields(instance, {"is_distant": True})
         own_key = (
             None if self._burst else await self._own_name.of(instance)
         )  # not while its failure is being verified

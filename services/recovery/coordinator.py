@@ -5,7 +5,7 @@ Clusters are independent and recovered side by side; ``services.lifecycle`` runs
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from functools import partial
 from typing import Protocol
@@ -197,6 +197,11 @@ class Coordinator:
     async def cancel(self, uid: str, by: str) -> bool:
         """As ``cancellation.cancel``."""
         return await cancel(self._context, uid, by)
+
+    async def stand_by(self, keys: Collection[InstanceKey]) -> None:
+        """Keep connections to these distant replicas, while this node may recover their masters."""
+        may_recover = self._mandate() is not None and self._preconditions.recoveries_enabled
+        await self._ready.stand_by(keys if may_recover else ())
 
     async def synchronise(self) -> None:
         """Read whether recoveries are globally enabled. Raises StoreError. Called again and again."""

@@ -10,7 +10,7 @@ Not if it does not answer at all: then a witness tests it first, in a session of
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
 from services.config import Settings, settings_for
@@ -18,6 +18,7 @@ from services.execution.environment import Sessions
 from services.host import round_trips
 from services.lifecycle.cluster_view import ClusterView
 from services.mysql.session import Mandate
+from services.mysql.standby import StandbyConnections
 from services.policies.polling import login
 from services.policies.recovery import timing
 from services.topology.instance import Instance
@@ -44,6 +45,10 @@ class ReadySessions:
         self._ready: dict[str, _Ready] = {}
         self._done: set[InstanceKey] = set()
         self._closing: set[asyncio.Task[None]] = set()
+        self._standby = StandbyConnections()
+
+    async def stand_by(self, keys: Collection[InstanceKey]) -> None:
+        await self._standby.keep(keys, login(self._settings()))
 
     def consider(self, view: ClusterView, mandate: Mandate) -> None:
         """Open them when the cluster's master begins to be in doubt. Returns at once."""
@@ -77,6 +82,7 @@ class ReadySessions:
             login(self._settings()),
             mandate,
             timing(settings_for(self._settings(), view.cluster.name, view.cluster.alias)),
+            standby=self._standby,
         )
         opening = asyncio.ensure_future(sessions.prepare(replicas))
         return _Ready(sessions, opening, mandate.term, _keys(replicas))
@@ -97,6 +103,7 @@ class ReadySessions:
         task.add_done_callback(self._closing.discard)
 
     async def stop(self) -> None:
+        self._standby.close()
         for cluster_id in list(self._ready):
             self._drop(cluster_id)
         if self._closing:

@@ -207,6 +207,8 @@ class Instance:
     """Start of the last successful check, same clock."""
     last_seen_timestamp: str = ""  # UTC, 2026-11-22T20:46:24Z
     last_discovery_latency_ns: int = 0
+    is_distant: bool = False
+    """Its network round trip from this node is long enough to matter in a failover."""
     binlog_coordinates_stale_seconds: float = 0.0
     is_refusing_connections: bool = False
     """It did between its last two polls."""

@@ -106,6 +106,11 @@ class LiveTopology:
         """Servers that name this one as their source, or as the primary of their group."""
         return self._links.replicas_of(key)
 
+    @property
+    def last(self) -> Topology:
+        """As of the last call of `at`."""
+        return self._shown
+
     def at(self, now: float) -> Topology:
         """The topology as of ``now``."""
         try:

@@ -11,7 +11,7 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.node import Watched, watching
+from tests.support.nodes.node import Watched, watching
 
 Open = Callable[..., Page]
 

@@ -14,8 +14,8 @@ from playwright.sync_api import Locator, Page, expect
 
 from services.sandbox.server import MySQLServer
 from tests.browser.conftest import ALIAS, Open
-from tests.node import Watched
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import Watched
 
 A_LOOK_MS = 300
 """A plan cannot be confirmed before anybody can have seen it."""

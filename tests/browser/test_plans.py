@@ -10,8 +10,8 @@ from playwright.sync_api import Locator, Page, expect
 
 from services.sandbox.server import MySQLServer
 from tests.browser.conftest import ALIAS, Open
-from tests.node import Watched
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import Watched
 
 HOSTILE = "<img src=x onerror=document.title='hacked'>"
 

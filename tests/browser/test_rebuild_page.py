@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from playwright.sync_api import expect
 
-from tests.healing import healing
+from tests.support.changes.healing import healing
 
 
 @pytest.mark.long

@@ -11,8 +11,8 @@ from playwright.sync_api import expect
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.browser.conftest import ALIAS, Open, name_cluster
-from tests.node import Watched, watching
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import Watched, watching
 
 pytestmark = pytest.mark.long
 

@@ -7,7 +7,7 @@ import re
 from playwright.sync_api import expect
 
 from tests.browser.conftest import ALIAS, Open
-from tests.node import Watched
+from tests.support.nodes.node import Watched
 
 
 def test_others_are_supposed_dead_too_and_stand_in_the_address(shown: Watched, open_page: Open) -> None:

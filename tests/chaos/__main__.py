@@ -33,7 +33,7 @@ from tests.chaos.plan import rounds
 from tests.chaos.registrar import Registrar
 from tests.chaos.report import as_text, summary
 from tests.chaos.world import SETUPS, World
-from tests.servers import remove_folders_of_killed_runs, short_directory
+from tests.support.mysql.servers import remove_folders_of_killed_runs, short_directory
 
 _ROLES_SECONDS = 60.0
 

@@ -10,8 +10,8 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.chaos.parts import assert_one_of_each, memory
-from tests.node import Watched, watching
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import Watched, watching
 
 
 @pytest.fixture(scope="package")

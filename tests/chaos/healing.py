@@ -22,7 +22,7 @@ from services.sandbox.server import MySQLServer
 from tests.chaos.history import Healing, Reading
 from tests.chaos.registrar import Registrar, reading
 from tests.chaos.world import ChaosNode, World
-from tests.node import key_of
+from tests.support.nodes.node import key_of
 
 __all__ = ["heal"]
 

@@ -14,7 +14,7 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.template import copy_template
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.chaos.network import Host, Network
-from tests.servers import StandaloneServer
+from tests.support.mysql.servers import StandaloneServer
 
 __all__ = ["HostedBackend", "HostedTopology", "on_host"]
 

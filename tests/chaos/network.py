@@ -20,7 +20,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.namespaces import why_none
+from tests.support.hosts.namespaces import why_none
 
 __all__ = ["Host", "Network", "loopback", "networked"]
 

@@ -7,8 +7,8 @@ from typing import Any
 
 from services.sandbox.processes import Process
 from services.sandbox.server import MySQLServer
-from tests.node import Node, Watched
-from tests.promises import Promise
+from tests.support.hosts.promises import Promise
+from tests.support.nodes.node import Node, Watched
 
 __all__ = ["AGAIN_SECONDS", "assert_one_of_each", "kill", "living", "memory"]
 

@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 from tests.chaos.history import Reading, Registration
 from tests.chaos.world import ChaosNode, World
-from tests.node import key_of
+from tests.support.nodes.node import key_of
 
 __all__ = ["Registrar", "reading"]
 

@@ -7,8 +7,8 @@ import signal
 import pytest
 
 from tests.chaos.parts import kill
-from tests.node import Watched
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import Watched
 
 pytestmark = pytest.mark.alone
 

@@ -8,9 +8,9 @@ import pytest
 
 from services.sandbox.processes import Process
 from tests.chaos.parts import assert_one_of_each
-from tests.node import Watched
-from tests.promises import Promise
-from tests.servers import wait_until
+from tests.support.hosts.promises import Promise
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import Watched
 
 REPLACED_SECONDS = 10
 PROBE_REPLACED_SECONDS = 20

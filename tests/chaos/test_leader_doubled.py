@@ -21,9 +21,9 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.node import settings_of
-from tests.ray_cluster import RayCluster, ray_cluster
-from tests.servers import Stage, general_log, start_general_log, wait_until
+from tests.support.mysql.servers import Stage, general_log, start_general_log, wait_until
+from tests.support.nodes.node import settings_of
+from tests.support.nodes.ray_cluster import RayCluster, ray_cluster
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(400)]
 

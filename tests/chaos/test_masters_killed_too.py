@@ -9,8 +9,8 @@ import pytest
 
 from services.sandbox.server import MySQLServer
 from tests.chaos.parts import assert_one_of_each, kill
-from tests.node import Node, Watched, key_of
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import Node, Watched, key_of
 
 pytestmark = pytest.mark.alone
 

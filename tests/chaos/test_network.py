@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.namespaces import why_none
+from tests.support.hosts.namespaces import why_none
 
 pytestmark = pytest.mark.alone
 

@@ -15,9 +15,9 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.node import Watched, watching
-from tests.servers import connect, wait_until
-from tests.writing_client import WritingClient, writing
+from tests.support.mysql.servers import connect, wait_until
+from tests.support.mysql.writing_client import WritingClient, writing
+from tests.support.nodes.node import Watched, watching
 
 pytestmark = pytest.mark.long
 

@@ -19,9 +19,9 @@ from services.sandbox.topology import TopologySpec
 from tests.chaos.history import Election, History, Life, Trouble, read_general_log
 from tests.chaos.hosted import HostedBackend, HostedTopology
 from tests.chaos.network import Host, Network
-from tests.node import Node, settings_of
-from tests.servers import wait_until
-from tests.writing_client import TABLE, WritingClient
+from tests.support.mysql.servers import wait_until
+from tests.support.mysql.writing_client import TABLE, WritingClient
+from tests.support.nodes.node import Node, settings_of
 
 __all__ = ["SETUPS", "ChaosNode", "World"]
 

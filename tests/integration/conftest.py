@@ -10,9 +10,9 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.node import Node, Watched, watching
-from tests.recovery_world import World
-from tests.servers import short_directory
+from tests.support.changes.recovery_world import World
+from tests.support.mysql.servers import short_directory
+from tests.support.nodes.node import Node, Watched, watching
 
 MakeNode = Callable[..., Node]
 

@@ -9,9 +9,9 @@ from contextlib import closing
 from typing import Any
 
 from services.sandbox.server import MySQLServer
-from tests.live_routes import bare, client, enveloped, get, key
-from tests.node import Node, Watched, keys_of
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.live_routes import bare, client, enveloped, get, key
+from tests.support.nodes.node import Node, Watched, keys_of
 
 __all__ = ["known_to_all", "what_is_registered"]
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from services.raft.config import TlsFiles
-from tests.certificates import Authority
-from tests.node import Node
-from tests.servers import wait_until
+from tests.support.hosts.certificates import Authority
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import Node
 
 
 def _status(node: Node, path: str, authority: Path, caller: TlsFiles | None = None) -> int:

@@ -11,9 +11,9 @@ import pytest
 from services.execution.applier_progress import Progress
 from services.mysql.session import ActingSession
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.moving import Moves, ready_servers
-from tests.recovery_world import FakeMandate, World, login_of
-from tests.servers import wait_until
+from tests.support.changes.moving import Moves, ready_servers
+from tests.support.changes.recovery_world import FakeMandate, World, login_of
+from tests.support.mysql.servers import wait_until
 
 pytestmark = pytest.mark.long
 

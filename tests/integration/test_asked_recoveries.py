@@ -26,9 +26,9 @@ from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.records import MASTER_RECOVERY, AnalysisEntry, JournalPhase, Recovery
 from tests.integration.test_coordinator import Node
-from tests.leader_process import CLUSTER, Order
-from tests.recovery_world import FakeMandate, Shared, World, login_of
-from tests.servers import wait_until_async
+from tests.support.changes.leader_process import CLUSTER, Order
+from tests.support.changes.recovery_world import FakeMandate, Shared, World, login_of
+from tests.support.mysql.servers import wait_until_async
 
 
 @pytest.fixture(scope="module")

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from services.sandbox.binaries import Mysqld
-from tests.pairs import WITH_PAIR
+from tests.support.backends.pairs import WITH_PAIR
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
@@ -24,7 +24,7 @@ def test_all_that_the_store_promises_holds_on_a_pair_and_is_the_same_on_both(mar
     done = subprocess.run(
         [
             *(sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-k", "mariadb"),
-            *("tests/unit/store", "tests/unit/election"),
+            *("tests/store", "tests/election"),
         ],
         cwd=ROOT,
         env={**os.environ, WITH_PAIR: "1"},

@@ -15,9 +15,9 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from services.topology.keys import InstanceKey
-from tests.bad_servers import Blackhole, Hung, closed_port
-from tests.node import Node, settings_of
-from tests.servers import short_directory, wait_until
+from tests.support.mysql.bad_servers import Blackhole, Hung, closed_port
+from tests.support.mysql.servers import short_directory, wait_until
+from tests.support.nodes.node import Node, settings_of
 
 CLUSTERS, REPLICAS = 5, 6  # 35 servers of 70 MB
 CLOSED, UNREACHABLE, HUNG = 9, 8, 8

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.busy import busy_machine
-from tests.node import Node
-from tests.servers import wait_until
+from tests.support.hosts.busy import busy_machine
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import Node
 
 MakeNode = Callable[..., Node]
 

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from tests.namespaces import Namespace, why_none, wired
-from tests.node import Node, ask
-from tests.servers import short_directory, wait_until
+from tests.support.hosts.namespaces import Namespace, why_none, wired
+from tests.support.mysql.servers import short_directory, wait_until
+from tests.support.nodes.node import Node, ask
 
 CHANGES = [
     "discover/127.0.0.1/1", "async-discover/127.0.0.1/1", "refresh/127.0.0.1/1", "forget/127.0.0.1/1",

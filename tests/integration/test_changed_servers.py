@@ -19,8 +19,8 @@ from services.topology.channel import ThreadState
 from services.topology.instance import Instance, Observation
 from services.topology.keys import InstanceKey
 from tests.conftest import MakeTopology
-from tests.proxies import Proxy
-from tests.servers import Stage, StandaloneServer, wait_until, wait_until_async
+from tests.support.mysql.faulty_ports import Proxy
+from tests.support.mysql.servers import Stage, StandaloneServer, wait_until, wait_until_async
 
 POLICY = WatchPolicy(poll=0.25, heartbeat=0.2)
 

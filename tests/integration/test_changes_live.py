@@ -18,13 +18,13 @@ from api.cli.client.http import Api
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.live_client import CHANGING_COMMANDS
-from tests.live_routes import asked, by_key, client, enveloped, filled, get, misfits_of
-from tests.node import Watched, key_of, watching
-from tests.orchestrator_routes import CHANGES, ROUTES, Route
-from tests.orchestrator_shapes import misfits
-from tests.recovery_world import follows
-from tests.servers import connect, wait_until
+from tests.support.changes.recovery_world import follows
+from tests.support.mysql.servers import connect, wait_until
+from tests.support.nodes.live_client import CHANGING_COMMANDS
+from tests.support.nodes.live_routes import asked, by_key, client, enveloped, filled, get, misfits_of
+from tests.support.nodes.node import Watched, key_of, watching
+from tests.support.outside.orchestrator_routes import CHANGES, ROUTES, Route
+from tests.support.outside.orchestrator_shapes import misfits
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 from services.mysql.dialect import modern_columns
-from tests.operated import operating
-from tests.recovery_world import follows
-from tests.replica_setup import channel, dialect, locally
-from tests.servers import wait_until
+from tests.support.changes.operated import operating
+from tests.support.changes.recovery_world import follows
+from tests.support.mysql.replica_setup import channel, dialect, locally
+from tests.support.mysql.servers import wait_until
 
 _MYSQL = {
     "RETRY_COUNT": "17",

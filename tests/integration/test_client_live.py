@@ -6,16 +6,16 @@ import re
 
 from api.cli.client.commands import COMMANDS
 from services.sandbox.server import MySQLServer
-from tests.live_client import (
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.live_client import (
     CHANGING_COMMANDS,
     REFUSED_COMMANDS,
     printed_by_readers,
     wrong_of_readers,
     wrong_of_refused,
 )  # fmt: skip
-from tests.live_routes import asked, bare, client
-from tests.node import Watched
-from tests.servers import wait_until
+from tests.support.nodes.live_routes import asked, bare, client
+from tests.support.nodes.node import Watched
 
 _WITHOUT_RAFT = ("raft-leader", "raft-health", "raft-leader-hostname", "raft-elect-leader")
 _ELSEWHERE = {  # what changes something: test_routes_recovery_live, test_changes_live, and registrations

@@ -8,8 +8,8 @@ import pytest
 
 from tests.conftest import MakeTopology
 from tests.integration.test_intermediate import recovered, source_names
-from tests.live_node import live_node
-from tests.moving import Moves
+from tests.support.changes.moving import Moves
+from tests.support.nodes.live_node import live_node
 
 pytestmark = pytest.mark.long
 

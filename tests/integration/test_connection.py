@@ -27,8 +27,8 @@ from services.sandbox.binaries import Mysqld
 from services.topology.instance import CheckOutcome, Observation
 from services.topology.keys import InstanceKey
 from tests.conftest import MakeTopology
-from tests.proxies import Proxy, bad_server
-from tests.servers import Stage, StandaloneServer, connect, wait_until, wait_until_async
+from tests.support.mysql.faulty_ports import Proxy, bad_server
+from tests.support.mysql.servers import Stage, StandaloneServer, connect, wait_until, wait_until_async
 
 QUICK = WatchPolicy(poll=0.2, heartbeat=0.2, connect_timeout=0.5, read_timeout=0.8)
 _GREETING = b"\xff\xff\xff\x00\x0a" + b"9.7.0-a-server-with-very-much-to-say "

@@ -17,10 +17,10 @@ from services.sandbox.topology import TopologySpec
 from services.store.times import utc_now
 from services.topology.gtid import GtidSet
 from services.topology.records import DeposedMaster
-from tests.live_node import CLUSTER, live_node
-from tests.operated import Operated
-from tests.recovery_world import Shared, follows
-from tests.servers import wait_until, wait_until_async
+from tests.support.changes.operated import Operated
+from tests.support.changes.recovery_world import Shared, follows
+from tests.support.mysql.servers import wait_until, wait_until_async
+from tests.support.nodes.live_node import CLUSTER, live_node
 
 
 @pytest.fixture(scope="module")

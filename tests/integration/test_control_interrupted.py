@@ -18,9 +18,9 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from services.topology.gtid import GtidSet
 from services.topology.records import JournalPhase
-from tests.operated import carry_out
-from tests.recovery_world import FakeMandate, Shared, World, follows
-from tests.servers import wait_until
+from tests.support.changes.operated import carry_out
+from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows
+from tests.support.mysql.servers import wait_until
 
 
 class _LeaderDiedError(BaseException):

@@ -13,10 +13,10 @@ from services.mysql.dialect import modern_columns
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.live_node import live_node
-from tests.operated import Operated
-from tests.recovery_world import follows
-from tests.servers import Stage, wait_until
+from tests.support.changes.operated import Operated
+from tests.support.changes.recovery_world import follows
+from tests.support.mysql.servers import Stage, wait_until
+from tests.support.nodes.live_node import live_node
 
 
 @pytest.fixture(scope="module")

@@ -11,11 +11,11 @@ from services.lifecycle.errors import ChangeRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.integration.test_control import channel, conflict, rows, write
-from tests.live_node import live_node
-from tests.moving import without_gtid
-from tests.operated import Operated
-from tests.recovery_world import follows
-from tests.servers import Stage, wait_until
+from tests.support.changes.moving import without_gtid
+from tests.support.changes.operated import Operated
+from tests.support.changes.recovery_world import follows
+from tests.support.mysql.servers import Stage, wait_until
+from tests.support.nodes.live_node import live_node
 
 
 @pytest.fixture(scope="module")

@@ -30,9 +30,9 @@ from services.store.times import utc_now
 from services.topology.instance import CheckOutcome
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import FailureDetection, JournalEntry, JournalPhase, Recovery
-from tests.leader_process import CLUSTER, Events, Order, actionable_view, settings_of, view_of
-from tests.recovery_world import FakeMandate, Shared, World, follows, login_of, state_of
-from tests.servers import connect, wait_until, wait_until_async
+from tests.support.changes.leader_process import CLUSTER, Events, Order, actionable_view, settings_of, view_of
+from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows, login_of, state_of
+from tests.support.mysql.servers import connect, wait_until, wait_until_async
 
 
 @pytest.fixture(scope="module")

@@ -20,9 +20,9 @@ from services.store.times import utc_now
 from services.topology.keys import InstanceKey
 from services.topology.mariadb_gtid import MariadbGtidSet
 from tests.conftest import MakeTopology
-from tests.leader_process import CLUSTER, Events, Order, actionable_view, settings_of
-from tests.recovery_world import FakeMandate, World, login_of
-from tests.servers import connect, wait_until
+from tests.support.changes.leader_process import CLUSTER, Events, Order, actionable_view, settings_of
+from tests.support.changes.recovery_world import FakeMandate, World, login_of
+from tests.support.mysql.servers import connect, wait_until
 
 
 class Writer(threading.Thread):

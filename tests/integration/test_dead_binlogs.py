@@ -23,11 +23,11 @@ from services.store.clusters import ClusterRecord
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from services.store.times import utc_now
-from tests import ssh_hosts
-from tests.client_programs import client_programs
-from tests.leader_process import CLUSTER, Events, Order, actionable_view, settings_of
-from tests.recovery_world import FakeMandate, World, follows, login_of
-from tests.servers import Stage, remove_folders_of_killed_runs, wait_until
+from tests.support.changes.leader_process import CLUSTER, Events, Order, actionable_view, settings_of
+from tests.support.changes.recovery_world import FakeMandate, World, follows, login_of
+from tests.support.hosts import ssh_hosts
+from tests.support.mysql.client_programs import client_programs
+from tests.support.mysql.servers import Stage, remove_folders_of_killed_runs, wait_until
 
 HOOK = Path(__file__).parents[2] / "deploy" / "hooks" / "apply-missing-binlogs"
 

@@ -7,9 +7,9 @@ import pytest
 
 from services.lifecycle.errors import ChangeRefusedError
 from services.mysql.session import ActingSession
-from tests.operated import operating
-from tests.recovery_world import follows
-from tests.writing_client import writing
+from tests.support.changes.operated import operating
+from tests.support.changes.recovery_world import follows
+from tests.support.mysql.writing_client import writing
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 

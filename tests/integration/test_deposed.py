@@ -26,10 +26,10 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from services.topology.keys import InstanceKey
 from tests.conftest import MakeTopology
-from tests.live_node import LiveNode, live_node
-from tests.proxies import Proxy
-from tests.recovery_world import FakeMandate, Shared, World, follows, login_of
-from tests.servers import connect, wait_until
+from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows, login_of
+from tests.support.mysql.faulty_ports import Proxy
+from tests.support.mysql.servers import connect, wait_until
+from tests.support.nodes.live_node import LiveNode, live_node
 
 
 @pytest.fixture(scope="module")

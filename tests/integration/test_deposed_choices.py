@@ -18,9 +18,9 @@ from services.sandbox.server import MySQLServer
 from tests.conftest import MakeTopology
 from tests.integration.test_documented_rejoin import documented
 from tests.integration.test_rejoin import replaced, settings_of
-from tests.live_node import LiveNode, live_node
-from tests.recovery_world import World, follows
-from tests.servers import wait_until
+from tests.support.changes.recovery_world import World, follows
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.live_node import LiveNode, live_node
 
 PAGE = Path(__file__).parents[2] / "docs" / "operations.md"
 

@@ -6,8 +6,8 @@ import pytest
 
 from services.sandbox.topology import TopologySpec
 from tests.integration.conftest import MakeNode
-from tests.node import settings_of
-from tests.servers import Stage
+from tests.support.mysql.servers import Stage
+from tests.support.nodes.node import settings_of
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -14,9 +14,9 @@ import pytest
 from services.sandbox.accounts import Accounts
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.busy import busy_machine
-from tests.node import Node
-from tests.servers import short_directory
+from tests.support.hosts.busy import busy_machine
+from tests.support.mysql.servers import short_directory
+from tests.support.nodes.node import Node
 
 MakeNode = Callable[..., Node]
 _WATCHED_SECONDS = 15

@@ -22,9 +22,9 @@ from typing import Any
 import pytest
 
 from services.sandbox.containers import connected_engine
-from tests.docker_engine import engine
-from tests.node import ask
-from tests.servers import short_directory, wait_until
+from tests.support.hosts.docker_engine import engine
+from tests.support.mysql.servers import short_directory, wait_until
+from tests.support.nodes.node import ask
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

@@ -11,8 +11,8 @@ import pytest
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology
 from tests.conftest import MakeTopology
-from tests.live_node import live_node
-from tests.recovery_world import World
+from tests.support.changes.recovery_world import World
+from tests.support.nodes.live_node import live_node
 
 PAGE = Path(__file__).parents[2] / "docs" / "operations.md"
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.healing import healing
-from tests.servers import general_log, start_general_log
+from tests.support.changes.healing import healing
+from tests.support.mysql.servers import general_log, start_general_log
 
 pytestmark = pytest.mark.timeout(180)
 long = pytest.mark.long

@@ -10,10 +10,10 @@ import pytest
 
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.live_node import LiveNode, live_node
-from tests.moving import ready_servers
-from tests.recovery_world import side_by_side
-from tests.servers import wait_until
+from tests.support.changes.moving import ready_servers
+from tests.support.changes.recovery_world import side_by_side
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.live_node import LiveNode, live_node
 
 
 @pytest.fixture(params=["mysql", "mariadb"])

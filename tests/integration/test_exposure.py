@@ -23,8 +23,8 @@ from services.config import KEYS
 from services.host.ports import free_port
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.node import ORCHESTRAY, Node, Watched, orchestray, watching
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import ORCHESTRAY, Node, Watched, orchestray, watching
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -21,8 +21,8 @@ from services.sandbox.binaries import Mysqld
 from services.topology.instance import CheckOutcome, Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.tree import TreePolicy, derive
-from tests.proxies import Proxy
-from tests.servers import Stage, StandaloneServer, wait_until_async
+from tests.support.mysql.faulty_ports import Proxy
+from tests.support.mysql.servers import Stage, StandaloneServer, wait_until_async
 
 LOOK_SECONDS, ASK_SECONDS = 0.3, 0.5
 SLACK = 0.4  # of a busy machine

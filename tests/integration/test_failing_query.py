@@ -7,8 +7,8 @@ import pytest
 from services.sandbox.topology import TopologySpec
 from services.store.times import shifted, utc_now
 from tests.integration.conftest import MakeNode
-from tests.node import settings_of
-from tests.servers import Stage, wait_until
+from tests.support.mysql.servers import Stage, wait_until
+from tests.support.nodes.node import settings_of
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -16,8 +16,8 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from services.store.times import shifted, utc_now
-from tests.node import Node, key_of, settings_of, watching
-from tests.servers import Stage, StandaloneServer, short_directory, wait_until
+from tests.support.mysql.servers import Stage, StandaloneServer, short_directory, wait_until
+from tests.support.nodes.node import Node, key_of, settings_of, watching
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 

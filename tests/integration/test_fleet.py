@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import shutil
-import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
-from pathlib import Path
 
 import pytest
 
+from scripts.benchmarks.responders.fleet import Fleet
+from scripts.benchmarks.responders.members import Identity
+from scripts.benchmarks.responders.templates import start_templates
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError, StatementError
 from services.mysql.poll import PolledServer
@@ -18,13 +19,7 @@ from services.sandbox.binaries import Mysqld
 from services.topology.channel import ThreadState
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import InstanceKey
-from tests.servers import short_directory
-
-sys.path.insert(0, str(Path(__file__).parents[2] / "scripts"))
-
-from fleet.fleet import Fleet
-from fleet.members import Identity
-from fleet.templates import start_templates
+from tests.support.mysql.servers import short_directory
 
 
 @pytest.fixture(scope="module")

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from actors.processes.launch import WORKER_VARIABLE
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
 
 ROOT = Path(__file__).parents[2]
 WORKER = """

@@ -7,10 +7,10 @@ from pathlib import Path
 
 from services.sandbox.accounts import Account
 from services.sandbox.binaries import Mysqld
-from tests.group_replication import GroupReplication
 from tests.integration.test_intermediate import SETTINGS, recovered
-from tests.live_node import live_node
-from tests.servers import StandaloneServer, wait_until
+from tests.support.backends.group_replication import GroupReplication
+from tests.support.mysql.servers import StandaloneServer, wait_until
+from tests.support.nodes.live_node import live_node
 
 
 @dataclass(frozen=True)

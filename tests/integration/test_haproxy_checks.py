@@ -17,9 +17,9 @@ import pytest
 from services.host.ports import LOOPBACK, free_port
 from services.sandbox.binaries import Mysqld, cache_directory
 from services.sandbox.processes import spawn
-from tests.galera import PROVIDER
-from tests.haproxy import CONFIGURATION, why_no_haproxy
-from tests.servers import Stage, StandaloneServer, short_directory, wait_until
+from tests.support.backends.galera import PROVIDER
+from tests.support.backends.haproxy import CONFIGURATION, why_no_haproxy
+from tests.support.mysql.servers import Stage, StandaloneServer, short_directory, wait_until
 
 _CLIENTS = {
     "mysql": cache_directory() / "mysql" / "mysql",

@@ -11,9 +11,9 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.node import Watched, key_of, watching
-from tests.recovery_world import follows
-from tests.servers import wait_until
+from tests.support.changes.recovery_world import follows
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import Watched, key_of, watching
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(300)]  # the node's start counts
 HOLD_SECONDS = 5

@@ -30,9 +30,9 @@ from services.topology.records import JournalPhase
 from services.topology.registration_records import Downtime
 from services.topology.tree import ClusterIdentity, TreePolicy, derive
 from tests.integration.test_coordinator import Node
-from tests.leader_process import CLUSTER, Order, _observed
-from tests.recovery_world import FakeMandate, Shared, World, follows, login_of, state_of
-from tests.servers import wait_until, wait_until_async
+from tests.support.changes.leader_process import CLUSTER, Order, _observed
+from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows, login_of, state_of
+from tests.support.mysql.servers import wait_until, wait_until_async
 
 
 @pytest.fixture(scope="module")

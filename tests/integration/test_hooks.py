@@ -24,9 +24,9 @@ from services.store.clusters import ClusterRecord
 from services.store.store import Store
 from tests.integration.test_coordinator import Node
 from tests.integration.test_resumption import Scene
-from tests.leader_process import CLUSTER, Order
-from tests.recovery_world import FakeMandate, Shared, World, login_of, state_of
-from tests.servers import wait_until, wait_until_async
+from tests.support.changes.leader_process import CLUSTER, Order
+from tests.support.changes.recovery_world import FakeMandate, Shared, World, login_of, state_of
+from tests.support.mysql.servers import wait_until, wait_until_async
 
 _LOOK = """
 import os, sys

@@ -18,8 +18,8 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from services.topology.instance import CheckOutcome
 from services.topology.records import JournalPhase
-from tests.recovery_world import FakeMandate, Shared, World, follows
-from tests.servers import connect, wait_until
+from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows
+from tests.support.mysql.servers import connect, wait_until
 
 _KILLING = "SELECT 1 FROM information_schema.processlist WHERE STATE LIKE 'Killing %'"
 

@@ -8,9 +8,9 @@ import pytest
 
 from tests.conftest import MakeTopology
 from tests.integration.test_intermediate import SETTINGS, recovered, source_names
-from tests.live_node import live_node
-from tests.moving import Moves
-from tests.servers import wait_until
+from tests.support.changes.moving import Moves
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.live_node import live_node
 
 pytestmark = pytest.mark.long
 

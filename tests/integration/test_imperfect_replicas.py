@@ -17,9 +17,16 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import Step, StepKind
 from services.planning.rehearsal import rehearse
 from services.topology.records import JournalPhase
-from tests.recovery_world import follows, login_of
-from tests.replica_setup import channel, delay, dialect, reconfigure, semi_sync, stop_acknowledging
-from tests.servers import wait_until
+from tests.support.changes.recovery_world import follows, login_of
+from tests.support.mysql.replica_setup import (
+    channel,
+    delay,
+    dialect,
+    reconfigure,
+    semi_sync,
+    stop_acknowledging,
+)
+from tests.support.mysql.servers import wait_until
 
 FORCED = PromotionPolicy(forced=True)
 

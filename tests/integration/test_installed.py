@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.conftest import MakeNode
-from tests.node import ask
-from tests.servers import short_directory, wait_until
+from tests.support.mysql.servers import short_directory, wait_until
+from tests.support.nodes.node import ask
 
 ROOT = Path(__file__).parents[2]
 NAMES = ("actors", "api", "services")

@@ -12,8 +12,8 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from services.store.errors import StoreFullError
 from services.topology.records import JournalEntry, JournalPhase
-from tests.live_node import LiveNode, live_node
-from tests.moving import Moves, ready_servers, without_gtid
+from tests.support.changes.moving import Moves, ready_servers, without_gtid
+from tests.support.nodes.live_node import LiveNode, live_node
 
 _SPEC = TopologySpec(replicas=2, below_last=2, replica_net_timeout=4)
 

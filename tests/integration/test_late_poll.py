@@ -7,7 +7,7 @@ from services.mysql.poll_queries import PollQuery, Topic
 from services.mysql.watcher import Watcher, WatchPolicy
 from services.topology.instance import CheckOutcome, Observation
 from tests.conftest import MakeTopology
-from tests.servers import StandaloneServer, wait_until_async
+from tests.support.mysql.servers import StandaloneServer, wait_until_async
 
 
 async def test_a_poll_that_does_not_end_is_told_as_a_check_that_failed(

@@ -25,12 +25,12 @@ from services.sandbox.topology import MySQLTopology, TopologySpec
 from services.topology.commit_wait import WaitCause
 from services.topology.records import JournalPhase
 from tests.conftest import MakeTopology
-from tests.full_disk import Writers, small_disk, why_no_disk
-from tests.hosted_servers import HostedTopology
-from tests.live_node import LiveNode, live_node
-from tests.namespaces import cut, switched, why_none
-from tests.recovery_world import FakeMandate, World, follows
-from tests.servers import connect, wait_until
+from tests.support.changes.recovery_world import FakeMandate, World, follows
+from tests.support.hosts.namespaces import cut, switched, why_none
+from tests.support.mysql.full_disk import Writers, small_disk, why_no_disk
+from tests.support.mysql.hosted_servers import HostedTopology
+from tests.support.mysql.servers import connect, wait_until
+from tests.support.nodes.live_node import LiveNode, live_node
 
 QUICK = {"StuckCommitSeconds": 2, "InstancePollSeconds": 1, "MySQLDiscoveryReadTimeoutSeconds": 3}
 

@@ -10,9 +10,9 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.many_clusters import ManyClusters, many_clusters
-from tests.promises import Promise
-from tests.servers import wait_until
+from tests.support.hosts.promises import Promise
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.many_clusters import ManyClusters, many_clusters
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -14,11 +14,11 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.integration.registered_live import what_is_registered
-from tests.live_client import wrong_of_readers, wrong_of_refused
-from tests.live_routes import misfits_of_group
-from tests.node import Watched, key_of, orchestray, watching
-from tests.orchestrator_routes import ROUTES
-from tests.servers import connect, wait_until
+from tests.support.mysql.servers import connect, wait_until
+from tests.support.nodes.live_client import wrong_of_readers, wrong_of_refused
+from tests.support.nodes.live_routes import misfits_of_group
+from tests.support.nodes.node import Watched, key_of, orchestray, watching
+from tests.support.outside.orchestrator_routes import ROUTES
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -22,8 +22,8 @@ from services.sandbox.binaries import Mysqld, cache_directory, find_mariadbd
 from services.sandbox.topology import TopologySpec
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import InstanceKey
-from tests.recovery_world import World
-from tests.servers import Stage, StandaloneServer, remove_folders_of_killed_runs
+from tests.support.changes.recovery_world import World
+from tests.support.mysql.servers import Stage, StandaloneServer, remove_folders_of_killed_runs
 from tests.unit.mysql.recorded import answers_of
 
 VERSIONS = ("10.5", "11.8")

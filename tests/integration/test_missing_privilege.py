@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from services.sandbox.topology import MySQLTopology
 from tests.conftest import MakeTopology
-from tests.recovery_world import World
+from tests.support.changes.recovery_world import World
 
 
 def _revoke(topology: MySQLTopology, privilege: str) -> None:

@@ -19,9 +19,9 @@ from prometheus_client.parser import text_string_to_metric_families
 from services.host.ports import free_port
 from tests.conftest import MakeTopology
 from tests.integration.conftest import MakeNode
-from tests.key_value_servers import served
-from tests.node import ask, settings_of
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import ask, settings_of
+from tests.support.outside.key_value_servers import served
 
 
 @pytest.fixture

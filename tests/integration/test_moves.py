@@ -9,9 +9,9 @@ import pytest
 from services.planning.operation import OperationPlan, OperationRefusal
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.moving import Moves, ready_servers, without_gtid
-from tests.recovery_world import side_by_side
-from tests.servers import wait_until
+from tests.support.changes.moving import Moves, ready_servers, without_gtid
+from tests.support.changes.recovery_world import side_by_side
+from tests.support.mysql.servers import wait_until
 
 _SPEC = TopologySpec(replicas=4)
 

@@ -10,7 +10,7 @@ from services.planning.operation import OperationPlan
 from services.sandbox import topology as sandbox
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.moving import Moves, ready_servers
+from tests.support.changes.moving import Moves, ready_servers
 
 _REPLICAS = 30
 

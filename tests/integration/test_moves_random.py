@@ -11,9 +11,9 @@ import pytest
 from services.planning.moves import MOVES
 from services.planning.operation import OperationPlan
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.moving import Moves, ready_servers, without_gtid
-from tests.servers import wait_until
-from tests.writing_client import writing
+from tests.support.changes.moving import Moves, ready_servers, without_gtid
+from tests.support.mysql.servers import wait_until
+from tests.support.mysql.writing_client import writing
 
 _WITHOUT_OTHER = frozenset(
     {

@@ -14,8 +14,8 @@ from services.mysql.session import ActingSession
 from services.planning.operation import OperationPlan
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from services.topology.records import JournalEntry
-from tests.moving import Moves, ready_servers, without_gtid
-from tests.recovery_world import FakeMandate, MemoryJournal
+from tests.support.changes.moving import Moves, ready_servers, without_gtid
+from tests.support.changes.recovery_world import FakeMandate, MemoryJournal
 
 
 class _LeaderDiedError(BaseException):

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.moving import Moves, ready_servers, without_gtid
+from tests.support.changes.moving import Moves, ready_servers, without_gtid
 
 _ON_MYSQL = (
     "STOP REPLICA",

@@ -6,9 +6,9 @@ import pytest
 
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.integration.conftest import MakeNode
-from tests.node import Node, settings_of
-from tests.promises import Promise
-from tests.servers import Stage, StandaloneServer, wait_until
+from tests.support.hosts.promises import Promise
+from tests.support.mysql.servers import Stage, StandaloneServer, wait_until
+from tests.support.nodes.node import Node, settings_of
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from services.sandbox.binaries import find_mariadbd, find_mysqld
-from tests.healing import healing
+from tests.support.changes.healing import healing
 
 pytestmark = pytest.mark.timeout(600)  # with the download
 long = pytest.mark.long

@@ -18,8 +18,8 @@ from services.sandbox.topology import TopologySpec
 from services.topology.instance import Observation
 from services.topology.keys import InstanceKey
 from services.topology.name_table import NamePolicy
-from tests.node import Watched, watching
-from tests.servers import StandaloneServer, wait_until, wait_until_async
+from tests.support.mysql.servers import StandaloneServer, wait_until, wait_until_async
+from tests.support.nodes.node import Watched, watching
 
 QUICK = WatchPolicy(poll=0.2, heartbeat=0.5, connect_timeout=1.0, read_timeout=1.0)
 

@@ -8,8 +8,8 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.node import Watched, key_of, watching
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import Watched, key_of, watching
 
 
 @pytest.fixture

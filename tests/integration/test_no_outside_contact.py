@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.namespaces import why_none, wired
-from tests.node import Node
-from tests.ray_cluster import ray_cluster
-from tests.servers import wait_until
+from tests.support.hosts.namespaces import why_none, wired
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import Node
+from tests.support.nodes.ray_cluster import ray_cluster
 
 _DESTINATION = re.compile(r'_port=htons\((\d+)\)[^"]*"(?:::ffff:)?([^"]+)"')
 _DNS_PORT = "53"

@@ -14,9 +14,9 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.integration.registered_live import known_to_all
-from tests.node import Node, key_of, orchestray, settings_of
-from tests.promises import Promise
-from tests.servers import Stage, short_directory, wait_until
+from tests.support.hosts.promises import Promise
+from tests.support.mysql.servers import Stage, short_directory, wait_until
+from tests.support.nodes.node import Node, key_of, orchestray, settings_of
 
 pytestmark = pytest.mark.long
 

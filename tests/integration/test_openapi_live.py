@@ -9,9 +9,9 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.fuzzing import fuzz
-from tests.node import Watched, watching
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.fuzzing import fuzz
+from tests.support.nodes.node import Watched, watching
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 

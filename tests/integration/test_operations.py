@@ -11,10 +11,10 @@ from services.lifecycle.errors import ChangeRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from services.store.times import utc_now
-from tests.live_node import live_node
-from tests.operated import Operated
-from tests.recovery_world import Shared, follows
-from tests.servers import wait_until
+from tests.support.changes.operated import Operated
+from tests.support.changes.recovery_world import Shared, follows
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.live_node import live_node
 
 
 @pytest.fixture(scope="module")

@@ -25,9 +25,9 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.processes import spawn
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.node import ORCHESTRAY, Node, ask
-from tests.promises import Promise
-from tests.servers import Stage, short_directory, wait_until
+from tests.support.hosts.promises import Promise
+from tests.support.mysql.servers import Stage, short_directory, wait_until
+from tests.support.nodes.node import ORCHESTRAY, Node, ask
 
 FILES = Path(__file__).parents[1] / "data" / "orchestrator"
 ORCHESTRATOR = str(Path(ORCHESTRAY).with_name("orchestrator"))

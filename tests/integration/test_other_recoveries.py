@@ -9,8 +9,8 @@ import pytest
 
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.integration.test_intermediate import SETTINGS, recovered, source_names
-from tests.live_node import live_node
-from tests.moving import Moves, ready_servers
+from tests.support.changes.moving import Moves, ready_servers
+from tests.support.nodes.live_node import live_node
 
 
 @pytest.fixture(scope="module", params=["mysql", "mariadb"])

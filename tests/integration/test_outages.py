@@ -26,8 +26,8 @@ from services.publish.key_values import KeyValueError, KeyValueStore
 from services.publish.processes import Limits, run_shell_text
 from services.publish.zookeeper import ZooKeeper
 from services.topology.keys import InstanceKey
-from tests.key_value_servers import zookeeper
-from tests.servers import StandaloneServer, wait_until_async
+from tests.support.mysql.servers import StandaloneServer, wait_until_async
+from tests.support.outside.key_value_servers import zookeeper
 
 _CALLS = 40  # more than any pool for names has threads
 

@@ -13,9 +13,9 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.event_stream import EventStream
-from tests.node import Node, watching
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.event_stream import EventStream
+from tests.support.nodes.node import Node, watching
 
 
 def post(node: Node, path: str, **headers: str) -> dict[str, Any]:

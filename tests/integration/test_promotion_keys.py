@@ -13,8 +13,8 @@ from services.config.cluster_settings import BY_CLUSTER
 from services.lifecycle.errors import ChangeRefusedError
 from services.planning.plan import StepKind
 from services.recovery.outlook import suppose_death
-from tests.operated import operating
-from tests.replica_setup import dialect, reconfigure, replicate
+from tests.support.changes.operated import operating
+from tests.support.mysql.replica_setup import dialect, reconfigure, replicate
 
 TAKEOVERS = ("graceful-master-takeover-auto", "force-master-failover")
 BASE = {

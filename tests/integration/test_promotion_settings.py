@@ -19,8 +19,8 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from services.topology.keys import InstanceKey
 from services.topology.records import JournalPhase
-from tests.recovery_world import FakeMandate, Shared, World, follows, side_by_side, state_of
-from tests.servers import connect, wait_until
+from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows, side_by_side, state_of
+from tests.support.mysql.servers import connect, wait_until
 
 NOT_APPLIED = PromotionPolicy(apply_promotion=False)
 

@@ -15,11 +15,11 @@ import pytest
 from services.host.ports import free_port
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.documented_haproxy import HAProxy
-from tests.node import Node, orchestray, watching
-from tests.proxysql import ADMIN, READERS, WRITERS, Clients, ProxySQLStandIn, writing_through
-from tests.servers import wait_until
-from tests.writing_client import TABLE
+from tests.support.mysql.servers import wait_until
+from tests.support.mysql.writing_client import TABLE
+from tests.support.nodes.node import Node, orchestray, watching
+from tests.support.outside.documented_haproxy import HAProxy
+from tests.support.outside.proxysql import ADMIN, READERS, WRITERS, Clients, ProxySQLStandIn, writing_through
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -17,10 +17,10 @@ from services.sandbox.topology import MySQLTopology
 from services.store.store import Store
 from services.topology.keys import InstanceKey
 from services.topology.records import DeposedMaster
-from tests.key_value_servers import consul, etcd, zookeeper
-from tests.node import Node, settings_of
-from tests.promises import Promise
-from tests.servers import Stage, wait_until
+from tests.support.hosts.promises import Promise
+from tests.support.mysql.servers import Stage, wait_until
+from tests.support.nodes.node import Node, settings_of
+from tests.support.outside.key_value_servers import consul, etcd, zookeeper
 
 PAIRS = {"mysql/master/a": "db1:3306", "mysql/master/a/port": "3306", "mysql/master/a/ipv6": ""}
 

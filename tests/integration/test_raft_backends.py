@@ -14,10 +14,10 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.node import Node, key_of
-from tests.promises import Promise
-from tests.raft_nodes import RaftNodes
-from tests.servers import Stage, StandaloneServer, short_directory, wait_until
+from tests.support.hosts.promises import Promise
+from tests.support.mysql.servers import Stage, StandaloneServer, short_directory, wait_until
+from tests.support.nodes.node import Node, key_of
+from tests.support.nodes.raft_nodes import RaftNodes
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 

@@ -20,10 +20,10 @@ import pytest
 from services.raft.config import TlsFiles
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.certificates import Authority
-from tests.node import Node
-from tests.raft_nodes import RaftNodes
-from tests.servers import Stage, short_directory, wait_until
+from tests.support.hosts.certificates import Authority
+from tests.support.mysql.servers import Stage, short_directory, wait_until
+from tests.support.nodes.node import Node
+from tests.support.nodes.raft_nodes import RaftNodes
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 

@@ -17,12 +17,12 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.hosted_servers import HostedTopology
-from tests.namespaces import Namespace, cut, mend, switched, why_none
-from tests.node import Node, key_of
-from tests.promises import Promise
-from tests.raft_nodes import HostNode, RaftNodes
-from tests.servers import short_directory, wait_until
+from tests.support.hosts.namespaces import Namespace, cut, mend, switched, why_none
+from tests.support.hosts.promises import Promise
+from tests.support.mysql.hosted_servers import HostedTopology
+from tests.support.mysql.servers import short_directory, wait_until
+from tests.support.nodes.node import Node, key_of
+from tests.support.nodes.raft_nodes import HostNode, RaftNodes
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(400)]
 

@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from tests.certificates import Authority
-from tests.raft_members import SECRET, Member, Setup
-from tests.servers import wait_until_async
+from tests.support.hosts.certificates import Authority
+from tests.support.mysql.servers import wait_until_async
+from tests.support.nodes.raft_members import SECRET, Member, Setup
 
 pytestmark = pytest.mark.long
 

@@ -17,9 +17,9 @@ from services.host.ports import free_port
 from services.raft.config import Address, RaftConfig
 from services.raft.errors import RaftConfigurationError
 from services.topology.keys import InstanceKey
-from tests.proxies import Proxy
-from tests.raft_members import SECRET, Member, Setup
-from tests.servers import wait_until_async
+from tests.support.mysql.faulty_ports import Proxy
+from tests.support.mysql.servers import wait_until_async
+from tests.support.nodes.raft_members import SECRET, Member, Setup
 
 pytestmark = pytest.mark.alone  # elections have their times
 

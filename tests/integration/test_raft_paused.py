@@ -20,9 +20,9 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.processes import Process
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.node import Node
-from tests.raft_nodes import RaftNodes
-from tests.servers import Stage, general_log, short_directory, start_general_log, wait_until
+from tests.support.mysql.servers import Stage, general_log, short_directory, start_general_log, wait_until
+from tests.support.nodes.node import Node
+from tests.support.nodes.raft_nodes import RaftNodes
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 

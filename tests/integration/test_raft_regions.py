@@ -10,12 +10,12 @@ from contextlib import ExitStack
 import pytest
 
 from services.sandbox.topology import TopologySpec
-from tests.certificates import Authority
-from tests.distant_hosts import distant
-from tests.hosted_servers import HostedTopology
-from tests.namespaces import why_none
-from tests.raft_nodes import RaftNodes
-from tests.servers import short_directory, wait_until
+from tests.support.hosts.certificates import Authority
+from tests.support.hosts.distant_hosts import distant
+from tests.support.hosts.namespaces import why_none
+from tests.support.mysql.hosted_servers import HostedTopology
+from tests.support.mysql.servers import short_directory, wait_until
+from tests.support.nodes.raft_nodes import RaftNodes
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(400)]
 

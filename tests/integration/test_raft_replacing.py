@@ -1,6 +1,6 @@
 """Members are replaced and added by restarts, one after another, while commands are agreed on.
 
-Each member is a process on loopback, see ``tests/raft_process.py``.
+Each member is a process on loopback, see ``tests/support/nodes/raft_process.py``.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.raft_members import Member, Setup
-from tests.servers import wait_until_async
+from tests.support.mysql.servers import wait_until_async
+from tests.support.nodes.raft_members import Member, Setup
 
 
 @pytest.fixture

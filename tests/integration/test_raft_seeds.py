@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from services.sandbox.binaries import Mysqld
-from tests.raft_nodes import RaftNodes
-from tests.servers import StandaloneServer, wait_until
+from tests.support.mysql.servers import StandaloneServer, wait_until
+from tests.support.nodes.raft_nodes import RaftNodes
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 

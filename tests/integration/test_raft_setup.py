@@ -18,12 +18,12 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.documented_haproxy import HAProxy
 from tests.integration.registered_live import known_to_all
-from tests.node import Node, ask, key_of, orchestray
-from tests.promises import Promise, contention
-from tests.raft_nodes import SECRET, RaftNodes
-from tests.servers import Stage, short_directory, wait_until
+from tests.support.hosts.promises import Promise, contention
+from tests.support.mysql.servers import Stage, short_directory, wait_until
+from tests.support.nodes.node import Node, ask, key_of, orchestray
+from tests.support.nodes.raft_nodes import SECRET, RaftNodes
+from tests.support.outside.documented_haproxy import HAProxy
 
 pytestmark = [pytest.mark.alone, pytest.mark.timeout(300)]
 

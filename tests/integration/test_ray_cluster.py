@@ -1,6 +1,6 @@
 """A head and a worker, as the systemd units start them: gateways, probes, and the death of either.
 
-systemd itself does not run here; ``tests/units.py`` does what it would do with the same unit files.
+systemd itself does not run here: ``tests/support/hosts/units.py`` runs the same unit files.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.processes import Process
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.node import ask, settings_of
-from tests.promises import Promise, contention
-from tests.ray_cluster import RayCluster, ray_cluster
-from tests.servers import Stage, wait_until
+from tests.support.hosts.promises import Promise, contention
+from tests.support.mysql.servers import Stage, wait_until
+from tests.support.nodes.node import ask, settings_of
+from tests.support.nodes.ray_cluster import RayCluster, ray_cluster
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(400)]
 

@@ -25,9 +25,9 @@ from services.host.ports import free_port
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.node import ask, key_of, settings_of
-from tests.servers import Stage, short_directory, wait_until
-from tests.ssh_hosts import HOME, Launcher, SshHost, host, launched, make_key, why_none
+from tests.support.hosts.ssh_hosts import HOME, Launcher, SshHost, host, launched, make_key, why_none
+from tests.support.mysql.servers import Stage, short_directory, wait_until
+from tests.support.nodes.node import ask, key_of, settings_of
 
 ROOT = Path(__file__).parents[2]
 FILE = ROOT / "cluster.yaml"

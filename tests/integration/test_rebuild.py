@@ -6,7 +6,7 @@ import pytest
 
 from services.sandbox.accounts import account_statements
 from services.sandbox.server import MySQLServer
-from tests.healing import healing
+from tests.support.changes.healing import healing
 
 pytestmark = pytest.mark.timeout(180)
 long = pytest.mark.long

@@ -22,8 +22,16 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from services.topology.gtid import GtidSet
 from services.topology.records import JournalPhase
-from tests.recovery_world import FakeMandate, Shared, World, follows, has_all, login_of, state_of
-from tests.servers import connect, general_log, start_general_log, wait_until
+from tests.support.changes.recovery_world import (
+    FakeMandate,
+    Shared,
+    World,
+    follows,
+    has_all,
+    login_of,
+    state_of,
+)
+from tests.support.mysql.servers import connect, general_log, start_general_log, wait_until
 
 _UNINSTALL = (
     "SET GLOBAL super_read_only = 0",

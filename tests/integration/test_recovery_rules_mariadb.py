@@ -26,8 +26,8 @@ from services.sandbox.server import MySQLServer
 from services.topology.mariadb_gtid import MariadbGtidSet
 from services.topology.records import JournalPhase
 from tests.conftest import MakeTopology
-from tests.recovery_world import FakeMandate, World, follows, login_of, state_of
-from tests.servers import connect, general_log, start_general_log, wait_until
+from tests.support.changes.recovery_world import FakeMandate, World, follows, login_of, state_of
+from tests.support.mysql.servers import connect, general_log, start_general_log, wait_until
 
 
 @pytest.fixture

@@ -17,8 +17,8 @@ from services.sandbox.flavours import MYSQL
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from services.topology.records import JournalPhase
-from tests.recovery_world import FakeMandate, World, follows, state_of
-from tests.servers import Stage, wait_until
+from tests.support.changes.recovery_world import FakeMandate, World, follows, state_of
+from tests.support.mysql.servers import Stage, wait_until
 
 _NO_GTID = replace(
     MYSQL,

@@ -7,8 +7,8 @@ import re
 
 import pytest
 
-from tests.node import orchestray, settings_of
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import orchestray, settings_of
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 

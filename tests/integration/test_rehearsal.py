@@ -17,7 +17,7 @@ from services.recovery.outlook import Holding, Outlook, hindrances, suppose_deat
 from services.store.times import utc_now
 from services.topology.registration_records import RecoveriesOff
 from tests.conftest import MakeTopology
-from tests.live_node import CLUSTER, LiveNode, live_node
+from tests.support.nodes.live_node import CLUSTER, LiveNode, live_node
 
 
 def rehearsed(node: LiveNode) -> Outlook:

@@ -11,9 +11,9 @@ from services.lifecycle.errors import ChangeRefusedError
 from services.planning.request import OperationRequest
 from services.sandbox.server import MySQLServer
 from tests.conftest import MakeTopology
-from tests.live_node import LiveNode, live_node
-from tests.recovery_world import World, follows
-from tests.servers import wait_until
+from tests.support.changes.recovery_world import World, follows
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.live_node import LiveNode, live_node
 
 FLAVOURS = pytest.mark.parametrize("flavour", ["mysql", "mariadb"])
 

@@ -26,9 +26,9 @@ from services.store.recoveries import RecoveryOutcome
 from services.store.store import Store
 from services.store.times import utc_now
 from services.topology.records import MASTER_RECOVERY, AnalysisEntry, DeposedMaster, Recovery
-from tests.leader_process import CLUSTER, Order
-from tests.recovery_world import World, follows, login_of
-from tests.servers import short_directory, wait_until
+from tests.support.changes.leader_process import CLUSTER, Order
+from tests.support.changes.recovery_world import World, follows, login_of
+from tests.support.mysql.servers import short_directory, wait_until
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -66,7 +66,7 @@ class Scene:
         file = self.folder / "order"
         file.write_bytes(pickle.dumps(replace(self.order, ends_at=ends_at, when=when)))
         done = subprocess.run(
-            [sys.executable, "-m", "tests.leader_process", str(file)],
+            [sys.executable, "-m", "tests.support.changes.leader_process", str(file)],
             capture_output=True,
             text=True,
             cwd=Path(__file__).parents[2],

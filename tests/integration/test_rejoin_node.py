@@ -9,10 +9,10 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.live_routes import client
-from tests.node import key_of, watching
-from tests.recovery_world import follows
-from tests.servers import wait_until
+from tests.support.changes.recovery_world import follows
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.live_routes import client
+from tests.support.nodes.node import key_of, watching
 
 pytestmark = pytest.mark.timeout(120)
 

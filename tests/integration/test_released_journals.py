@@ -9,10 +9,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.operated import operating
-from tests.recovery_world import follows
-from tests.replica_setup import dialect
-from tests.servers import wait_until
+from tests.support.changes.operated import operating
+from tests.support.changes.recovery_world import follows
+from tests.support.mysql.replica_setup import dialect
+from tests.support.mysql.servers import wait_until
 
 pytestmark = pytest.mark.long
 ROOT = Path(__file__).parents[2]
@@ -27,7 +27,9 @@ def release(tmp_path_factory):
         pytest.skip("this checkout lacks the history of the repository")
     folder = tmp_path_factory.mktemp("release")
     subprocess.run(["tar", "-x"], input=archive.stdout, cwd=folder, timeout=60, check=True)
-    (folder / "released_leader.py").write_bytes((ROOT / "tests/released_leader.py").read_bytes())
+    (folder / "released_leader.py").write_bytes(
+        (ROOT / "tests/support/changes/released_leader.py").read_bytes()
+    )
     return folder
 
 

@@ -28,9 +28,9 @@ from services.store.store import Store
 from services.store.times import utc_now
 from services.topology.keys import NO_KEY
 from services.topology.records import DeposedMaster, Recovery
-from tests.leader_process import CLUSTER, Order
-from tests.recovery_world import Shared, World, follows, login_of
-from tests.servers import wait_until
+from tests.support.changes.leader_process import CLUSTER, Order
+from tests.support.changes.recovery_world import Shared, World, follows, login_of
+from tests.support.mysql.servers import wait_until
 
 ROWS = set(range(1, 11))
 _WRITES = 11
@@ -57,7 +57,7 @@ class Scene:
         order = replace(self.order, **changes)
         file = self.folder / f"order-{order.node_id}-{len(list(self.folder.iterdir()))}"
         file.write_bytes(pickle.dumps(order))
-        command = [sys.executable, "-m", "tests.leader_process", str(file)]
+        command = [sys.executable, "-m", "tests.support.changes.leader_process", str(file)]
         return subprocess.Popen(
             command,
             stdout=subprocess.PIPE,

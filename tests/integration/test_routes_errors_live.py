@@ -8,7 +8,8 @@ from contextlib import suppress
 
 import pytest
 
-from tests.live_routes import (
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.live_routes import (
     Reply,
     bare,
     by_key,
@@ -17,8 +18,7 @@ from tests.live_routes import (
     get,
     refused,
 )  # fmt: skip
-from tests.node import Watched
-from tests.servers import wait_until
+from tests.support.nodes.node import Watched
 
 # what makes no sense
 

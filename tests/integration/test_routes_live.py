@@ -12,7 +12,8 @@ import pytest
 
 from services.sandbox.server import MySQLServer
 from tests.integration.registered_live import what_is_registered
-from tests.live_routes import (
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.live_routes import (
     JSON,
     NOT_FOUND,
     TEXT,
@@ -26,10 +27,9 @@ from tests.live_routes import (
     misfits_of_group,
     refused,
 )  # fmt: skip
-from tests.node import Watched, key_of, keys_of
-from tests.orchestrator_routes import REFUSED, ROUTES, counts
-from tests.orchestrator_shapes import names_of
-from tests.servers import wait_until
+from tests.support.nodes.node import Watched, key_of, keys_of
+from tests.support.outside.orchestrator_routes import REFUSED, ROUTES, counts
+from tests.support.outside.orchestrator_shapes import names_of
 
 # transport (1)
 

@@ -15,16 +15,16 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.live_routes import (
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.live_routes import (
     bare,
     by_key,
     client,
     enveloped,
     key,
 )  # fmt: skip
-from tests.node import Watched, key_of, keys_of, watching
-from tests.orchestrator_shapes import misfits, names_of
-from tests.servers import wait_until
+from tests.support.nodes.node import Watched, key_of, keys_of, watching
+from tests.support.outside.orchestrator_shapes import misfits, names_of
 
 
 @pytest.fixture(scope="module")

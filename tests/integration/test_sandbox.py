@@ -14,7 +14,7 @@ from services.sandbox.errors import SandboxError, ServerFailedError
 from services.sandbox.server import LONGEST_FOLDER, MySQLServer
 from services.sandbox.topology import TopologySpec
 from tests.conftest import MakeTopology
-from tests.servers import (
+from tests.support.mysql.servers import (
     Stage,
     StandaloneServer,
     connect,

@@ -20,7 +20,7 @@ from services.sandbox.flavours import FLAVOURS, MARIADB, MYSQL
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from services.topology.instance import Instance
-from tests.servers import Stage, connect
+from tests.support.mysql.servers import Stage, connect
 
 # errors of a server when a privilege is missing
 _ACCESS_DENIED = 1227

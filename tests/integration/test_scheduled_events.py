@@ -5,7 +5,7 @@ import time
 import pytest
 
 from services.sandbox.binaries import find_mysqld
-from tests.healing import healing
+from tests.support.changes.healing import healing
 
 pytestmark = [pytest.mark.timeout(120), pytest.mark.long]
 JOB = "ON SCHEDULE EVERY 1 SECOND {} DO INSERT INTO app.written VALUES (UUID_SHORT() % 1000000007, @@port)"

@@ -7,8 +7,8 @@ import pytest
 from services.host.ports import free_port
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.node import watching
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import watching
 
 
 @pytest.mark.long

@@ -17,8 +17,8 @@ import pytest
 from services.host.ports import free_port, is_free
 from services.sandbox.binaries import Mysqld
 from tests.integration.conftest import MakeNode
-from tests.node import Node
-from tests.servers import short_directory, wait_until
+from tests.support.mysql.servers import short_directory, wait_until
+from tests.support.nodes.node import Node
 
 GONE_SECONDS = 10
 RAY_DEATH_SECONDS = 5

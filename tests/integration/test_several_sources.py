@@ -19,10 +19,10 @@ from services.planning.plan import StepKind
 from services.sandbox.topology import MySQLTopology
 from services.topology.records import JournalPhase
 from tests.conftest import MakeTopology
-from tests.moving import Moves
-from tests.operated import carry_out
-from tests.recovery_world import World, login_of
-from tests.servers import general_log, start_general_log, wait_until
+from tests.support.changes.moving import Moves
+from tests.support.changes.operated import carry_out
+from tests.support.changes.recovery_world import World, login_of
+from tests.support.mysql.servers import general_log, start_general_log, wait_until
 
 ASIDE = "aside".ljust(64, "_")
 """As long as it may be: a statement about it is cut off in SHOW PROCESSLIST."""

@@ -16,10 +16,10 @@ from services.sandbox.accounts import Accounts
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.busy import busy_machine
-from tests.node import Node, settings_of
-from tests.promises import Promise
-from tests.servers import short_directory, wait_until
+from tests.support.hosts.busy import busy_machine
+from tests.support.hosts.promises import Promise
+from tests.support.mysql.servers import short_directory, wait_until
+from tests.support.nodes.node import Node, settings_of
 
 MakeNode = Callable[..., Node]
 

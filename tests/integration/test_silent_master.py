@@ -15,11 +15,11 @@ from services.mysql.dialect import dialect_for, modern_columns
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology
 from tests.conftest import MakeTopology
-from tests.live_node import LiveNode, live_node
-from tests.partitions import Partition
-from tests.recovery_world import World, follows
-from tests.servers import wait_until_async
-from tests.writing_client import writing
+from tests.support.changes.recovery_world import World, follows
+from tests.support.hosts.partitions import Partition
+from tests.support.mysql.servers import wait_until_async
+from tests.support.mysql.writing_client import writing
+from tests.support.nodes.live_node import LiveNode, live_node
 
 pytestmark = pytest.mark.long
 

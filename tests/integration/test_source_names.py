@@ -13,8 +13,8 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from services.topology.keys import InstanceKey
-from tests.recovery_world import Shared, World, follows
-from tests.servers import wait_until
+from tests.support.changes.recovery_world import Shared, World, follows
+from tests.support.mysql.servers import wait_until
 
 NAME = "localhost"
 ELSEWHERE = "127.0.0.77"

@@ -10,8 +10,8 @@ import pytest
 from services.election.lease_election import ASIDE_SECONDS
 from services.sandbox.topology import TopologySpec
 from tests.integration.conftest import MakeNode
-from tests.node import settings_of
-from tests.servers import Stage, general_log, start_general_log, wait_until
+from tests.support.mysql.servers import Stage, general_log, start_general_log, wait_until
+from tests.support.nodes.node import settings_of
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 

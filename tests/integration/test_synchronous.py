@@ -29,13 +29,13 @@ from services.store.lease import Lease, read, replace
 from services.store.schema import SETTINGS
 from services.store.store import Store
 from services.topology.records import Recovery
-from tests.clusters import SIZE
-from tests.galera import Galera
-from tests.seats import Seats
-from tests.servers import StandaloneServer, wait_until, wait_until_async
-from tests.synchronous import SETUPS, Setup, absent, started_setup
-from tests.unit.election.seat_process import Act
-from tests.unit.store.samples import entry, recovery
+from tests.election.seat_process import Act
+from tests.store.samples import entry, recovery
+from tests.support.backends.clusters import SIZE
+from tests.support.backends.galera import Galera
+from tests.support.backends.seats import Seats
+from tests.support.backends.synchronous import SETUPS, Setup, absent, started_setup
+from tests.support.mysql.servers import StandaloneServer, wait_until, wait_until_async
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

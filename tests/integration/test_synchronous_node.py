@@ -11,10 +11,10 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.node import key_of, settings_of
-from tests.servers import Stage, wait_until
-from tests.synchronous import Setup, started_setup
-from tests.takeover import acting, nodes_on, take_over
+from tests.support.backends.leader_handover import acting, nodes_on, take_over
+from tests.support.backends.synchronous import Setup, started_setup
+from tests.support.mysql.servers import Stage, wait_until
+from tests.support.nodes.node import key_of, settings_of
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 

@@ -20,11 +20,11 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from services.topology.records import JournalPhase
-from tests.recovery_world import FakeMandate, Shared, World, follows
-from tests.replica_setup import replicate
-from tests.servers import connect, wait_until
-from tests.taking_over import resume, take_over
-from tests.writing_client import WritingClient, writing
+from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows
+from tests.support.changes.taking_over import resume, take_over
+from tests.support.mysql.replica_setup import replicate
+from tests.support.mysql.servers import connect, wait_until
+from tests.support.mysql.writing_client import WritingClient, writing
 
 BOUNDED_SECONDS = 2.0
 """Longer than any failure of a takeover may leave a cluster without a writable server."""

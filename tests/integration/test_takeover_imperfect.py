@@ -11,12 +11,19 @@ from services.lifecycle.errors import ChangeRefusedError
 from services.planning.plan import StepKind
 from services.planning.takeover import END_TRANSACTIONS
 from services.topology.records import JournalPhase
-from tests.operated import operating
-from tests.recovery_world import follows
-from tests.replica_setup import channel, dialect, locally, replicate, semi_sync, stop_acknowledging
-from tests.servers import connect, wait_until
-from tests.taking_over import take_over
-from tests.writing_client import writing
+from tests.support.changes.operated import operating
+from tests.support.changes.recovery_world import follows
+from tests.support.changes.taking_over import take_over
+from tests.support.mysql.replica_setup import (
+    channel,
+    dialect,
+    locally,
+    replicate,
+    semi_sync,
+    stop_acknowledging,
+)
+from tests.support.mysql.servers import connect, wait_until
+from tests.support.mysql.writing_client import writing
 
 TAKEOVER = "graceful-master-takeover-auto"
 

@@ -14,10 +14,10 @@ from services.sandbox.topology import TopologySpec
 from services.store.times import utc_now
 from services.topology.keys import InstanceKey
 from services.topology.records import AnalysisEntry, Recovery
-from tests.live_node import live_node
-from tests.operated import Operated
-from tests.recovery_world import Shared, follows
-from tests.servers import wait_until, wait_until_async
+from tests.support.changes.operated import Operated
+from tests.support.changes.recovery_world import Shared, follows
+from tests.support.mysql.servers import wait_until, wait_until_async
+from tests.support.nodes.live_node import live_node
 
 _EVENTS = (
     "PreGracefulTakeoverProcesses",

@@ -13,10 +13,10 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from services.topology.keys import InstanceKey
-from tests.recovery_world import World, follows
-from tests.servers import Stage, connect, wait_until
-from tests.taking_over import take_over
-from tests.writing_client import WritingClient, writing
+from tests.support.changes.recovery_world import World, follows
+from tests.support.changes.taking_over import take_over
+from tests.support.mysql.servers import Stage, connect, wait_until
+from tests.support.mysql.writing_client import WritingClient, writing
 
 
 @pytest.fixture(scope="module")

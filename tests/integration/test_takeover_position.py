@@ -9,11 +9,11 @@ import pytest
 from services.planning.plan import StepKind
 from services.sandbox.topology import TopologySpec
 from services.topology.records import JournalPhase
-from tests.moving import without_gtid
-from tests.recovery_world import World, follows
-from tests.servers import Stage, wait_until
-from tests.taking_over import take_over
-from tests.writing_client import writing
+from tests.support.changes.moving import without_gtid
+from tests.support.changes.recovery_world import World, follows
+from tests.support.changes.taking_over import take_over
+from tests.support.mysql.servers import Stage, wait_until
+from tests.support.mysql.writing_client import writing
 
 
 @pytest.fixture(scope="module", params=["mysql", "mariadb"])

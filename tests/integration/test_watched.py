@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.node import Watched
-from tests.promises import contention
-from tests.servers import wait_until
+from tests.support.hosts.promises import contention
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import Watched
 
 
 def actors_of(watched: Watched, token: str) -> str:

@@ -22,7 +22,7 @@ from services.topology.channel import ThreadState
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from tests.conftest import MakeTopology
-from tests.servers import Stage, StandaloneServer, wait_until, wait_until_async
+from tests.support.mysql.servers import Stage, StandaloneServer, wait_until, wait_until_async
 from tests.unit.mysql.recorded import answers_of
 
 EAST, WEST = InstanceKey("127.0.0.2", 3307), InstanceKey("127.0.0.3", 3308)

@@ -22,10 +22,10 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from services.topology.instance import CheckOutcome
-from tests.live_node import CLUSTER, LiveNode, live_node
-from tests.proxies import Proxy
-from tests.recovery_world import Shared, World, follows
-from tests.servers import wait_until
+from tests.support.changes.recovery_world import Shared, World, follows
+from tests.support.mysql.faulty_ports import Proxy
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.live_node import CLUSTER, LiveNode, live_node
 
 
 @pytest.fixture(scope="module")

@@ -9,9 +9,9 @@ from pathlib import Path
 from services.execution.witness_receiver import Found, reconnect, watch
 from services.mysql.session import ActingSession
 from tests.conftest import MakeTopology
-from tests.live_node import live_node
-from tests.proxies import Proxy
-from tests.recovery_world import FakeMandate, World, follows, login_of
+from tests.support.changes.recovery_world import FakeMandate, World, follows, login_of
+from tests.support.mysql.faulty_ports import Proxy
+from tests.support.nodes.live_node import live_node
 
 
 class Distance(Proxy):

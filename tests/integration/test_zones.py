@@ -8,11 +8,11 @@ import time
 import pytest
 
 from services.sandbox.topology import TopologySpec
-from tests.healing import Healing
-from tests.hosted_servers import HostedTopology
-from tests.namespaces import switched, why_none
-from tests.raft_nodes import RaftNodes
-from tests.servers import short_directory
+from tests.support.changes.healing import Healing
+from tests.support.hosts.namespaces import switched, why_none
+from tests.support.mysql.hosted_servers import HostedTopology
+from tests.support.mysql.servers import short_directory
+from tests.support.nodes.raft_nodes import RaftNodes
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(600)]
 

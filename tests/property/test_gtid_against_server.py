@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 
 from services.sandbox.binaries import Mysqld
 from services.topology.gtid import MAX_GNO, GtidSet, GtidSyntaxError
-from tests.gtid_texts import UUIDS, Sample, samples
-from tests.servers import StandaloneServer, short_directory
+from tests.support.mysql.gtid_texts import UUIDS, Sample, samples
+from tests.support.mysql.servers import StandaloneServer, short_directory
 
 pytestmark = pytest.mark.timeout(180)
 

@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from services.topology.mariadb_gtid import MAX_SEQUENCE, MariadbGtidSet
-from tests.servers import StandaloneServer
+from tests.support.mysql.servers import StandaloneServer
 
 pytestmark = pytest.mark.timeout(180)
 

@@ -15,7 +15,7 @@ from services.sandbox.flavours import MARIADB
 from services.sandbox.server import MySQLServer
 from tests.chaos.hosted import on_host
 from tests.chaos.network import Host, Network
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
 from tests.trials.evidence import State
 from tests.trials.scenario import MASTER, NODE, Scenario
 

@@ -12,8 +12,8 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any
 
-from tests.node import Node, orchestray
-from tests.servers import wait_until
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import Node, orchestray
 from tests.trials.cluster import SETUP_SECONDS, Cluster
 from tests.trials.evidence import Recovery, Rehearsal
 from tests.trials.operations import Reply

@@ -17,9 +17,9 @@ from services.sandbox.flavours import MARIADB
 from services.sandbox.kinds import program_for
 from tests.chaos.network import networked
 from tests.chaos.world import ChaosNode
-from tests.healing import copy_hook
-from tests.node import settings_of
-from tests.servers import wait_until
+from tests.support.changes.healing import copy_hook
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import settings_of
 from tests.trials import managed
 from tests.trials.cluster import SETUP_SECONDS, Cluster
 from tests.trials.console import Console

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from pydantic import TypeAdapter
 
-from tests.namespaces import why_none
+from tests.support.hosts.namespaces import why_none
 from tests.trials.scenario import Scenario
 from tests.trials.verdict import Verdict
 

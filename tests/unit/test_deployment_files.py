@@ -16,7 +16,7 @@ import yaml
 
 from actors.processes import dashboard
 from services.config import load
-from tests.units import UNITS, Unit, environment_of
+from tests.support.hosts.units import UNITS, Unit, environment_of
 
 ROOT = Path(__file__).parents[2]
 SECRETS = {"ORCHESTRAY_RAFT_SECRET": "sixteen-characters", "ORCHESTRAY_PASSWORD": "x"}

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.orchestrator_routes import counts
+from tests.support.outside.orchestrator_routes import counts
 
 PAGE = Path(__file__).parents[2] / "docs" / "api.md"
 
 
 def test_the_page_has_the_counts_of_the_table() -> None:
-    # python -m tests.orchestrator_routes prints them
+    # python -m tests.support.outside.orchestrator_routes prints them
     assert "\n".join(counts()) in PAGE.read_text(encoding="utf-8")

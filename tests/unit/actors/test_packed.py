@@ -5,7 +5,7 @@ from __future__ import annotations
 from ray import cloudpickle
 
 from actors.packed import packed
-from tests.many_servers import ManyServers
+from tests.support.mysql.many_servers import ManyServers
 
 
 def test_a_packed_value_arrives_as_it_was() -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from actors.gateway.push import Push, Shown, shown_after
 from actors.topology.pushes import Pushes
-from tests.many_servers import ManyServers
+from tests.support.mysql.many_servers import ManyServers
 
 
 class GatewayStandIn:

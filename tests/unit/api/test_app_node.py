@@ -13,7 +13,7 @@ from services.config import ConfigurationError
 from services.node.events import EventLog
 from services.requests.errors import RefusedError, UnavailableError
 from services.topology.tree import Topology
-from tests.orchestrator_shapes import names_of
+from tests.support.outside.orchestrator_shapes import names_of
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import TOKEN, M, MemoryNode
 

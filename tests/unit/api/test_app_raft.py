@@ -8,7 +8,7 @@ import httpx
 import pytest
 
 from services.raft.status import CANDIDATE, FOLLOWER, LEADER, SHUTDOWN, MemberStatus
-from tests.orchestrator_shapes import misfits
+from tests.support.outside.orchestrator_shapes import misfits
 from tests.unit.api.memory_node import MemoryNode
 
 A, B, C = (f"{name}.example:10008" for name in "abc")

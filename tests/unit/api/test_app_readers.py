@@ -14,7 +14,7 @@ from services.topology.channel import Channel
 from services.topology.instance import CheckOutcome, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.records import AuditEntry
-from tests.orchestrator_shapes import misfits
+from tests.support.outside.orchestrator_shapes import misfits
 from tests.unit.api.app_client import client_of
 from tests.unit.api.memory_node import ALONE, R1, R2, M, MemoryNode, fleet, settings
 

@@ -17,7 +17,7 @@ from services.store.times import shifted, utc_now
 from services.topology.instance import CheckOutcome, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.records import AnalysisEntry, FailureDetection, Recovery
-from tests.orchestrator_shapes import names_of
+from tests.support.outside.orchestrator_shapes import names_of
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import ALONE, R1, R2, TOKEN, M, MemoryNode, fleet, settings
 

@@ -10,7 +10,7 @@ import httpx
 import jsonschema
 import pytest
 
-from tests.orchestrator_routes import ROUTES
+from tests.support.outside.orchestrator_routes import ROUTES
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import MemoryNode
 

@@ -19,7 +19,7 @@ from services.planning.plan import Step, StepKind
 from services.store.errors import StaleTermError
 from services.topology.keys import InstanceKey
 from services.topology.records import JournalEntry
-from tests.recovery_world import FakeMandate
+from tests.support.changes.recovery_world import FakeMandate
 
 A, B = InstanceKey("a", 3306), InstanceKey("b", 3306)
 

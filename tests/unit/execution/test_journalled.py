@@ -13,7 +13,7 @@ from services.planning.plan import SemiSync, StepKind
 from services.topology.channel import Channel
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
-from tests.recovery_world import FakeMandate
+from tests.support.changes.recovery_world import FakeMandate
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, plan_of, transactions
 
 

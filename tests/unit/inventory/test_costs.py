@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from services.topology.instance import CheckOutcome, Observation
-from tests.many_servers import PER_CLUSTER, ManyServers
+from tests.support.mysql.many_servers import PER_CLUSTER, ManyServers
 
 FEW, MANY = 10, 60
 """Clusters."""

@@ -18,7 +18,7 @@ from services.topology.instance import CheckOutcome, Instance, Observation, Thre
 from services.topology.keys import InstanceKey
 from services.topology.merging import merge
 from services.topology.registration_records import CandidateRule, Downtime
-from tests.servers import wait_until_async
+from tests.support.mysql.servers import wait_until_async
 
 M, A = InstanceKey("m", 3306), InstanceKey("a", 3306)
 LOSSLESS: dict[str, Any] = {

@@ -24,8 +24,8 @@ from services.topology.instance import CheckOutcome, Instance, Observation, Thre
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import AuditEntry, DeposedMaster
 from services.topology.registration_records import CandidateRule, Downtime
-from tests.backends import empty_backend
-from tests.servers import StandaloneServer, wait_until_async
+from tests.support.backends.stores import empty_backend
+from tests.support.mysql.servers import StandaloneServer, wait_until_async
 
 OLD, NEW, OTHER = (InstanceKey(f"db{n}", 3306) for n in (1, 2, 3))
 UTC = "2026-11-22T20:46:24Z"

@@ -10,7 +10,7 @@ from services.inventory.policy import InventoryPolicy
 from services.inventory.store_sync import StoreSync
 from services.store.store import Store
 from services.topology.keys import InstanceKey
-from tests.servers import wait_until_async
+from tests.support.mysql.servers import wait_until_async
 from tests.unit.inventory.test_store_sync import NEW, OLD, OTHER, master, replica, see
 from tests.unit.replicated_store.members import alone
 

@@ -19,7 +19,7 @@ from services.store.store import Store
 from services.store.times import shifted, utc_now
 from services.topology.keys import InstanceKey
 from services.topology.records import MASTER_RECOVERY, OPERATION, AnalysisEntry, FailureDetection, Recovery
-from tests.servers import wait_until_async
+from tests.support.mysql.servers import wait_until_async
 
 A, B = InstanceKey("a", 3306), InstanceKey("b", 3306)
 ENTRY = AnalysisEntry(

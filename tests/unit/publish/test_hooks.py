@@ -16,7 +16,7 @@ import pytest
 from services.config import from_mapping
 from services.policies.recovery import hook_policy
 from services.publish.hooks import HookKind, HookPolicy, HookRunner
-from tests.servers import wait_until, wait_until_async
+from tests.support.mysql.servers import wait_until, wait_until_async
 from tests.unit.publish.samples import facts, promoted
 
 KIND = HookKind.POST_FAILOVER

@@ -21,9 +21,9 @@ from services.topology.cluster import Cluster
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.tree import Topology
-from tests.certificates import Authority
-from tests.consul import FakeConsul
-from tests.servers import wait_until_async
+from tests.support.hosts.certificates import Authority
+from tests.support.mysql.servers import wait_until_async
+from tests.support.outside.consul import FakeConsul
 
 OLD, NEW = InstanceKey("127.0.0.1", 3306), InstanceKey("127.0.0.1", 3307)
 ORDERS = PublishedMaster(cluster_id="c1", alias="orders", key=OLD)

@@ -13,8 +13,8 @@ from services.raft.channel import Channel, accept, greet
 from services.raft.config import Address, RaftConfig, TlsFiles
 from services.raft.errors import PeerError, RaftConfigurationError
 from services.raft.peers import Peers
-from tests.certificates import Authority
-from tests.servers import wait_until_async
+from tests.support.hosts.certificates import Authority
+from tests.support.mysql.servers import wait_until_async
 
 SECRET = "a secret of the test, long enough"
 

@@ -13,8 +13,8 @@ from services.host.ports import free_port
 from services.raft import listener
 from services.raft.config import Address, RaftConfig
 from services.raft.peers import Peers
-from tests.certificates import Authority
-from tests.servers import wait_until_async
+from tests.support.hosts.certificates import Authority
+from tests.support.mysql.servers import wait_until_async
 
 
 async def _hangs_up(reader: asyncio.StreamReader) -> None:

@@ -17,7 +17,7 @@ from services.raft.config import Address, RaftConfig
 from services.raft.errors import PeerError
 from services.raft.name_resolver import NameResolver
 from services.raft.peers import Peers
-from tests.servers import wait_until_async
+from tests.support.mysql.servers import wait_until_async
 
 SECRET = "a secret of the test, long enough"
 PORT = 10008

@@ -17,7 +17,7 @@ from services.raft.applier import Applier
 from services.raft.cancellation import cancel_and_wait
 from services.raft.config import Address, RaftConfig
 from services.raft.node import RaftNode
-from tests.servers import wait_until_async
+from tests.support.mysql.servers import wait_until_async
 
 
 class Store:

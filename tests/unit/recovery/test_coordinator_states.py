@@ -20,8 +20,8 @@ from services.store.store import Store
 from services.store.times import utc_now
 from services.topology.instance import CheckOutcome
 from services.topology.keys import InstanceKey
-from tests.recovery_world import FakeMandate
-from tests.servers import wait_until_async
+from tests.support.changes.recovery_world import FakeMandate
+from tests.support.mysql.servers import wait_until_async
 from tests.unit.recovery.test_operations import Observer
 from tests.unit.recovery.test_preconditions import view_of
 

@@ -16,7 +16,7 @@ from services.store.store import Store
 from services.store.times import shifted, utc_now
 from services.topology.keys import InstanceKey
 from services.topology.records import AnalysisEntry, JournalEntry, JournalPhase, Recovery
-from tests.servers import wait_until_async
+from tests.support.mysql.servers import wait_until_async
 from tests.unit.publish.samples import facts, promoted
 
 

@@ -17,8 +17,8 @@ from services.recovery.coordinator import Coordinator
 from services.recovery.witnesses import Witnesses
 from services.store.store import Store
 from services.topology.keys import InstanceKey
-from tests.recovery_world import FakeMandate
-from tests.servers import wait_until_async
+from tests.support.changes.recovery_world import FakeMandate
+from tests.support.mysql.servers import wait_until_async
 from tests.unit.recovery.test_preconditions import MASTER, REPLICA, view_of
 
 TAKEOVER = "graceful-master-takeover of db1:3306"

@@ -10,7 +10,7 @@ from services.lifecycle.reasons import WhyNot, blocked_by, downtimed
 from services.recovery.reason_events import ReasonEvents
 from services.topology.keys import InstanceKey
 from services.topology.records import AnalysisEntry, Recovery
-from tests.servers import wait_until_async
+from tests.support.mysql.servers import wait_until_async
 from tests.unit.recovery.test_preconditions import MASTER, REPLICA, view_of
 
 FILTER, DOWNTIME = WhyNot("filter", "no filter matches", "add one"), WhyNot("downtime", "it is downtimed")

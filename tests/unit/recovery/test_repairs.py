@@ -20,7 +20,7 @@ from services.store.store import Store
 from services.store.times import utc_now
 from services.topology.instance import CheckOutcome, Instance, ThreadState
 from services.topology.tree import ClusterIdentity, TreePolicy, derive
-from tests.recovery_world import FakeMandate
+from tests.support.changes.recovery_world import FakeMandate
 from tests.unit.planning.stories import key, master, replica
 from tests.unit.recovery.test_operations import Observer
 

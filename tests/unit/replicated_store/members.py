@@ -15,7 +15,7 @@ from services.raft.config import Address, RaftConfig
 from services.replicated_store.store import agreed_store
 from services.store.backend import Backend, SQLiteBackend
 from services.store.store import Store
-from tests.servers import wait_until_async
+from tests.support.mysql.servers import wait_until_async
 
 TIMING = Timing(heartbeat=0.02, election_min=0.1, election_max=0.2)
 

@@ -33,9 +33,9 @@ from services.topology.registration_records import (
     RecoveriesOff,
 )
 from services.topology.tags import TagTerm
-from tests.backends import FLAVOURS, SERVERS, empty_backend
+from tests.store.samples import MASTER, OTHER, REPLICA, T0, detection, entry, recovery
+from tests.support.backends.stores import FLAVOURS, SERVERS, empty_backend
 from tests.unit.replicated_store.members import alone
-from tests.unit.store.samples import MASTER, OTHER, REPLICA, T0, detection, entry, recovery
 
 LATER = "2026-11-22T21:00:00Z"
 TERM = 1_000_000

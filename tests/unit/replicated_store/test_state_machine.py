@@ -24,9 +24,9 @@ from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from services.topology.records import AuditEntry
 from services.topology.registration_records import Downtime
-from tests.servers import wait_until_async
+from tests.store.samples import MASTER, OTHER, REPLICA, T0, recovery
+from tests.support.mysql.servers import wait_until_async
 from tests.unit.replicated_store.members import alone, start, three
-from tests.unit.store.samples import MASTER, OTHER, REPLICA, T0, recovery
 
 LATER = "2026-11-22T21:00:00Z"
 A_YEAR_LATER = "2027-11-22T21:00:00Z"

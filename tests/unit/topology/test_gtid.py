@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 
 from services.topology.gtid import MAX_GNO, MAX_TEXT_LENGTH, GtidSet, GtidSource, GtidSyntaxError
-from tests.gtid_texts import UUIDS, Sample, samples
+from tests.support.mysql.gtid_texts import UUIDS, Sample, samples
 
 A = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
 B = "8a94f357-aab4-11df-86ab-c80aa9429562"

@@ -1,0 +1,54 @@
+"""scripts/bench endurance: kills the current master again and again, under write load, with no human step.
+
+A supervisor restarts mysqld a second after its end and does nothing else. A round ends when the other two
+replicate from the new master and acknowledge. In the end, all must have every acknowledged write.
+"""
+
+from __future__ import annotations
+
+import argparse
+import statistics
+import sys
+import time
+
+from services.sandbox.binaries import find_mariadbd, find_mysqld
+from tests.support.changes.healing import healing
+
+_REDUNDANT_SECONDS = 30.0
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="scripts/bench endurance", description=__doc__)
+    parser.add_argument(
+        "--mariadb", action="store_true", help="rebuild with deploy/mariadb-rebuild, not CLONE"
+    )
+    parser.add_argument("--rounds", type=int, default=50)
+    arguments = parser.parse_args()
+    outages, repairs = [], []
+    with healing(find_mariadbd() if arguments.mariadb else find_mysqld()) as cluster:
+        master = cluster.watch().settled()
+        cluster.supervise()
+        cluster.write(count=8, pause=0.01)
+        for number in range(1, arguments.rounds + 1):
+            began = time.monotonic()
+            master.signal_kill()
+            outages.append(cluster.resume())
+            master = cluster.settled(seconds=120)
+            repairs.append(time.monotonic() - began)
+            rebuilds = sum(
+                "rebuild of" in line and "done in" in line for line in cluster.node.said.splitlines()
+            )
+            print(
+                f"{number}: writes after {outages[-1]:.2f} s, redundant after {repairs[-1]:.1f} s; "
+                f"{rebuilds} rebuilds",
+                flush=True,
+            )
+        cluster.check_data()
+        print(f"{len(cluster.writers.acknowledged)} acknowledged writes, none lost; equal checksums")
+    for name, times in (("writes resume", outages), ("full redundancy", repairs)):
+        print(f"{name}: median {statistics.median(times):.2f} s, maximum {max(times):.2f} s")
+    return int(statistics.median(repairs) > _REDUNDANT_SECONDS)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,225 @@
+"""Benchmarks on real servers; run by scripts/bench.
+
+failover: a 1+3 topology with lossless semi-sync and clients that write all the time. The master is killed
+(``--how kill``: SIGKILL) or hangs (``--how stop``: SIGSTOP); measured from there: until another server has
+acknowledged a write, until all remaining replicas receive from it; and how many acknowledged writes are
+missing at the end. Then the old master is started again, or continued by SIGCONT, with a client that goes on
+writing to it: for how long it is writable, and how many writes it acknowledges that the new master does not
+have, are reported. In each round two masters fail in a row, so that the second failover shows whether the
+topology is still protected after the first.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import signal
+import statistics
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from importlib import import_module
+from pathlib import Path
+
+from scripts.benchmarks.bare_failover import bare_failover
+from scripts.benchmarks.harness import (
+    Service,
+    Writer,
+    all_receive,
+    cluster,
+    describe,
+    wait_at_rest,
+    wait_for,
+    wait_settled,
+)
+from scripts.benchmarks.load import loaded
+from services.sandbox.server import MySQLServer
+from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.support.hosts.namespaces import Namespace
+
+_OTHER_KINDS = {
+    "proxysql": "scripts.benchmarks.proxysql",
+    "intermediate": "scripts.benchmarks.intermediate",
+    "co-master": "scripts.benchmarks.co_master",
+    "many": "scripts.benchmarks.many",
+}
+"""Of failovers: by name the module that measures them."""
+
+
+@dataclass(frozen=True)
+class Failover:
+    """Seconds from the failure, and what was lost. The last two are about the old master's return."""
+
+    write: float
+    replicas: float
+    missing: int
+    acknowledged: int
+    writable: float
+    late: int
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="scripts/bench")
+    commands = parser.add_subparsers(dest="command", required=True)
+    failover = commands.add_parser("failover", help="have masters fail and measure")
+    failover.add_argument("--kind", choices=("master", *_OTHER_KINDS), default="master")
+    failover.add_argument("--clusters", type=int, default=20, metavar="N", help="of --kind many (20)")
+    failover.add_argument("--profile", type=Path, metavar="FOLDER", help="of --kind many: profile the actors")
+    failover.add_argument("--how", choices=("kill", "stop"), default="kill", help="SIGKILL or SIGSTOP (kill)")
+    failover.add_argument("--flavour", choices=("mysql", "mariadb"), default="mysql")
+    failover.add_argument("--replica-net-timeout", type=int, metavar="N", help="of all servers (60)")
+    failover.add_argument("--rounds", type=int, default=10, metavar="N")
+    failover.add_argument("--poll-seconds", type=int, default=5, help="InstancePollSeconds (5)")
+    failover.add_argument("--round-trip", type=float, default=0.0, metavar="MS", help="from node to servers")
+    failover.add_argument("--load", action="store_true", help="with sysbench and 500 idle sessions")
+    failover.add_argument("--bare", action="store_true", help="also measure a script that checks nothing")
+    arguments = parser.parse_args()
+    if arguments.kind in _OTHER_KINDS:
+        import_module(_OTHER_KINDS[arguments.kind]).run(arguments)
+        return
+    bare: list[float] = []
+    failovers = list(run_failovers(arguments, bare))
+    report(failovers)
+    if bare:
+        ratio = statistics.median(one.write for one in failovers) / statistics.median(bare)
+        print(
+            f"bare script: median {statistics.median(bare):.3f} s; orchestray takes {ratio:.2f} times as long"
+        )
+    sys.exit(1 if any(one.missing or one.late for one in failovers) else 0)
+
+
+def spec_of(arguments: argparse.Namespace) -> TopologySpec:
+    return TopologySpec(semi_sync="lossless", replica_net_timeout=arguments.replica_net_timeout)
+
+
+def run_failovers(arguments: argparse.Namespace, bare: list[float]) -> Iterator[Failover]:
+    """Rounds of the node and of the bare script alternate, so that both meet the same conditions."""
+    for number in range(1, arguments.rounds + 1):
+        with cluster(arguments.flavour, spec_of(arguments), arguments.round_trip) as (topology, folder, far):
+            yield from one_round(number, topology, folder, far, arguments)
+        if arguments.bare:
+            with cluster(arguments.flavour, spec_of(arguments), arguments.round_trip) as (topology, _, far):
+                bare += bare_failover(topology, far)
+
+
+def one_round(
+    number: int, topology: MySQLTopology, folder: Path, far: Namespace | None, arguments: argparse.Namespace
+) -> Iterator[Failover]:
+    servers = list(topology.servers)
+    account = topology.accounts.orchestray
+    service = Service(
+        folder,
+        {
+            "InstancePollSeconds": arguments.poll_seconds,
+            "MySQLTopologyUser": account.user,
+            "MySQLTopologyPassword": account.password,
+            "DiscoverySeeds": [str(topology.master.key)],
+        },
+        far,
+    )
+    application = topology.accounts.application
+    writer = Writer(servers, application.user, application.password)
+    try:
+        wait_settled(service, topology.master, servers)
+        wait_at_rest(service)
+        for turn, result in enumerate(
+            two_failovers(topology, service, writer, arguments.how, is_loaded=arguments.load), 1
+        ):
+            print(
+                f"round {number} failover {turn}: write after {result.write:.3f} s, replicas after "
+                f"{result.replicas:.3f} s, {result.missing} of {result.acknowledged} acknowledged writes "
+                f"missing; the old master came back writable for {result.writable:.3f} s and acknowledged "
+                f"{result.late} writes",
+                flush=True,
+            )
+            yield result
+    except SystemExit:
+        print(service.output(), file=sys.stderr)
+        for server in topology.servers:
+            describe(server)
+        raise
+    finally:
+        writer.stop()
+        service.stop()
+
+
+def two_failovers(
+    topology: MySQLTopology, service: Service, writer: Writer, how: str, *, is_loaded: bool = False
+) -> Iterator[Failover]:
+    """Of a topology that is settled, in a row. Starts the writer."""
+    master, servers = topology.master, list(topology.servers)
+    writer.start()
+    wait_for("the first write", lambda: master.port in writer.first_at)
+    for _ in range(2):
+        others = [server for server in servers if server is not master]
+        with loaded(master, topology.accounts.application) if is_loaded else contextlib.nullcontext():
+            time.sleep(1.0)
+            result, successor = one_failover(master, others, service, writer, how)
+        servers, master = others, successor
+        yield result
+
+
+def one_failover(
+    master: MySQLServer, others: list[MySQLServer], service: Service, writer: Writer, how: str
+) -> tuple[Failover, MySQLServer]:
+    failed_at = time.perf_counter()
+    os.kill(master.pid, signal.SIGKILL if how == "kill" else signal.SIGSTOP)
+    wait_for("a write elsewhere", lambda: any(s.port in writer.first_at for s in others), 0.01)
+    successor = next(server for server in others if server.port in writer.first_at)
+    promoted_at = writer.first_at[successor.port]
+    remaining = [server for server in others if server is not successor]
+    at = wait_for("the replicas", partial(all_receive, remaining, successor), 0.01)
+    wait_settled(service, successor, others)
+    writable = come_back(master, master.resume if how == "stop" else partial(restart, master))
+    acknowledged = dict(writer.acknowledged)
+    present = {row["id"] for row in successor.query("SELECT id FROM app.acknowledged")}
+    missing = sum(row not in present for row in acknowledged)
+    late = writer.late(master.port, promoted_at, present)
+    result = Failover(promoted_at - failed_at, at - failed_at, missing, len(acknowledged), writable, late)
+    return result, successor
+
+
+def restart(master: MySQLServer) -> None:
+    """As its supervisor does, as soon as it is gone."""
+    master.kill()
+    master.start()
+
+
+def come_back(master: MySQLServer, bring_back: Callable[[], None]) -> float:
+    """Bring the old master back; for how long it was seen to be writable until it was fenced for good."""
+    bringing = threading.Thread(target=bring_back, daemon=True)
+    bringing.start()
+    writable: list[float] = []
+
+    def fenced() -> bool:
+        if master.variable("read_only") == "0":
+            writable.append(time.perf_counter())
+            return False
+        return True
+
+    at = wait_for("the old master to be fenced", fenced, 0.005)
+    bringing.join(60)
+    time.sleep(0.5)  # whatever clients still try
+    return at - writable[0] if writable else 0.0
+
+
+def report(failovers: list[Failover]) -> None:
+    rows = {
+        "write accepted elsewhere, s": [one.write for one in failovers],
+        "all replicas under it, s": [one.replicas for one in failovers],
+        "acknowledged writes missing": [float(one.missing) for one in failovers],
+        "old master writable again, s": [one.writable for one in failovers],
+        "writes it acknowledged then": [float(one.late) for one in failovers],
+    }
+    print(f"\n{len(failovers)} failovers{'':<22}{'min':>8}{'median':>8}{'max':>8}")
+    for name, values in rows.items():
+        figures = (min(values), statistics.median(values), max(values))
+        print(f"{name:<34}" + "".join(f"{figure:>8.3f}" for figure in figures))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,297 @@
+"""Watching thousands of servers; run by ``scripts/bench fleet``.
+
+Responders stand for the servers: each has a loopback address of its own, and answers as a real server did
+(``scripts/fleet``). Beside them are real clusters, whose masters are killed at the end. First all servers
+live; when the node has polled them all, some die: they refuse connections, hang, or their host drops packets.
+The responders note when each server is polled, so nothing that is measured takes part in measuring.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import signal
+import statistics
+import sys
+import tempfile
+import time
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+from scripts.benchmarks.api_requests import read_for
+from scripts.benchmarks.failover import Failover, two_failovers
+from scripts.benchmarks.harness import TABLE, Service, Writer, wait_for, wait_settled
+from scripts.benchmarks.processes import TICKS, processor_seconds, uses
+from scripts.benchmarks.responders.fleet import Fleet
+from scripts.benchmarks.responders.profiles import profile
+from scripts.benchmarks.responders.slopes import print_slopes
+from scripts.benchmarks.responders.staleness import ages, longest_pauses, quantile
+from scripts.benchmarks.responders.templates import Template, Templates, start_templates
+from services.sandbox.accounts import Accounts
+from services.sandbox.binaries import find_mariadbd, find_mysqld
+from services.sandbox.topology import MySQLTopology, TopologySpec
+
+_KNOWN_SECONDS = 900.0
+_FLAVOURS = {"mysql": find_mysqld, "mariadb": find_mariadbd}
+_POLLS_STALE = 1.5
+_MEMORY_MIB = 1536.0
+_REPLY_MS = 50.0
+_FAILOVER_SECONDS = 0.3
+_APART_SECONDS = 0.2
+_WORST = 5
+_LINES = 60
+_FREQUENT = ("check", "watching")
+"""Kinds of lines that a node prints about each dead server."""
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="scripts/bench fleet")
+    parser.add_argument(
+        "--servers", type=int, nargs="+", metavar="N", default=[2000],
+        help="how many responders stand for (2000); with several numbers, also what more servers cost",
+    )  # fmt: skip
+    parser.add_argument(
+        "--per-cluster", type=int, default=10, metavar="N", help="a master and N-1 replicas (10)"
+    )
+    parser.add_argument(
+        "--flavour", choices=tuple(_FLAVOURS), action="append", help="of the clusters in turn (both)"
+    )
+    parser.add_argument(
+        "--dead", type=int, default=20, metavar="PERCENT", help="that die once all are known (20)"
+    )
+    parser.add_argument(
+        "--real", type=int, default=2, metavar="N", help="real clusters, of two failovers each (2)"
+    )
+    parser.add_argument(
+        "--seconds", type=int, default=120, help="of measuring, without and with API reads (120)"
+    )
+    parser.add_argument("--poll-seconds", type=int, default=5, help="InstancePollSeconds (5)")
+    parser.add_argument("--actors", type=int, help="ProbeActorsMax (the product's default)")
+    parser.add_argument("--responders", type=int, default=1, metavar="N", help="processes that answer (1)")
+    parser.add_argument(
+        "--profile", type=Path, metavar="FOLDER", help="profile the actors first, into this folder"
+    )
+    arguments = parser.parse_args()
+    for servers in arguments.servers:
+        if servers % arguments.per_cluster or arguments.per_cluster < 2:
+            parser.error(f"--servers {servers} is no multiple of --per-cluster {arguments.per_cluster}")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("bench: terminated"))  # and end what was started
+    accounts, templates = Accounts.random(), dict[tuple[str, str], Template]()
+    with ExitStack() as endings:
+        folder = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="of-", dir="/tmp")))
+        for name in arguments.flavour or _FLAVOURS:
+            topology, found = start_templates(_FLAVOURS[name](), folder / name, accounts)
+            endings.callback(topology.stop)
+            templates |= found
+        runs = [_run(arguments, servers, templates, accounts, folder) for servers in arguments.servers]
+    if len(set(arguments.servers)) > 1:
+        print_slopes({run.servers: run.costs for run in runs})
+    sys.exit(0 if all(run.is_good for run in runs) else 1)
+
+
+def _run(
+    arguments: argparse.Namespace, servers: int, templates: Templates, accounts: Accounts, folder: Path
+) -> Run:
+    own = folder / str(servers)
+    own.mkdir()
+    with (
+        Fleet(templates, servers, arguments.per_cluster, arguments.responders) as fleet,
+        ExitStack() as endings,
+    ):
+        real = list(_real_clusters(arguments.real, own, accounts, endings))
+        run = Run(arguments, fleet, real, own)
+        run.measure()
+    return run
+
+
+def _real_clusters(
+    number: int, folder: Path, accounts: Accounts, endings: ExitStack
+) -> Iterator[MySQLTopology]:
+    for each in range(number):
+        spec = TopologySpec(semi_sync="lossless")
+        topology = MySQLTopology(find_mysqld(), folder / f"r{each}", spec, die_with_parent=True)
+        topology.accounts = accounts
+        endings.callback(topology.stop)
+        topology.start().master.execute(TABLE)
+        yield topology
+
+
+class Run:
+    """One node that watches the fleet and the real clusters."""
+
+    def __init__(
+        self, arguments: argparse.Namespace, fleet: Fleet, real: Sequence[MySQLTopology], folder: Path
+    ) -> None:
+        self._arguments = arguments
+        self._fleet = fleet
+        self._real = real
+        self.servers = sum(len(cluster.servers) for cluster in fleet.clusters)
+        self.is_good = True
+        """Whether all targets were met."""
+        self.costs: dict[str, tuple[float, float]] = {}
+        self._deaths: dict[str, str] = {}
+        self._began = time.perf_counter()
+        settings: dict[str, object] = {
+            "InstancePollSeconds": arguments.poll_seconds,
+            "MySQLTopologyUser": fleet.account.user,
+            "MySQLTopologyPassword": fleet.account.password,
+            "DiscoverySeeds": [*fleet.masters, *(str(topology.master.key) for topology in real)],
+            "RecoverMasterClusterFilters": [r"^127\.0\.0\.1:"],  # responders cannot be changed
+        }
+        if arguments.actors:
+            settings["ProbeActorsMax"] = arguments.actors
+        self._service = Service(folder, settings)
+
+    def measure(self) -> None:
+        try:
+            self._find_all()
+            self._have_some_die()
+            if self._arguments.profile:
+                actors = {pid: use.kind for pid, use in uses(self._service.pid).items() if use.is_actor}
+                profile(actors, self._arguments.profile, self._arguments.seconds)
+            self._watch()
+            self._read()
+            self._fail()
+        except BaseException:
+            self._print_log()
+            raise
+        finally:
+            self._service.stop()
+        connections, statements, refused = self._fleet.counts()
+        print(f"responders: {connections} connections, {statements} different statements")
+        for text, times in refused.most_common(_WORST):
+            print(f"refused {times} times: {text}")
+
+    def _print_log(self) -> None:
+        """What the node said last, without what it says of each dead server."""
+        lines = self._service.output().splitlines()
+        telling = [line for line in lines if line[9:].split(" ")[0] not in _FREQUENT]
+        print(*telling[-_LINES:], sep="\n", file=sys.stderr)
+
+    def _row(self, name: str, figure: str, *, missed: str = "") -> None:
+        """``missed`` is the target that was not met."""
+        self.is_good = self.is_good and not missed
+        print(f"{name:<48}{figure:>10}{f'   target: {missed}' if missed else ''}", flush=True)
+
+    def _find_all(self) -> None:
+        total = self.servers + sum(len(topology.servers) for topology in self._real)
+        load = os.getloadavg()[0]
+        print(f"{total} servers, InstancePollSeconds {self._arguments.poll_seconds}; load before {load:.1f}")
+        polled = wait_for("a poll of each", lambda: not self._fleet.unpolled(), 0.2, _KNOWN_SECONDS)
+        self._row("start of the node until all are polled, s", f"{polled - self._began:.1f}")
+        known = wait_for("all in the API", lambda: self._seen() == (total, total), 1.0, _KNOWN_SECONDS)
+        self._row("and until the API has them, s", f"{known - self._began:.1f}")
+
+    def _seen(self) -> tuple[int, int]:
+        """How many servers are known, and how many of them answered their last poll."""
+        known = self._service.get("all-instances")
+        assert isinstance(known, list)
+        return len(known), sum(one["IsLastCheckValid"] for one in known)
+
+    def _have_some_die(self) -> None:
+        if not self._arguments.dead:
+            return
+        self._deaths = self._fleet.die(self._arguments.dead / 100)
+        died = time.perf_counter()
+        total, _ = self._seen()
+        wanted = total, total - len(self._deaths)
+        seen = wait_for("the dead", lambda: self._seen() == wanted, 1.0, _KNOWN_SECONDS)
+        self._row(f"{len(self._deaths)} die: until all are seen as dead, s", f"{seen - died:.1f}")
+        time.sleep(min(30.0, self._arguments.seconds))
+
+    def _watch(self) -> None:
+        """What a quiet time costs."""
+        before, responders = uses(self._service.pid), self._fleet.processor_seconds()
+        began, used = time.monotonic(), processor_seconds(self._service.pid)
+        time.sleep(self._arguments.seconds)
+        ended, used = time.monotonic(), processor_seconds(self._service.pid) - used
+        responders, after = self._fleet.processor_seconds() - responders, uses(self._service.pid)
+        polls = max(1, self._stale(began, ended))
+        memory = sum(use.pss for use in after.values())
+        by_kind: defaultdict[str, list[tuple[float, float]]] = defaultdict(list)
+        for pid, use in after.items():
+            ticks = use.ticks - (before[pid].ticks if pid in before else 0)
+            by_kind[use.kind].append((ticks / TICKS, use.pss))
+        rows = [
+            (kind, len(found), sum(seconds for seconds, _ in found), sum(size for _, size in found))
+            for kind, found in sorted(by_kind.items())
+        ]
+        rows += [
+            ("the node", len(after), used, memory),
+            ("responders", self._arguments.responders, responders, 0.0),
+        ]
+        print(f"{'':<48}{'processes':>10}{'% of a core':>13}{'ms a poll':>11}{'PSS, MiB':>10}")
+        for kind, number, seconds, size in rows:
+            share, each = 100 * seconds / (ended - began), 1000 * seconds / polls
+            self.costs[kind] = share, size
+            print(f"    {kind:<44}{number:>10}{share:>13.1f}{each:>11.2f}{size:>10.0f}")
+        waited = sum(use.waited - (before[pid].waited if pid in before else 0) for pid, use in after.items())
+        self._row("its threads waited for a processor, % of a core", f"{100 * waited / (ended - began):.1f}")
+        missed = f"under {_MEMORY_MIB:g}" if memory > _MEMORY_MIB else ""
+        self._row("memory of the node, MiB", f"{memory:.0f}", missed=missed)
+
+    def _stale(self, began: float, ended: float) -> int:
+        """How old the last polls of living servers are in this time. The number of their polls."""
+        polls = {name: times for name, times in self._fleet.polls().items() if name not in self._deaths}
+        found, limit = ages(polls, began, ended), _POLLS_STALE * self._arguments.poll_seconds
+        late = quantile(found, 0.99)
+        self._row("time since the last poll, s: median", f"{statistics.median(found):.2f}")
+        self._row("    99 %", f"{late:.2f}", missed=f"under {limit:g}" if late > limit else "")
+        if late > limit:
+            for pause, name in longest_pauses(polls, began, ended)[:_WORST]:
+                print(f"        {name} was not polled for {pause:.1f} s")
+        return sum(began < at < ended for times in polls.values() for at in times)
+
+    def _read(self) -> None:
+        """The API's answers while all this goes on."""
+        cluster = self._fleet.clusters[-1]
+        paths = {
+            "clusters-info": "clusters-info",
+            "problems": "problems",
+            "search": f"search?s={cluster.master.host.rpartition('.')[0]}.",
+            "instance": f"instance/{cluster.master.host}/{cluster.master.port}",
+            "all-instances": "all-instances",
+        }
+        began = time.monotonic()
+        address = self._service.url.removeprefix("http://")
+        times, bodies = read_for(address, paths, self._arguments.seconds, _APART_SECONDS)
+        self._stale(began, time.monotonic())
+        for name, taken in times.items():
+            middle, late = statistics.median(taken), quantile(sorted(taken), 0.95)
+            missed = f"under {_REPLY_MS:g}" if middle > _REPLY_MS else ""
+            self._row(f"{name}, ms: median", f"{middle:.1f}", missed=missed)
+            self._row("    95 %", f"{late:.1f}")
+        shown = sorted(
+            one["SecondsSinceLastSeen"]["Int64"]
+            for one in json.loads(bodies["all-instances"])
+            if f"{one['Key']['Hostname']}:{one['Key']['Port']}" not in self._deaths
+        )
+        late, limit = quantile(shown, 0.99), _POLLS_STALE * self._arguments.poll_seconds
+        missed = f"under {limit:g}" if late > limit else ""
+        self._row("SecondsSinceLastSeen in the API: 99 %", f"{late}", missed=missed)
+
+    def _fail(self) -> None:
+        found = [each for topology in self._real for each in self._failovers(topology)]
+        if found:
+            middle = statistics.median(one.write for one in found)
+            missed = f"under {_FAILOVER_SECONDS:g}" if middle > _FAILOVER_SECONDS else ""
+            self._row(f"{len(found)} masters killed; writes after, s: median", f"{middle:.3f}", missed=missed)
+            self._row("    at most", f"{max(one.write for one in found):.3f}")
+            if missed:
+                self._print_log()
+
+    def _failovers(self, topology: MySQLTopology) -> Iterator[Failover]:
+        account = topology.accounts.application
+        writer = Writer(list(topology.servers), account.user, account.password)
+        wait_settled(self._service, topology.master, list(topology.servers))
+        try:
+            yield from two_failovers(topology, self._service, writer, "kill")
+        finally:
+            writer.stop()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,239 @@
+"""What the benchmarks share: a node, a cluster, a writing client, and waiting for them."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import json
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pymysql
+
+from scripts.benchmarks.processes import processor_seconds
+from services.host.ports import free_port
+from services.mysql.dialect import modern_columns
+from services.sandbox.accounts import Account
+from services.sandbox.binaries import find_mariadbd, find_mysqld
+from services.sandbox.server import MySQLServer
+from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.support.hosts.distant_hosts import distant
+from tests.support.hosts.namespaces import Namespace, why_none
+from tests.support.mysql.hosted_servers import HostedTopology
+
+_READ_ONLY = (1290, 1836)
+TABLE = "CREATE TABLE app.acknowledged (id BIGINT PRIMARY KEY)"
+"""For `Writer`."""
+_WRITE = "INSERT INTO app.acknowledged (id) VALUES (%s)"
+_LIMIT_SECONDS = 60.0
+_REST = 0.25
+"""Processor seconds in a second. Watching four servers takes less."""
+
+
+class Writer:
+    """A client for each server, which writes there whenever it can, and notes what was acknowledged."""
+
+    def __init__(self, servers: list[MySQLServer], user: str, password: str) -> None:
+        self._login = (user, password)
+        self._stop = threading.Event()
+        self._rows = itertools.count(1)  # never used twice: one that failed may have been committed
+        self.acknowledged: dict[int, tuple[int, float]] = {}  # row -> port of the server, when
+        self._last = 0.0  # when a write was acknowledged last
+        self.first_at: dict[int, float] = {}  # port -> when it acknowledged its first write
+        self._threads = [threading.Thread(target=self._run, args=(one,), daemon=True) for one in servers]
+
+    def start(self) -> None:
+        for thread in self._threads:
+            thread.start()
+
+    def stop(self) -> None:
+        self._stop.set()
+        for thread in self._threads:
+            if thread.ident is not None:  # it was started
+                thread.join(10)
+
+    def late(self, port: int, since: float, present: set[int]) -> int:
+        """How many writes that are not ``present`` a server has acknowledged since then.
+
+        One that was under way may be acknowledged late, because a replica had it: then it is present.
+        """
+        found = dict(self.acknowledged).items()
+        return sum(by == port and at > since and row not in present for row, (by, at) in found)
+
+    def _run(self, server: MySQLServer) -> None:
+        connection: pymysql.Connection | None = None
+        while not self._stop.is_set():
+            row = next(self._rows)
+            try:
+                connection = connection or self._connect(server)
+                with connection.cursor() as cursor:
+                    cursor.execute(_WRITE, (row,))
+            except (pymysql.Error, OSError) as error:
+                if not (error.args and error.args[0] in _READ_ONLY):  # then the connection is fine
+                    connection = None
+                # Seldom while one of them writes: it would be load of our own making.
+                time.sleep(0.01 if time.perf_counter() - self._last > 0.02 else 0.05)
+            else:
+                now = self._last = time.perf_counter()
+                self.acknowledged[row] = server.port, now
+                self.first_at.setdefault(server.port, now)
+                time.sleep(0.001)
+
+    def _connect(self, server: MySQLServer) -> pymysql.Connection:
+        return pymysql.connect(
+            host=server.host, port=server.port, user=self._login[0], password=self._login[1],
+            autocommit=True, connect_timeout=1, read_timeout=10, ssl_disabled=True,
+        )  # fmt: skip
+
+
+class Service:
+    """``orchestray serve`` with the defaults that matter, on a free port."""
+
+    def __init__(self, folder: Path, settings: dict[str, object], host: Namespace | None = None) -> None:
+        self.url = f"http://{host.address if host else '127.0.0.1'}:{free_port()}"
+        config = folder / "orchestray.json"
+        config.write_text(
+            json.dumps(
+                {
+                    "BackendDB": "sqlite",
+                    "SQLite3DataFile": str(folder / "orchestray.db"),
+                    "ListenAddress": self.url.removeprefix("http://"),
+                    "RecoverMasterClusterFilters": ["*"],
+                    "RecoveryPeriodBlockSeconds": 1,
+                    **settings,
+                }
+            )
+        )
+        config.chmod(0o600)
+        self._log = (folder / "serve.log").open("w+b")
+        self._process = subprocess.Popen(
+            [*(host.within if host else ()), sys.executable, "-m", "api.cli.main", "serve", "--config", str(config)],
+            stdout=self._log, stderr=subprocess.STDOUT,
+        )  # fmt: skip
+        try:
+            wait_for("the API", lambda: self.get("lb-check") == "OK")
+        except SystemExit:
+            print(self.output(), file=sys.stderr)
+            self.stop()
+            raise
+
+    def get(self, path: str) -> object:
+        with urllib.request.urlopen(f"{self.url}/api/{path}", timeout=20) as reply:
+            return json.load(reply)
+
+    @property
+    def pid(self) -> int:
+        return self._process.pid
+
+    def output(self) -> str:
+        """What it has printed so far."""
+        self._log.seek(0)
+        return self._log.read().decode(errors="replace")
+
+    def stop(self) -> None:
+        self._process.send_signal(signal.SIGTERM)
+        self._process.wait(30)
+        self._log.close()
+
+
+def wait_for(
+    what: str, condition: Callable[[], bool], pause: float = 0.05, limit: float = _LIMIT_SECONDS
+) -> float:
+    """Wait until it holds; the moment at which it was seen to. Ends the benchmark if it does not."""
+    deadline = time.perf_counter() + limit
+    while time.perf_counter() < deadline:
+        with contextlib.suppress(OSError, ValueError, KeyError, pymysql.Error):
+            if condition():
+                return time.perf_counter()
+        time.sleep(pause)
+    sys.exit(f"bench: {what} did not come within {limit:g} s")
+
+
+def all_receive(replicas: list[MySQLServer], source: MySQLServer) -> bool:
+    return all(receives(replica, source) for replica in replicas)
+
+
+def receives(replica: MySQLServer, source: MySQLServer) -> bool:
+    row = modern_columns(replica.query("SHOW REPLICA STATUS")[0])
+    return row["Source_Port"] == source.port and row["Replica_IO_Running"] == "Yes"
+
+
+def wait_settled(service: Service, master: MySQLServer, servers: list[MySQLServer]) -> None:
+    """Until the service sees this master and all the others under it, running."""
+
+    def settled() -> bool:
+        cluster = service.get(f"cluster/{master.key}")
+        good = [
+            one
+            for one in cluster
+            if one["IsLastCheckValid"]
+            and (one["Key"]["Port"] == master.port or one["ReplicationIOThreadRuning"])
+        ]
+        return len(good) == len(servers) and all(
+            one["SemiSyncMasterStatus"] for one in good if one["Key"]["Port"] == master.port
+        )
+
+    wait_for(f"the service to see {len(servers)} servers under {master.key}", settled)
+
+
+def wait_at_rest(service: Service) -> None:
+    """Until what Ray and the actors do when they start is over."""
+
+    def at_rest() -> bool:
+        before = processor_seconds(service.pid)
+        time.sleep(1.0)
+        return processor_seconds(service.pid) - before < _REST
+
+    wait_for("the service to be at rest", at_rest)
+
+
+def describe(server: MySQLServer) -> None:
+    """Print a server's state, when a benchmark has failed."""
+    for sql in (
+        "SELECT @@port, @@read_only",
+        "SHOW GLOBAL VARIABLES LIKE 'gtid_%'",
+        "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_%'",
+        "SHOW REPLICA STATUS",
+        "SHOW FULL PROCESSLIST",
+    ):
+        with contextlib.suppress(pymysql.Error, OSError):
+            for row in server.query(sql):
+                print({name: value for name, value in row.items() if value}, file=sys.stderr)
+
+
+@contextlib.contextmanager
+def cluster(
+    flavour: str, spec: TopologySpec, round_trip_ms: float = 0.0
+) -> Iterator[tuple[MySQLTopology, Path, Namespace | None]]:
+    """A running topology with `TABLE`, a folder, and the node's host if that is distant (as root only).
+
+    The caller, and threads that it starts, are beside the servers.
+    """
+    mysqld = find_mysqld() if flavour == "mysql" else find_mariadbd()
+    with contextlib.ExitStack() as endings:
+        folder, far = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="ob-", dir="/tmp"))), None
+        if round_trip_ms:
+            if why := why_none():
+                sys.exit(f"bench: --round-trip: {why}")
+            near, far = endings.enter_context(distant(2, round_trip_ms / 1000))
+            endings.enter_context(near.inside())
+            topology: MySQLTopology = HostedTopology(mysqld, spec, endings, master=near, replicas=near)
+        else:
+            topology = MySQLTopology(mysqld, folder / "t", spec, die_with_parent=True)
+            endings.callback(topology.stop)
+        topology.start().master.execute(TABLE)
+        yield topology, folder, far
+
+
+def connect(server: MySQLServer, account: Account) -> pymysql.Connection:
+    return pymysql.connect(
+        host=server.host, port=server.port, user=account.user, password=account.password,
+        autocommit=True, connect_timeout=1, read_timeout=10, ssl_disabled=True,
+    )  # fmt: skip

@@ -1,0 +1,133 @@
+"""The cost of polling servers; run by ``scripts/bench polls``.
+
+Real servers in topologies of ten are polled each second. The polls are counted in the servers' own general
+logs, so nothing that is measured takes part in measuring. Reported: how punctual the polls are, and for each
+kind of process the processor time of a poll and the memory (proportional set size).
+"""
+
+from __future__ import annotations
+
+import argparse
+import re
+import statistics
+import sys
+import tempfile
+import time
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from datetime import datetime
+from itertools import pairwise
+from pathlib import Path
+
+from scripts.benchmarks.harness import Service, wait_for
+from scripts.benchmarks.processes import TICKS, Use, uses
+from services.sandbox.accounts import Accounts
+from services.sandbox.binaries import Mysqld, find_mariadbd, find_mysqld
+from services.sandbox.server import MySQLServer
+from services.sandbox.topology import MySQLTopology, TopologySpec
+
+_PER_TOPOLOGY = 10
+_PUNCTUAL = 0.1  # of the interval
+_POLL = re.compile(r"^(\S*)\s.*Query\s+SELECT @@global\.server_id AS server_id", re.MULTILINE)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="scripts/bench polls")
+    parser.add_argument("--servers", type=int, default=40, help="how many are watched, in tens (40)")
+    parser.add_argument("--seconds", type=int, default=60, help="for how long it is measured (60)")
+    parser.add_argument("--poll-seconds", type=int, default=1, help="InstancePollSeconds (1)")
+    parser.add_argument("--actors", type=int, default=4, help="ProbeActorsMax (4)")
+    parser.add_argument("--flavour", choices=("mysql", "mariadb"), default="mariadb")
+    arguments = parser.parse_args()
+    if arguments.servers % _PER_TOPOLOGY:
+        parser.error(f"--servers {arguments.servers} is no multiple of {_PER_TOPOLOGY}")
+    with ExitStack() as endings:
+        folder = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="op-", dir="/tmp")))
+        program = find_mysqld() if arguments.flavour == "mysql" else find_mariadbd()
+        topologies = list(_topologies(program, arguments.servers // _PER_TOPOLOGY, folder, endings))
+        measure(topologies, folder, arguments)
+
+
+def _topologies(program: Mysqld, number: int, folder: Path, endings: ExitStack) -> Iterator[MySQLTopology]:
+    accounts = Accounts.random()
+    for each in range(number):
+        spec = TopologySpec(replicas=_PER_TOPOLOGY - 1)
+        topology = MySQLTopology(program, folder / f"t{each}", spec, die_with_parent=True)
+        topology.accounts = accounts
+        endings.callback(topology.stop)
+        yield topology.start()
+
+
+def measure(topologies: Sequence[MySQLTopology], folder: Path, arguments: argparse.Namespace) -> None:
+    servers = [server for topology in topologies for server in topology.servers]
+    account = topologies[0].accounts.orchestray
+    service = Service(
+        folder,
+        {
+            "InstancePollSeconds": arguments.poll_seconds,
+            "ProbeActorsMax": arguments.actors,
+            "MySQLTopologyUser": account.user,
+            "MySQLTopologyPassword": account.password,
+            "DiscoverySeeds": [str(topology.master.key) for topology in topologies],
+        },
+    )
+    try:
+
+        def all_are_seen() -> bool:
+            known = service.get("all-instances")
+            assert isinstance(known, list)
+            return len(known) == len(servers) and all(one["IsLastCheckValid"] for one in known)
+
+        wait_for(f"{len(servers)} servers", all_are_seen)
+        time.sleep(5.0)  # actors that have just started are no steady state
+        _general_log(servers, on=True)
+        began, before = time.monotonic(), uses(service.pid)
+        time.sleep(arguments.seconds)
+        elapsed, after = time.monotonic() - began, uses(service.pid)
+        _general_log(servers, on=False)
+    finally:
+        service.stop()
+    polls = [_POLL.findall(server.general_log_file.read_text(errors="replace")) for server in servers]
+    print(f"{len(polls)} servers ({arguments.flavour}), {arguments.actors} actors at most")
+    if arguments.flavour == "mysql":  # MariaDB's log has whole seconds
+        report_punctuality(polls, float(arguments.poll_seconds))
+    report_costs(sum(map(len, polls)), elapsed, before, after)
+
+
+def _general_log(servers: Sequence[MySQLServer], *, on: bool) -> None:
+    for server in servers:
+        server.execute(f"SET GLOBAL general_log = {int(on)}")
+
+
+def report_punctuality(polls: Sequence[Sequence[str]], wanted: float) -> None:
+    times = [[datetime.fromisoformat(at.replace("Z", "+00:00")).timestamp() for at in one] for one in polls]
+    late = [after - before - wanted for one in times for before, after in pairwise(one)]
+    if not late:
+        sys.exit("bench: no server was polled twice")
+    off = sorted(abs(each) for each in late)
+    punctual = sum(each <= _PUNCTUAL * wanted for each in off) / len(off)
+    print(f"polls within 10 % of their time {punctual:.2%}")
+    print(
+        f"off by {1000 * statistics.median(off):.1f} ms (median), "
+        f"{1000 * off[int(len(off) * 0.99)]:.1f} at 99 %, {1000 * off[-1]:.1f} at most"
+    )
+
+
+def report_costs(polls: int, elapsed: float, before: dict[int, Use], after: dict[int, Use]) -> None:
+    ticks: defaultdict[str, int] = defaultdict(int)
+    sizes: defaultdict[str, list[float]] = defaultdict(list)
+    for pid, use in after.items():
+        for kind in (use.kind, "together"):
+            ticks[kind] += use.ticks - (before[pid].ticks if pid in before else 0)
+            sizes[kind].append(use.pss)
+    print(f"{polls} polls in {elapsed:.0f} s\n")
+    print("| | processes | processor time, ms a poll | % of a core | MiB together |\n|---|---|---|---|---|")
+    for kind in sorted(sizes, key="together".__eq__):
+        seconds = ticks[kind] / TICKS
+        costs = f"{1000 * seconds / polls:.2f} | {100 * seconds / elapsed:.1f}"
+        print(f"| {kind} | {len(sizes[kind])} | {costs} | {sum(sizes[kind]):.0f} |")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,69 @@
+"""What clients behind the stand-in of ProxySQL see of takeovers, held and not, and of failovers."""
+
+from __future__ import annotations
+
+import argparse
+import statistics
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+
+from services.sandbox.binaries import Mysqld, find_mariadbd, find_mysqld
+from services.sandbox.topology import TopologySpec
+from tests.support.mysql.servers import wait_until
+from tests.support.mysql.writing_client import TABLE
+from tests.support.nodes.node import watching
+from tests.support.outside.proxysql import ADMIN, WRITERS, Clients, ProxySQLStandIn, writing_through
+
+_CLIENTS = 4
+
+
+def run(arguments: argparse.Namespace) -> None:
+    mysqld = find_mysqld() if arguments.flavour == "mysql" else find_mariadbd()
+    seen = defaultdict(list)
+    for _ in range(arguments.rounds):
+        for what, clients in _round(mysqld):
+            seen[what].append(clients)
+    for what, rounds in seen.items():
+        pauses, errors = [one.longest_pause for one in rounds], sum(len(one.errors) for one in rounds)
+        print(
+            f"{what:20} pause: median {statistics.median(pauses):.3f} s, max {max(pauses):.3f} s;",
+            errors,
+            "errors",
+        )
+
+
+def _round(mysqld: Mysqld) -> Iterator[tuple[str, Clients]]:
+    with watching(mysqld, TopologySpec(replicas=2, semi_sync="lossless")) as watched:
+        node, topology = watched.node, watched.topology
+        first, second, third = topology.servers
+        first.execute(TABLE)
+        with ProxySQLStandIn(topology.accounts.application) as proxy:
+            proxy.fill(first.key)
+            node.configure(
+                ProxySQLAdminAddress=proxy.address,
+                ProxySQLAdminUser=ADMIN.user,
+                ProxySQLAdminPassword=ADMIN.password,
+                ProxySQLWriterHostgroup=WRITERS,
+                ReplicationCredentialsQuery=topology.flavour.account_query,
+            )
+            for what, drain, old, new in (
+                ("takeover", 1000, first, second),
+                ("takeover, not held", 0, second, first),
+            ):
+                node.configure(ProxySQLDrainMilliseconds=drain)
+                node.api("reload-configuration")
+                wait_until(lambda: proxy.statements, 30)
+                path = f"graceful-master-takeover/{old.host}/{old.port}/{new.host}/{new.port}"
+                yield what, _during(proxy, lambda path=path: node.api(path))
+                node.wait_settled(new, [old, third])
+            wait_until(lambda: node.instances()[str(first.key)]["SemiSyncMasterClients"] == 2, 30)
+            yield "failover", _during(proxy, first.kill)
+
+
+def _during(proxy: ProxySQLStandIn, change: Callable[[], object]) -> Clients:
+    with writing_through(*[proxy] * _CLIENTS) as clients:
+        clients.go_on()
+        clients.longest_pause = 0.0  # not that of their logins
+        change()
+        clients.go_on()
+    return clients

@@ -1,0 +1,200 @@
+"""Makes the reply of one server of a fleet from what a template answered.
+
+All that differs between servers is replaced by what the server has: names, addresses, ids, GTID sets. A row
+about the template's replica is repeated for each replica. Numbers that move with time have a fixed width, so
+that a reply is encoded once, and only their digits are written again.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from scripts.benchmarks.responders.members import Cluster, Identity
+from scripts.benchmarks.responders.packets import NULL, length
+from scripts.benchmarks.responders.templates import Result, Template
+
+__all__ = ["Form", "Reply", "Words", "moving", "words_of"]
+
+_DUMP_PORT = 40000
+_TRANSACTION, _POSITION, _UPTIME, _LAG = b"\xfetransact\xfe", b"\xfeposition\xfe", b"\xfeuptime\xfe", b"\xfe"
+"""What stands for a moving number until its place in the reply is known: as many bytes as it has digits. No
+text contains these bytes."""
+_MARKS = re.compile(b"|".join((_TRANSACTION, _POSITION, _UPTIME, _LAG)))
+_BEHIND = ("Seconds_Behind_Source", "Seconds_Behind_Master")
+_TRANSACTION_BYTES = 300
+_START = 1_000_000_000
+_LONGEST_LAG = 9
+_LOOPBACK = b"127.0.0.1"
+"""The host of the template's source, as its replicas have it."""
+
+Words = dict[bytes, bytes]
+"""What a server has instead of each word of its template."""
+_Cell = bytes | tuple[bytes, ...] | None
+"""In a tuple, each second element is a word to replace."""
+
+
+def moving(seconds: float, per_second: float, lag: int) -> dict[bytes, bytes]:
+    """The numbers of a server whose cluster has run for ``seconds``, with so many transactions in each."""
+    done = int((seconds - lag) * per_second)
+    return {
+        _TRANSACTION: b"%010d" % (_START + done),
+        _POSITION: b"%010d" % (_START + done * _TRANSACTION_BYTES),
+        _UPTIME: b"%08d" % (_START // 100 + int(seconds)),
+        _LAG: b"%d" % min(lag, _LONGEST_LAG),
+    }
+
+
+class Reply:
+    """The bytes of a reply, and where its moving numbers are."""
+
+    __slots__ = ("_data", "_places", "is_poll")
+
+    def __init__(self, payloads: Iterable[bytes | Sequence[bytes | None]], *, is_poll: bool) -> None:
+        """A packet each, as it is or as the cells of a row."""
+        self.is_poll = is_poll
+        self._data = bytearray()
+        self._places: list[tuple[int, int, bytes]] = []
+        for number, payload in enumerate(payloads, 1):
+            start = len(self._data)
+            self._data += b"\0\0\0%c" % (number & 255)
+            if isinstance(payload, bytes):
+                self._data += payload
+            else:
+                for cell in payload:
+                    self._append(cell)
+            self._data[start : start + 3] = (len(self._data) - start - 4).to_bytes(3, "little")
+
+    def at(self, numbers: Mapping[bytes, bytes]) -> bytearray:
+        """With these moving numbers. The buffer is used again for the next reply."""
+        data = self._data
+        for start, end, mark in self._places:
+            data[start:end] = numbers[mark]
+        return data
+
+    def _append(self, cell: bytes | None) -> None:
+        if cell is None:
+            self._data.append(NULL)
+            return
+        self._data += length(len(cell))
+        place = len(self._data)
+        self._data += cell
+        self._places += [
+            (place + mark.start(), place + mark.end(), mark[0]) for mark in _MARKS.finditer(cell)
+        ]
+
+
+@dataclass(frozen=True, slots=True)
+class _Row:
+    cells: tuple[_Cell, ...]
+    is_of_replica: bool
+
+
+class Form:
+    """A template's answer, cut at the words that differ between servers."""
+
+    def __init__(self, template: Template, results: Iterable[Result]) -> None:
+        self._template = template
+        self._executed = _executed(template.master)
+        positions = {b"%d" % position: b"" for position in template.positions}
+        self._positions = _whole(positions)
+        self._words = _whole(_template_words(template))
+        self._packets: list[bytes | _Row] = []
+        for result in results:
+            self._packets += [*result.head, *self._rows(result), *([result.end] if result.end else [])]
+
+    def reply(self, words: Words, of_replicas: Sequence[Words], *, is_poll: bool) -> Reply:
+        """For one server; a row about the template's replica appears for each of ``of_replicas``."""
+        return Reply(self._payloads(words, of_replicas), is_poll=is_poll)
+
+    def _payloads(
+        self, words: Words, of_replicas: Sequence[Words]
+    ) -> Iterator[bytes | Sequence[bytes | None]]:
+        for packet in self._packets:
+            if isinstance(packet, bytes):
+                yield packet
+            else:
+                for each in of_replicas if packet.is_of_replica else (words,):
+                    yield [
+                        b"".join([each.get(part, part) for part in cell]) if isinstance(cell, tuple) else cell
+                        for cell in packet.cells
+                    ]
+
+    def _rows(self, result: Result) -> Iterator[_Row]:
+        """Without those about replicas that only the template's master has."""
+        template = self._template
+        is_master = template.role == "master"
+        replica = _whole(_of_replica(template, template.replica))
+        others = [_whole(_of_replica(template, other)) for other in template.others]
+        for row in result.rows:
+            text = b"\0".join(cell for cell in row if cell)
+            if not (is_master and any(other.search(text) for other in others)):
+                cells = tuple(self._cells(row, result.columns))
+                yield _Row(cells, is_master and replica.search(text) is not None)
+
+    def _cells(self, row: Sequence[bytes | None], columns: Sequence[str]) -> Iterator[_Cell]:
+        before: bytes | None = None
+        for name, cell in zip(columns, row, strict=True):
+            if not cell:
+                yield cell
+            elif before == b"Uptime":
+                yield _UPTIME
+            elif name in _BEHIND:
+                yield _LAG
+            else:
+                text = self._executed.sub(rb"\1" + _TRANSACTION, cell)
+                parts = tuple(self._words.split(self._positions.sub(_POSITION, text)))
+                yield parts if len(parts) > 1 else parts[0]
+            before = cell
+
+
+def words_of(template: Template, cluster: Cluster, server: Identity) -> tuple[Words, list[Words]]:
+    """For a server, and for each of the replicas that it lists."""
+    own = _words(template.own, server) | {template.own.hostname.encode(): server.hostname.encode()}
+    if server is not cluster.master:
+        return own | _words(template.master, cluster.master) | {_LOOPBACK: cluster.master.host.encode()}, []
+    return own, [
+        own
+        | _words(template.replica, replica)
+        | {template.dumps[template.replica].encode(): f"{replica.host}:{_DUMP_PORT + number}".encode()}
+        for number, replica in enumerate(cluster.replicas)
+        if replica not in cluster.gone
+    ]
+
+
+def _words(template: Identity, server: Identity) -> Words:
+    words = {
+        template.host.encode(): server.host.encode(),
+        template.uuid.encode(): server.uuid.encode(),
+        b"%d" % template.server_id: b"%d" % server.server_id,
+        b"%d" % template.port: b"%d" % server.port,
+    }
+    return {word: other for word, other in words.items() if word}
+
+
+def _of_replica(template: Template, replica: Identity) -> Words:
+    """The words by which a master's rows about this replica are recognised."""
+    return _words(replica, replica) | {template.dumps[replica].encode(): b""}
+
+
+def _template_words(template: Template) -> Words:
+    """All that are replaced in its answers."""
+    words = _words(template.own, template.own) | {template.own.hostname.encode(): b""}
+    if template.role == "master":
+        return words | _of_replica(template, template.replica)
+    return words | _words(template.master, template.master) | {_LOOPBACK: b""}
+
+
+def _whole(words: Iterable[bytes]) -> re.Pattern[bytes]:
+    """Finds them where they are no part of a longer word or number."""
+    longest_first = sorted(words, key=len, reverse=True)
+    return re.compile(rb"(?<![\w.])(" + b"|".join(map(re.escape, longest_first)) + rb")(?!\w)")
+
+
+def _executed(master: Identity) -> re.Pattern[bytes]:
+    """The end of what a master has executed, in GTID sets of either flavour."""
+    if master.uuid:
+        return re.compile(rb"(%s:(?:\d+-)?)\d+" % master.uuid.encode())
+    # Its first transaction is from a time when it had another id.
+    return re.compile(rb"(?:\b\d+-%d-\d+,)?(\b\d+-%d-)\d+" % (master.port, master.server_id))

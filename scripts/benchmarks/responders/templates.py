@@ -1,0 +1,203 @@
+"""The real servers whose answers the responders give: a master with two replicas, of each flavour.
+
+Their names, ids and positions are such that they can be found in any answer: see ``replies``.
+"""
+
+from __future__ import annotations
+
+import socket
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pymysql
+from pymysql.constants import CLIENT
+
+from scripts.benchmarks.responders.members import ROLES, Identity
+from scripts.benchmarks.responders.packets import cells, column_name, framed, status_of_end, status_of_ok
+from services.mysql.dialect import modern_columns
+from services.sandbox.accounts import Account, Accounts
+from services.sandbox.binaries import Mysqld
+from services.sandbox.server import MySQLServer
+from services.sandbox.topology import MySQLTopology, TopologySpec
+
+__all__ = ["Result", "Template", "Templates", "start_templates"]
+
+_MORE_RESULTS = 0x0008
+_SECONDS = 20.0
+_FIRST_ID = 3_900_000_001
+_WRITTEN = 300_000
+"""Bytes, so that positions in binary logs are numbers that nothing else is."""
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """What a server sent for one statement. ``head`` are the packets before the rows, ``end`` the one after.
+
+    For a statement without rows, ``head`` is all.
+    """
+
+    head: tuple[bytes, ...]
+    columns: tuple[str, ...] = ()
+    rows: tuple[tuple[bytes | None, ...], ...] = ()
+    end: bytes = b""
+
+
+@dataclass(frozen=True, slots=True)
+class Template:
+    """A running server of one role, and how to recognise it and its neighbours in its answers."""
+
+    flavour: str
+    role: str
+    version: str
+    address: tuple[str, int]
+    account: Account
+    own: Identity
+    master: Identity
+    replica: Identity
+    """The one that stands for all replicas."""
+    others: tuple[Identity, ...]
+    """Replicas that the members' masters do not have."""
+    dumps: Mapping[Identity, str]
+    """By replica, the address from which it reads the master's binary log."""
+    positions: frozenset[int]
+
+    def ask(self, session: tuple[bytes, ...], command: bytes) -> list[Result]:
+        """Run a command on a new connection, after those of its session.
+
+        Raises OSError or pymysql.Error.
+        """
+        with socket.create_connection(self.address, _SECONDS) as stream:
+            driver = pymysql.connect(
+                user=self.account.user, password=self.account.password, charset="utf8mb4", autocommit=True,
+                client_flag=CLIENT.MULTI_STATEMENTS, ssl_disabled=True, defer_connect=True,
+            )  # fmt: skip
+            driver.connect(stream)
+            stream.settimeout(_SECONDS)
+            found: list[Result] = []
+            with stream.makefile("rb") as reader:
+
+                def packet() -> bytes:
+                    length = int.from_bytes(reader.read(4)[:3], "little")
+                    return reader.read(length)
+
+                for each in (*session, command):
+                    stream.sendall(framed([each]))
+                    found = _results(packet)
+            driver.close()
+        return found
+
+
+Templates = Mapping[tuple[str, str], Template]
+"""By flavour and role."""
+
+
+def _results(packet: Callable[[], bytes]) -> list[Result]:
+    found = []
+    while True:
+        first = packet()
+        if first[0] in (0x00, 0xFF):
+            found.append(Result((first,)))
+            status = 0 if first[0] else status_of_ok(first)
+        else:
+            definitions = [packet() for _ in range(first[0])]
+            head = (first, *definitions, packet())
+            rows = []
+            while not ((last := packet())[0] == 0xFE and len(last) < 9) and last[0] != 0xFF:
+                rows.append(tuple(cells(last)))
+            found.append(Result(head, tuple(map(column_name, definitions)), tuple(rows), last))
+            status = 0 if last[0] == 0xFF else status_of_end(last)
+        if not status & _MORE_RESULTS:
+            return found
+
+
+def start_templates(mysqld: Mysqld, folder: Path, accounts: Accounts) -> tuple[MySQLTopology, Templates]:
+    """Start the servers; the caller stops the topology."""
+    options = {"performance-schema": "ON"} if mysqld.flavour.name == "mysql" else {}  # as delivered
+    spec = TopologySpec(replicas=len(ROLES) - 1, semi_sync="lossless", options=options)
+    topology = MySQLTopology(mysqld, folder, spec, die_with_parent=True)
+    topology.accounts = accounts
+    topology.start()
+    try:
+        for number, server in enumerate(topology.servers):
+            name = f"fleet-template-{mysqld.flavour.name}-{number}"
+            server.options |= {"server-id": str(_FIRST_ID + number), "report-host": name}
+            server.restart()
+        _write(topology)
+        return topology, _described(topology)
+    except BaseException:
+        topology.stop()
+        raise
+
+
+def _write(topology: MySQLTopology) -> None:
+    """Until all replicas have it; then the last one stops to apply."""
+    master = topology.master
+    master.execute(
+        "CREATE TABLE app.filling (id INT PRIMARY KEY, text LONGTEXT)",
+        f"INSERT INTO app.filling VALUES (1, REPEAT('x', {_WRITTEN}))",
+    )
+    variable, deadline = topology.flavour.executed, time.monotonic() + _SECONDS
+    while any(server.variable(variable) != master.variable(variable) for server in topology.replicas):
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"the templates do not replicate:\n{topology.error_logs()}")
+        time.sleep(0.05)
+    topology.replicas[-1].execute("STOP REPLICA SQL_THREAD")
+
+
+def _described(topology: MySQLTopology) -> Templates:
+    known = [_identity(server) for server in topology.servers]
+    master, replica, *others = known
+    dumps = _dumps(topology)
+    positions = frozenset().union(*map(_positions, topology.servers))
+    templates = {}
+    for role, server, own in zip(ROLES, topology.servers, known, strict=True):
+        templates[topology.flavour.name, role] = Template(
+            flavour=topology.flavour.name,
+            role=role,
+            version=str(server.variable("version")),
+            address=(server.host, server.port),
+            account=topology.accounts.orchestray,
+            own=own,
+            master=master,
+            replica=replica,
+            others=tuple(others),
+            dumps=dict(zip((replica, *others), dumps, strict=True)),
+            positions=positions,
+        )
+    return templates
+
+
+def _dumps(topology: MySQLTopology) -> list[str]:
+    """The addresses from which the replicas read, once the threads from before a restart have ended."""
+    deadline = time.monotonic() + _SECONDS
+    while time.monotonic() < deadline:
+        sessions = topology.master.query("SHOW PROCESSLIST")
+        found = [str(row["Host"]) for row in sessions if str(row["Command"]).startswith("Binlog Dump")]
+        if len(found) == len(topology.replicas):
+            return found
+        time.sleep(0.05)
+    raise TimeoutError(f"the template's master has other dump threads than its replicas: {found}")
+
+
+def _identity(server: MySQLServer) -> Identity:
+    has_uuid = bool(server.query("SHOW GLOBAL VARIABLES LIKE 'server_uuid'"))
+    return Identity(
+        host=server.variable("report_host"),
+        port=server.port,
+        hostname=server.variable("hostname"),
+        server_id=int(server.variable("server_id")),
+        uuid=server.variable("server_uuid") if has_uuid else "",
+    )
+
+
+def _positions(server: MySQLServer) -> frozenset[int]:
+    is_mysql = server.query("SHOW GLOBAL VARIABLES LIKE 'gtid_mode'")
+    rows: list[dict[str, Any]] = server.query("SHOW BINARY LOG STATUS" if is_mysql else "SHOW MASTER STATUS")
+    found = {int(rows[0]["Position"])}
+    for row in map(modern_columns, server.query("SHOW REPLICA STATUS")):
+        names = ("Read_Source_Log_Pos", "Exec_Source_Log_Pos", "Relay_Log_Pos")
+        found |= {int(row[name]) for name in names}
+    return frozenset(each for each in found if each > _WRITTEN)

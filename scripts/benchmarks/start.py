@@ -1,0 +1,133 @@
+"""How fast a node starts, and what it needs; run by ``scripts/bench start``.
+
+Measured from the start of ``orchestray serve``: until ``lb-check`` answers, until all servers have been
+polled, and the processor time that the node has used by then. Then the node rests: its processor time and the
+memory (proportional set size) of its processes by kind.
+"""
+
+from __future__ import annotations
+
+import argparse
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from scripts.benchmarks.harness import Service, wait_for
+from scripts.benchmarks.processes import memory_by_kind, processor_seconds
+from services.sandbox.accounts import Accounts
+from services.sandbox.binaries import find_mariadbd, find_mysqld
+from services.sandbox.topology import MySQLTopology, TopologySpec
+
+_SETTLE_SECONDS = 10.0
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="scripts/bench start")
+    parser.add_argument("--clusters", type=int, default=1, metavar="N", help="how many are watched (1)")
+    parser.add_argument("--replicas", type=int, default=3, metavar="N", help="of each master (3)")
+    parser.add_argument("--flavour", choices=("mysql", "mariadb"), default="mysql")
+    parser.add_argument("--actors", type=int, default=0, help="ProbeActorsMax (0: as the host has room)")
+    parser.add_argument("--rounds", type=int, default=5, metavar="N")
+    parser.add_argument("--busy", type=int, default=0, metavar="N", help="loops that take the processors (0)")
+    parser.add_argument("--seconds", type=int, default=30, help="how long the node rests at the end (30)")
+    arguments = parser.parse_args()
+    with ExitStack() as endings:
+        folder = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="os-", dir="/tmp")))
+        topologies = list(_topologies(arguments, folder, endings))
+        rounds = []
+        for number in range(arguments.rounds):
+            is_last = number == arguments.rounds - 1
+            own = folder / str(number)
+            own.mkdir()
+            with _busy(arguments.busy):
+                rounds.append(_start(topologies, own, arguments, rests=is_last))
+            print(f"round {number + 1}: " + ", ".join(f"{value:.2f}" for value in rounds[-1]), flush=True)
+    _report(rounds)
+
+
+def _topologies(arguments: argparse.Namespace, folder: Path, endings: ExitStack) -> Iterator[MySQLTopology]:
+    server = find_mysqld() if arguments.flavour == "mysql" else find_mariadbd()
+    accounts = Accounts.random()
+    for number in range(arguments.clusters):
+        spec = TopologySpec(replicas=arguments.replicas)
+        topology = MySQLTopology(server, folder / f"t{number}", spec, die_with_parent=True)
+        topology.accounts = accounts
+        endings.callback(topology.stop)
+        yield topology.start()
+
+
+@contextmanager
+def _busy(loops: int) -> Iterator[None]:
+    running = [subprocess.Popen([sys.executable, "-c", "while True: pass"]) for _ in range(loops)]
+    try:
+        yield
+    finally:
+        for one in running:
+            one.kill()
+            one.wait()
+
+
+def _start(
+    topologies: list[MySQLTopology], folder: Path, arguments: argparse.Namespace, *, rests: bool
+) -> tuple[float, float, float, float]:
+    """Seconds until it answers, the processor time of that, until all servers are seen, and again."""
+    account = topologies[0].accounts.orchestray
+    number = len(topologies) * (arguments.replicas + 1)
+    began = time.perf_counter()
+    service = Service(
+        folder,
+        {
+            "MySQLTopologyUser": account.user,
+            "MySQLTopologyPassword": account.password,
+            "DiscoverySeeds": [str(topology.master.key) for topology in topologies],
+            "ProbeActorsMax": arguments.actors,
+        },
+    )
+    try:
+        answers, used = time.perf_counter() - began, processor_seconds(service.pid)
+        seen = wait_for(f"{number} servers", lambda: _polled(service) == number) - began
+        used_then = processor_seconds(service.pid)
+        if rests:
+            _report_rest(service, arguments.seconds)
+    finally:
+        service.stop()
+    return answers, used, seen, used_then
+
+
+def _polled(service: Service) -> int:
+    known = service.get("all-instances")
+    assert isinstance(known, list)
+    return sum(one["IsLastCheckValid"] for one in known)
+
+
+def _report_rest(service: Service, seconds: int) -> None:
+    time.sleep(_SETTLE_SECONDS)
+    began, used = time.perf_counter(), processor_seconds(service.pid)
+    time.sleep(seconds)
+    used = (processor_seconds(service.pid) - used) / (time.perf_counter() - began)
+    memory = memory_by_kind(service.pid)
+    print(f"\nat rest: {100 * used:.1f} % of a core, {sum(map(sum, memory.values())):.0f} MiB")
+    for kind, sizes in sorted(memory.items()):
+        print(f"  {kind:<28}{len(sizes):>3} × {statistics.median(sizes):.0f} MiB")
+
+
+def _report(rounds: list[tuple[float, float, float, float]]) -> None:
+    print(f"\n{'s':<44}{'min':>8}{'median':>8}{'max':>8}")
+    names = (
+        "lb-check answers",
+        "  processor time until then",
+        "all servers are seen",
+        "  processor time until then",
+    )
+    for name, values in zip(names, zip(*rounds, strict=True), strict=True):
+        figures = min(values), statistics.median(values), max(values)
+        print(f"{name:<44}" + "".join(f"{figure:>8.2f}" for figure in figures))
+
+
+if __name__ == "__main__":
+    main()

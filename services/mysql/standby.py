@@ -1,0 +1,73 @@
+"""Idle connections to distant replicas, so that a failover does not spend five round trips on logging in.
+
+They hold no lock and run no statement until an acting session takes them over.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Collection
+from functools import partial
+
+from services.mysql.connection import Connection, Login
+from services.mysql.errors import MySQLError
+from services.topology.keys import InstanceKey
+
+__all__ = ["StandbyConnections"]
+
+_CONNECTIONS_MAX = 500
+_OPENED_AT_ONCE = 16
+_LOGIN_SECONDS = 2.0
+_LIFETIME_SECONDS = 60.0
+"""Short, because firewalls drop idle connections and a session keeps the privileges of its login."""
+
+
+class StandbyConnections:
+    """Belongs to one event loop."""
+
+    def __init__(self) -> None:
+        self._idle: dict[InstanceKey, Connection] = {}
+        self._login: Login | None = None
+        self._wanted: frozenset[InstanceKey] = frozenset()
+        self._is_opening = False
+
+    async def keep(self, keys: Collection[InstanceKey], login: Login) -> None:
+        """Have connections to exactly these servers. Call it regularly: it replaces old and lost ones."""
+        if login != self._login:
+            self.close()
+        self._login, self._wanted = login, frozenset(sorted(keys)[:_CONNECTIONS_MAX])
+        for key in self._idle.keys() - self._wanted:
+            self._idle.pop(key).abort()
+        if self._is_opening:
+            return
+        self._is_opening, turns = True, asyncio.Semaphore(_OPENED_AT_ONCE)
+        due = [k for k in self._wanted if k not in self._idle or self._idle[k].is_older(_LIFETIME_SECONDS)]
+        try:
+            await asyncio.gather(*(self._renew(key, login, turns) for key in due))
+        finally:
+            self._is_opening = False
+
+    def take(self, key: InstanceKey, login: Login) -> Connection | None:
+        """The caller owns the connection. It may have been lost without notice."""
+        return self._idle.pop(key, None) if login == self._login else None
+
+    def close(self) -> None:
+        self._wanted = frozenset()
+        while self._idle:
+            self._idle.popitem()[1].abort()
+
+    async def _renew(self, key: InstanceKey, login: Login, turns: asyncio.Semaphore) -> None:
+        async with turns:
+            with contextlib.suppress(MySQLError):  # the server's probe reports why
+                connection = await Connection.open(key, login, timeout=_LOGIN_SECONDS)
+                unused: Connection | None = connection
+                if key in self._wanted and login == self._login:
+                    unused, self._idle[key] = self._idle.get(key), connection
+                    connection.watch(partial(self._lost, connection))
+                if unused is not None:
+                    await unused.close()
+
+    def _lost(self, connection: Connection) -> None:
+        if self._idle.get(connection.key) is connection:
+            self._idle.pop(connection.key).abort()

@@ -1,0 +1,74 @@
+"""The schema against the limits in NDB Cluster 8.0's manual, the table engine, and the warning."""
+
+import pytest
+from sqlalchemy import String, Text, UniqueConstraint
+
+from services.config import Settings
+from services.store.backend import backend_of
+from services.store.errors import StoreError
+from services.store.ndb import local_tables_warning
+from services.store.schema import METADATA
+from services.store.store import Store
+from tests.support.backends.stores import backend_on
+
+TABLES = METADATA.sorted_tables
+
+
+def size_of(column):
+    """In utf8mb4. A row holds the first 256 bytes of a TEXT, and a header."""
+    if isinstance(column.type, Text):
+        return 256 + 16
+    return 4 * column.type.length + 4 if isinstance(column.type, String) else 8
+
+
+def unique_keys(table):
+    return [one for one in table.constraints if isinstance(one, UniqueConstraint)]
+
+
+@pytest.mark.parametrize("table", TABLES, ids=lambda table: table.name)
+def test_a_table_is_within_the_limits(table):
+    keys = [table.primary_key, *unique_keys(table), *table.indexes]
+    assert sum(map(size_of, table.columns)) <= 30_000
+    assert len(table.columns) + len(keys) <= 512
+    for key in keys:
+        assert 0 < len(key.columns) <= 32
+        assert sum(map(size_of, key.columns)) <= 3072
+        assert not any(isinstance(column.type, Text) for column in key.columns)
+
+
+def test_the_schema_fits_the_default_configuration_of_a_data_node():
+    """Each TEXT column has a hidden table of five columns."""
+    texts = sum(isinstance(column.type, Text) for table in TABLES for column in table.columns)
+    unique = sum(len(unique_keys(table)) for table in TABLES)
+    assert len(TABLES) + texts <= 128  # MaxNoOfTables
+    assert sum(len(table.columns) for table in TABLES) + 5 * texts <= 1000  # MaxNoOfAttributes
+    assert sum(1 + len(table.indexes) for table in TABLES) + unique <= 128  # MaxNoOfOrderedIndexes
+    assert unique <= 64  # MaxNoOfUniqueHashIndexes
+
+
+def test_the_key_chooses_engine_and_isolation():
+    backend = backend_of(Settings(BackendDB="mysql", MySQLOrchestratorTableEngine="NDB"))
+    assert (backend.engine, backend.isolation) == ("NDB", "READ COMMITTED")
+
+
+async def test_every_table_gets_the_engine(statement_server):
+    """Aria stands in for NDB here: it is another engine than the default."""
+    store = await Store.open(backend_on(statement_server, "other_engine", engine="Aria"))
+    assert await store.database.warning() == ""
+    await store.close()
+    found = statement_server.query("SHOW TABLE STATUS FROM other_engine")
+    statement_server.execute("DROP DATABASE other_engine")
+    assert {row["Engine"] for row in found} == {"Aria"} and len(found) > len(TABLES)
+
+
+async def test_a_server_without_ndb_is_refused_by_the_key(mysql_server):
+    mysql_server.execute("CREATE DATABASE no_ndb")
+    with pytest.raises(StoreError, match="MySQLOrchestratorTableEngine"):
+        await Store.open(backend_on(mysql_server, "no_ndb", engine="NDB"))
+
+
+def test_local_tables_on_an_sql_node_are_a_warning():
+    tables = {"lease": "innodb", "orchestray_writes": "innodb", "clusters": "ndbcluster", "other": "innodb"}
+    assert "2 of the store's tables, such as lease," in local_tables_warning(("innodb", "ndbcluster"), tables)
+    assert local_tables_warning(("innodb",), tables) == ""
+    assert local_tables_warning(("innodb", "ndbcluster"), dict.fromkeys(tables, "ndbcluster")) == ""

@@ -1,0 +1,154 @@
+"""The first start on orchestrator's own store, a SQLite file or a database on a server."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from sqlalchemy import Connection, delete, text, update
+
+from services.config import Settings
+from services.store.backend import Backend, SQLiteBackend
+from services.store.errors import ClusterBlockedError
+from services.store.orchestrator_tables import read_backend, read_tables
+from services.store.schema import RAFT_STATE
+from services.store.store import Store
+from services.store.times import seconds_until, utc_now
+from services.topology.keys import InstanceKey
+from tests.support.backends.stores import FLAVOURS, SERVERS, backend_on
+from tests.support.mysql.servers import StandaloneServer
+from tests.support.outside.orchestrator_store import MASTER, REPLICA, content, make_tables
+
+DATABASE = "orchestrator"
+KEYS = [InstanceKey(*MASTER), InstanceKey(*REPLICA)]
+HOUR = 3600.0
+
+
+@pytest.fixture(params=FLAVOURS)
+def backend(request: pytest.FixtureRequest, path: Path) -> Iterator[Backend]:
+    if request.param == "sqlite":
+        yield SQLiteBackend(path)
+        return
+    server: StandaloneServer = request.getfixturevalue(SERVERS[request.param])
+    server.execute(f"DROP DATABASE IF EXISTS {DATABASE}")
+    yield backend_on(server, DATABASE)
+    server.execute(f"DROP DATABASE {DATABASE}")
+
+
+@pytest.fixture
+async def store(backend: Backend) -> AsyncIterator[Store]:
+    opened = await Store.open(backend)
+    yield opened
+    await opened.close()
+
+
+async def test_servers_rules_downtimes_tags_and_the_switch_are_imported(store: Store) -> None:
+    await store.database.write(make_tables)
+    before = await store.database.read(content)
+    assert await store.imports.on_first_start(Settings()) == (
+        "imported from orchestrator's tables: 2 servers, 1 promotion rules, 1 downtimes, 1 maintenances, "
+        "1 tags, 1 members of pools, 1 cluster aliases, 1 unacknowledged recoveries",
+        "not imported from orchestrator's tables: 1 acknowledged recoveries, 1 aliases of former clusters, "
+        "audit, 1 unreadable rows of database_instance",
+        "recoveries are globally disabled, as in orchestrator; enable-global-recoveries enables them",
+    )
+    now = utc_now()
+    assert list(await store.instances.unobserved()) == KEYS
+    (rule,) = await store.registrations.candidates(now)
+    assert (rule.key, rule.promotion_rule) == (KEYS[1], "must_not")
+    assert HOUR - 60 < seconds_until(rule.expires_at) <= HOUR
+    (downtime,) = await store.registrations.downtimes(now)
+    assert (downtime.key, downtime.owner, downtime.reason) == (KEYS[1], "ann", "disk's end")
+    assert 4.9 * HOUR < seconds_until(downtime.ends_at) <= 5 * HOUR
+    assert [(tag.key, tag.name, tag.value) for tag in await store.tags.tags()] == [
+        (KEYS[1], "role", "backup")
+    ]
+    assert [(one.master_key, one.alias) for one in await store.clusters.load()] == [(KEYS[0], "shop")]
+    assert not await store.registrations.recoveries_enabled()
+    assert [(one.key, one.reason) for one in await store.registrations.maintenances(now)] == [
+        (KEYS[1], "a/b")
+    ]
+    assert [(one.key, one.pool) for one in await store.pools.members(now)] == [(KEYS[1], "reads")]
+    (entry,) = await store.audit.page()
+    assert "2 servers" in entry.message
+    assert await store.database.read(content) == before, "for the way back"
+
+
+async def test_the_import_runs_once(store: Store) -> None:
+    await store.database.write(make_tables)
+    assert await store.imports.on_first_start(Settings())
+    await store.registrations.enable_recoveries()
+    await store.instances.forget(KEYS)
+    assert await store.imports.on_first_start(Settings()) == ()
+    assert await store.registrations.recoveries_enabled()
+    assert await store.instances.load_all() == ()
+
+
+async def test_a_store_in_use_imports_nothing(store: Store) -> None:
+    await store.instances.add([InstanceKey("other", 3306)])
+    await store.database.write(make_tables)
+    assert await store.imports.on_first_start(Settings()) == ()
+    assert await store.registrations.recoveries_enabled()
+
+
+async def test_a_store_that_follows_a_raft_log_imports_nothing(store: Store) -> None:
+    await store.database.write(make_tables)
+    row = {"one": 1, "member": "a", "log_id": "", "applied_index": 0}
+    await store.database.write(lambda connection: connection.execute(RAFT_STATE.insert(), [row]))
+    await store.database.write(lambda c: c.execute(update(RAFT_STATE).values(log_id="a log")))
+    assert await store.imports.on_first_start(Settings()) == ()
+    await store.database.write(lambda connection: connection.execute(delete(RAFT_STATE)))
+    assert await store.imports.on_first_start(Settings())
+
+
+async def test_tables_with_fewer_columns_are_imported_as_far_as_possible(store: Store) -> None:
+    def old(connection: Connection) -> None:
+        connection.execute(text("CREATE TABLE database_instance (Hostname varchar(128), Port int)"))
+        connection.execute(text("INSERT INTO database_instance VALUES ('db1.example', 3306)"))
+        connection.execute(text("CREATE TABLE candidate_database_instance (hostname varchar(128), port int)"))
+        connection.execute(text("INSERT INTO candidate_database_instance VALUES ('db1.example', 3306)"))
+        connection.execute(text("CREATE TABLE database_instance_downtime (hostname varchar(128), port int)"))
+        connection.execute(text("INSERT INTO database_instance_downtime VALUES ('db1.example', 3306)"))
+
+    await store.database.write(old)
+    said = await store.imports.on_first_start(Settings())
+    assert said[0].endswith(": 1 servers, 1 promotion rules")
+    assert said[1].endswith(": 1 unreadable rows of database_instance_downtime")
+
+
+async def test_without_orchestrators_tables_nothing_happens(store: Store) -> None:
+    assert await store.imports.on_first_start(Settings()) == ()
+    assert await store.audit.page() == ()
+
+
+async def test_a_recovery_by_orchestrator_still_blocks_the_next(store: Store) -> None:
+    await store.database.write(make_tables)
+    await store.imports.on_first_start(Settings())
+    (theirs,) = await store.recoveries.page(now=utc_now())
+    assert (theirs.uid, theirs.successor_key, theirs.acknowledged) == ("2:b", KEYS[0], False)
+    assert 0.4 * HOUR < seconds_until(theirs.blocked_until) <= 0.5 * HOUR
+    entry = replace(theirs.analysis_entry, analyzed_instance_key=KEYS[0], cluster_id="found later")
+    with pytest.raises(ClusterBlockedError):
+        await store.recoveries.begin(
+            replace(theirs, uid="3:c", analysis_entry=entry, recovery_start_timestamp=utc_now())
+        )
+
+
+async def test_a_backend_is_read_from_outside(store: Store, backend: Backend) -> None:
+    await store.database.write(make_tables)
+    found = await read_backend(backend)
+    assert found.tables["database_instance_pool"] == [
+        {"hostname": REPLICA[0], "port": "3307", "pool": "reads"}
+    ]
+
+
+async def test_times_do_not_depend_on_the_servers_zone(store: Store, backend: Backend) -> None:
+    def read(connection: Connection) -> object:
+        if connection.dialect.name != "sqlite":
+            connection.exec_driver_sql("SET time_zone = '-08:00'")
+        return read_tables(connection)
+
+    await store.database.write(make_tables)
+    assert await store.database.read(read) == await read_backend(backend)

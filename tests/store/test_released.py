@@ -1,0 +1,151 @@
+"""Stores and raft logs written by released versions open whole, and give the API replies of then.
+
+``tests/data/released/COMMIT`` holds what that commit wrote: the store of a node with replies of its API.
+291b2ca also has the log of a raft member after every kind of change, its snapshot and the state as JSON.
+"""
+
+from __future__ import annotations
+
+import gzip
+import json
+import time
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from api.wire.instances import instance_to_wire
+from api.wire.recoveries import recovery_to_wire
+from services.inventory import store_sync
+from services.inventory.inventory import Inventory
+from services.inventory.policy import InventoryPolicy
+from services.inventory.store_sync import StoreSync
+from services.lifecycle.explanation import record_from, replay
+from services.raft.storage import Storage
+from services.replicated_store.snapshot import dump
+from services.replicated_store.state_machine import StoreMachine
+from services.store.recoveries import RecoveryFilter
+from services.store.store import Store
+
+RELEASED = Path(__file__).parents[1] / "data" / "released" / "291b2ca"
+THEN = "2026-12-17T19:52:45Z"
+WRITTEN_AT = {"291b2ca": THEN, "77a7177": "2026-12-25T06:17:23Z"}
+OF_THE_LAST_POLL = {
+    *("Uptime", "LastSeenTimestamp", "IsLastCheckValid", "IsUpToDate", "IsRecentlyChecked"),
+    *("SecondsSinceLastSeen", "ElapsedDowntime", "Problems", "LastDiscoveryLatency", "LastIOError"),
+    *("BinlogCoordinatesStaleSeconds", "LastCheckOutcome", "LastCheckError", "LastCheckPartialSuccess"),
+    "ReplicationChannels",
+}
+"""Fields that the store does not keep, or that changed between the reply and the last write."""
+
+
+def reply(name: str, release: str = RELEASED.name) -> Any:
+    return json.loads((RELEASED.with_name(release) / f"{name}.json").read_text())
+
+
+def common(then: Any, now: Any) -> Any:
+    """``now`` without the fields that ``then`` did not have."""
+    if isinstance(then, dict) and isinstance(now, dict):
+        return {name: common(value, now[name]) for name, value in then.items() if name in now}
+    return now
+
+
+@pytest.fixture
+async def store(release: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Store]:
+    monkeypatch.setattr(store_sync, "utc_now", lambda: WRITTEN_AT[release])  # registrations expire
+    file = tmp_path / "orchestray.db"
+    file.write_bytes(gzip.decompress((RELEASED.with_name(release) / "orchestray.db.gz").read_bytes()))
+    opened = await Store.open(file)
+    yield opened
+    await opened.close()
+
+
+@pytest.mark.parametrize("release", WRITTEN_AT)
+async def test_the_topology_of_a_released_store_is_the_same(store: Store, release: str) -> None:
+    inventory = Inventory(InventoryPolicy())
+    await StoreSync(store, inventory, lambda *_: None).load()
+    instances = inventory.topology(time.monotonic()).instances.values()
+    now = {str(one.key): json.loads(json.dumps(instance_to_wire(one))) for one in instances}
+    then = reply("all-instances", release)
+    assert len(now) == len(then) == 4
+    for before in then:
+        after = now[f"{before['Key']['Hostname']}:{before['Key']['Port']}"]
+        kept = {name: value for name, value in before.items() if name not in OF_THE_LAST_POLL}
+        assert common(kept, after) == kept
+
+
+@pytest.mark.parametrize("release", ["291b2ca"])
+async def test_its_recoveries_registrations_and_audit_are_the_same(store: Store) -> None:
+    found = await store.recoveries.page(RecoveryFilter(), now=THEN)
+    (then,), (one,) = reply("audit-recovery"), found
+    assert common(then, json.loads(json.dumps(recovery_to_wire(one)))) == then
+    assert len(await store.journal.steps(found[0].uid)) == 12
+    assert len(await store.journal.entries(found[0].uid)) == 27
+    assert len(await store.audit.page()) == 11
+    assert len(await store.registrations.downtimes(THEN)) == 3
+    assert len(await store.registrations.maintenances(THEN)) == 1
+    assert len(await store.pools.members(THEN)) == 2
+    assert [(tag.name, tag.value) for tag in await store.tags.tags()] == [("tagged", "compat=1")]
+    assert [one.alias for one in await store.clusters.load()] == ["compat-alias", "", ""]
+    assert len(await store.clusters.deposed_masters()) == 1
+    assert len(await store.detections.page(now=THEN)) == 1
+
+
+@pytest.mark.parametrize("release", ["77a7177"])
+async def test_a_released_recovery_record_is_read_and_replayed(store: Store, release: str) -> None:
+    (then,) = reply("audit-recovery", release)
+    (recovery,) = await store.recoveries.page(RecoveryFilter(), now=WRITTEN_AT[release])
+    assert common(then, json.loads(json.dumps(recovery_to_wire(recovery)))) == then
+    (decision,) = record_from(await store.journal.entries(recovery.uid)).decisions
+    assert decision.candidate == recovery.successor_key
+    # That release promoted a downtimed replica, which is passed over here.
+    assert [one.key for one in decision.frozen.reachable if one.is_downtimed] == [decision.candidate]
+    assert replay(decision)[1] == "then: 127.0.0.1:16836 is promoted; now: 127.0.0.1:28865 is promoted"
+
+
+def as_of_then(dumped: dict[str, Any]) -> dict[str, Any]:
+    """The agreed state with the tables and columns that the released version had."""
+    then = reply("raft-state")
+    tables = {}
+    for name, before in then["tables"].items():
+        table = dumped["tables"][name]
+        places = [table["columns"].index(column) for column in before["columns"]]
+        rows = [[row[place] for place in places] for row in table["rows"]]
+        tables[name] = {"columns": before["columns"], "rows": rows}
+    return {**then, "known": dumped["known"], "tables": tables}
+
+
+@pytest.fixture
+async def member(tmp_path: Path) -> AsyncIterator[tuple[Store, StoreMachine]]:
+    """A raft member with an empty store."""
+    opened = await Store.open(tmp_path / "member.db")
+    yield opened, StoreMachine(opened.database, reply("raft-state")["member"])
+    await opened.close()
+
+
+async def test_a_released_raft_log_is_applied_whole(
+    member: tuple[Store, StoreMachine], tmp_path: Path
+) -> None:
+    """It holds every kind of command."""
+    store, machine = member
+    file = tmp_path / "raft.db"
+    file.write_bytes(gzip.decompress((RELEASED / "raft.db.gz").read_bytes()))
+    name = reply("raft-state")["member"]
+    storage = Storage(file, name, frozenset({name}))
+    stored = await storage.open()
+    await storage.close()
+    storage.end()
+    commands = [(one.index, one.command) for one in stored.entries if one.command is not None]
+    assert len(commands) == 70
+    assert await machine.begin(is_new=True) == 0
+    for index, command in commands:
+        await machine.apply(index, command)
+    assert as_of_then(await store.database.read(dump)) == reply("raft-state")
+
+
+async def test_a_released_raft_snapshot_is_restored(member: tuple[Store, StoreMachine]) -> None:
+    store, machine = member
+    await machine.begin(is_new=True)
+    await machine.restore(71, (RELEASED / "raft-snapshot.bin").read_bytes())
+    assert as_of_then(await store.database.read(dump)) == reply("raft-state")

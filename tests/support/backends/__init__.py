@@ -1,0 +1,1 @@
+"""The databases that hold the store, and elections on them."""

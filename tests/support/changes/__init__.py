@@ -1,0 +1,1 @@
+"""Recoveries and operations on real servers, without a whole node."""

@@ -1,0 +1,273 @@
+"""A self-healing cluster with a real node: for tests and for `scripts/bench endurance`."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+import shutil
+import socket
+import threading
+import time
+from pathlib import Path
+
+import pymysql
+
+from services.mysql.dialect import modern_columns
+from services.sandbox.supervisor import STOPPED_FILE, Supervisor
+from services.sandbox.topology import TopologySpec
+from tests.support.mysql.servers import Stage, short_directory, wait_until
+from tests.support.nodes.node import Node, key_of, orchestray, settings_of
+
+EXAMPLE = Path(__file__).parents[3] / "deploy" / "mariadb-rebuild"
+ZONE_QUERY = "SELECT zone FROM app.zones WHERE port = @@port"
+_SITE = """
+folder() {{ dirname "$(grep -lx "port = .$2." $(grep -lx "bind-address = .$1." {servers}/my.cnf))"; }}
+donor=$(folder $ORC_DONOR_HOST $ORC_DONOR_PORT) target=$(folder $ORC_REBUILD_HOST $ORC_REBUILD_PORT)
+datadir=$target/data owner={owner}
+backup="mariadb-backup --defaults-file=$donor/my.cnf --user=root --socket=$donor/mysql.sock --protocol=socket"
+donor_client="mariadb --no-defaults --user=root --socket=$donor/mysql.sock"
+target_client="mariadb --no-defaults --user=root --socket=$target/mysql.sock"
+remote() {{ sh -c "$2"; }}
+stop_server() {{
+    touch $target/{stopped}; $target_client -e SHUTDOWN
+    timeout 30 sh -c "while [ -e $target/mysqld.pid ]; do sleep 0.05; done"
+}}
+start_server() {{
+    rm $target/{stopped}
+    timeout 30 sh -c "until $target_client -e 'DO 1' 2>/dev/null; do sleep 0.05; done"
+}}
+"""
+
+
+def copy_hook(folder, servers="*"):
+    """The shipped example, with local commands in place of ssh and systemd."""
+    site = folder / "site.sh"
+    site.write_text(_SITE.format(servers=folder / servers, owner=os.getuid(), stopped=STOPPED_FILE))
+    return [f"{EXAMPLE} {site}"]
+
+
+class Writers:
+    """Clients that write to whichever server accepts. `acknowledged` has row, port and time."""
+
+    def __init__(self, servers, account, count, *, pause, timeout):
+        self.acknowledged = []
+        self._rows, self._stop = itertools.count(), threading.Event()
+        self._threads = [
+            threading.Thread(target=self._run, args=(servers, account, pause, timeout), daemon=True)
+            for _ in range(count)
+        ]
+        for thread in self._threads:
+            thread.start()
+
+    def _run(self, servers, account, pause, timeout):
+        for server in itertools.cycle(servers):
+            with (
+                contextlib.suppress(pymysql.Error, OSError),
+                socket.socket(socket.AF_UNIX) as stream,  # PyMySQL leaks its own if it is refused
+                pymysql.connect(
+                    unix_socket=str(server.socket_path),
+                    defer_connect=True,
+                    user=account.user,
+                    password=account.password,
+                    autocommit=True,
+                    ssl_disabled=True,
+                    read_timeout=timeout,
+                ) as link,
+            ):
+                stream.connect(str(server.socket_path))
+                link._secure = True  # as PyMySQL treats a socket of its own
+                link.connect(stream)
+                while not self._stop.wait(pause):
+                    row = next(self._rows)
+                    link.cursor().execute("INSERT INTO app.written VALUES (%s, @@port)", (row,))
+                    self.acknowledged.append((row, server.port, time.monotonic()))
+            if self._stop.wait(0.04):
+                return
+
+    def stop(self):
+        self._stop.set()
+        for thread in self._threads:
+            thread.join(30)
+
+    def resume(self, seconds=20, describe=""):
+        """Wait for a write that was begun after now. Returns the seconds until then."""
+        began, first = time.monotonic(), next(self._rows)
+        wait_until(lambda: any(row > first for row, _, _ in self.acknowledged[-20:]), seconds, describe)
+        return time.monotonic() - began
+
+    def are_blocked_for(self, seconds):
+        first = next(self._rows)
+        time.sleep(seconds)
+        return all(row < first for row, _, _ in self.acknowledged)
+
+
+class Healing:
+    def __init__(self, topology, endings):
+        self.topology, self.servers, self._endings = topology, list(topology.servers), endings
+        self.is_mariadb = topology.flavour.name == "mariadb"
+        self.source, self.replica = map(topology.flavour.worded, ("source", "replica"))
+        self.node = self.writers = None
+        topology.master.execute("CREATE TABLE app.written (id BIGINT PRIMARY KEY, port INT)")
+
+    def in_zones(self, zones):
+        """One letter for each server. Returns the settings for them."""
+        rows = ", ".join(f"({one.port}, '{zone}')" for one, zone in zip(self.servers, zones, strict=True))
+        self.topology.master.execute(
+            "CREATE TABLE app.zones (port INT PRIMARY KEY, zone TEXT)",
+            f"INSERT INTO app.zones VALUES {rows}",
+            "GRANT SELECT ON app.zones TO orchestray",
+        )
+        self.synchronise()
+        return {"DetectDataCenterQuery": ZONE_QUERY}
+
+    def settings(self, **more):
+        topology = self.topology
+        own = {
+            "DurabilityPolicy": "lossless",
+            "RejoinPolicy": "rebuild",
+            "InstancePollSeconds": 5,
+            "RecoveryPeriodBlockSeconds": 0,
+            "RecoveryPeriodBlockMinutes": 0,
+            "ReplicationCredentialsQuery": topology.account_query,
+            "RebuildProcesses": copy_hook(topology.folder) if self.is_mariadb else [],
+        }
+        return settings_of(topology.accounts.orchestray, topology.master, **(own | more))
+
+    def watch(self, **settings):
+        folder = short_directory()
+        self._endings.callback(shutil.rmtree, folder, ignore_errors=True)
+        self.node = Node(folder, self.settings(**settings))
+        self._endings.callback(self.node.destroy)
+        self.node.start().wait_instances(self.topology.servers)
+        return self
+
+    def supervise(self, *servers, delay=1.0):
+        supervisor = Supervisor(servers or self.servers, delay_seconds=delay)
+        self._endings.callback(supervisor.stop)
+        return supervisor
+
+    def write(self, count=3, pause=0.03, timeout=8):
+        self.writers = Writers(
+            self.servers, self.topology.accounts.application, count, pause=pause, timeout=timeout
+        )
+        self._endings.callback(self.writers.stop)
+        self.resume()
+
+    def resume(self, seconds=20):
+        return self.writers.resume(seconds, self.story)
+
+    def story(self):
+        return self.node.said[-9000:] if self.node else ""
+
+    def until(self, condition, seconds=30):
+        def quietly():
+            with contextlib.suppress(pymysql.Error, OSError):
+                if value := condition():
+                    return value
+            time.sleep(0.15)  # each look costs the servers and the node several requests
+            return None
+
+        return wait_until(quietly, seconds, self.story)
+
+    def client(self, command, *arguments):
+        return orchestray("-c", command, *map(str, arguments), "-U", self.node.url)
+
+    @property
+    def running(self):
+        return [one for one in self.servers if one.is_running]
+
+    def master(self, among=None):
+        (found,) = self.until(
+            lambda: [one for one in among or self.running if one.variable("read_only") == "0"]
+        )
+        return found
+
+    def acknowledging(self, among=None):
+        return {
+            one
+            for one in among or self.running
+            if self.source_of(one) and one.status(one.flavour.worded("Rpl_semi_sync_replica_status")) == "ON"
+        }
+
+    def waits(self, server):
+        return server.variable(server.flavour.worded("rpl_semi_sync_source_enabled")) == "1"
+
+    @staticmethod
+    def source_of(server):
+        """The port, if both threads run."""
+        rows = map(modern_columns, server.query(server.flavour.worded("SHOW REPLICA STATUS")))
+        return next(
+            (
+                row["Source_Port"]
+                for row in rows
+                if row["Replica_IO_Running"] == row["Replica_SQL_Running"] == "Yes"
+            ),
+            None,
+        )
+
+    def findings(self, server):
+        found = self.node.api("replication-analysis") or []
+        return str([one for one in found if key_of(one["AnalyzedInstanceKey"]) == str(server.key)])
+
+    def rehearsal(self, master):
+        return self.node.answers(f"v2/clusters/{master.key}/rehearsal", 5) or {}
+
+    def survival(self, master):
+        return {one["Lost"]: one["Outcome"] for one in self.rehearsal(master).get("Survival", [])}
+
+    def operations(self, name=None):
+        return [one for one in self.node.api("operations") if name in (None, one["Name"])]
+
+    def settled(self, acknowledging=None, seconds=40):
+        """Wait until just these replicas acknowledge (all, by default), and the node has recorded that."""
+        master = self.master()
+        wanted = set(self.servers) - {master} if acknowledging is None else set(acknowledging)
+
+        def is_settled():
+            durability = self.rehearsal(master).get("Durability", {})
+            recorded = {one["Port"] for one in durability.get("Replicas", [])} & {
+                one.port for one in self.running
+            }
+            return (
+                durability.get("Protection") == "protected"
+                and recorded == {one.port for one in wanted}
+                and self.rehearsal(master)["Loss"]["IsLossless"]
+                and self.acknowledging() == wanted
+                and all(self.source_of(one) == master.port for one in wanted)
+                and all(one["State"] != "running" for one in self.operations())
+            )
+
+        self.until(is_settled, seconds)
+        return master
+
+    def crash_with_extra(self, master):
+        """Kill it while a commit waits that no replica has received."""
+        replicas = [one for one in self.running if one is not master]
+        for one in replicas:
+            one.execute(one.flavour.worded("STOP REPLICA IO_THREAD"))
+        with contextlib.suppress(pymysql.OperationalError):
+            master.execute(f"INSERT INTO app.written VALUES (-{time.time_ns()}, 0)", timeout_seconds=0.3)
+        master.kill()
+        for one in replicas:
+            one.execute(one.flavour.worded("START REPLICA IO_THREAD"))
+
+    def synchronise(self):
+        variable = "gtid_binlog_pos" if self.is_mariadb else "gtid_executed"
+        self.until(lambda: len({one.variable(variable) for one in self.running}) == 1)
+
+    def check_data(self):
+        """No acknowledged write is lost, and all running servers are equal."""
+        self.writers.stop()
+        self.synchronise()
+        rows = {row["id"] for row in self.master().query("SELECT id FROM app.written")}
+        assert not {row for row, _, _ in self.writers.acknowledged} - rows, self.story()
+        assert len({one.query("CHECKSUM TABLE app.written")[0]["Checksum"] for one in self.running}) == 1
+
+
+@contextlib.contextmanager
+def healing(mysqld, replicas=2, **spec):
+    stage = Stage(mysqld)
+    with contextlib.ExitStack() as endings:
+        endings.callback(stage.clear)
+        yield Healing(stage.topology(TopologySpec(replicas=replicas, self_healing=True, **spec)), endings)

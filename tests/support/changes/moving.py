@@ -1,0 +1,200 @@
+"""Moves of replicas on real servers: planned and carried out as the Leader does it, without a store.
+
+A tree is written ``"a>m b>m c>a"``: each replica with its source. ``m`` is the master, the replicas are
+``a``, ``b`` and so on in the order in which they were made.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from itertools import count
+from string import ascii_lowercase
+
+import pymysql
+
+from services.execution.environment import Environment
+from services.execution.operation_run import OperationRun
+from services.execution.replication_account import read_account
+from services.execution.results import OperationOutcome
+from services.mysql.dialect import modern_columns
+from services.planning.compatibility import ReplicationPolicy
+from services.planning.moves import MoveRequest, plan_move
+from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.plan import StepKind
+from services.sandbox.binaries import Mysqld
+from services.sandbox.flavours import MARIADB, MYSQL
+from services.sandbox.server import MySQLServer
+from services.sandbox.topology import MySQLTopology, TopologySpec
+from services.topology.instance import CheckOutcome, Instance, Observation
+from services.topology.keys import NO_KEY
+from services.topology.merging import merge
+from services.topology.tree import TreePolicy, derive
+from tests.support.changes.recovery_world import TIMING, FakeMandate, World, side_by_side
+from tests.support.mysql.servers import server_directory, wait_until
+
+__all__ = ["NAMES", "Moves", "ready_servers", "without_gtid"]
+
+_WITHOUT_GTID = {
+    "mysql": replace(
+        MYSQL,
+        settings={**MYSQL.settings, "gtid-mode": "OFF", "enforce-gtid-consistency": "OFF"},
+        change_source=MYSQL.change_source.replace(" SOURCE_AUTO_POSITION = 1,", ""),
+    ),
+    "mariadb": replace(MARIADB, change_source=MARIADB.change_source.replace("= slave_pos", "= no")),
+}
+
+_LETTERS = ascii_lowercase.replace("m", "")
+NAMES = ("m", *_LETTERS, *(f"{letter}2" for letter in _LETTERS))
+_MOVES = frozenset({StepKind.MOVE, StepKind.MOVE_BELOW, StepKind.MOVE_UP, StepKind.FOLLOW})
+_ROWS = count(1)
+
+
+def without_gtid(program: Mysqld) -> Mysqld:
+    """The same servers, which replicate by file and position."""
+    return replace(program, flavour=_WITHOUT_GTID[program.flavour.name])
+
+
+@contextmanager
+def ready_servers(mysqld: Mysqld, spec: TopologySpec) -> Iterator[MySQLTopology]:
+    """One topology for the tests of a module; see ``Moves.fresh``."""
+    topology = MySQLTopology(mysqld, server_directory(), spec, die_with_parent=True)
+    try:
+        yield topology.start()
+    finally:
+        topology.stop()
+
+
+class Moves:
+    """A topology, and what is requested of it."""
+
+    def __init__(self, topology: MySQLTopology) -> None:
+        self.world = World(topology, timing=replace(TIMING, connect_replica=2.0))
+        self.mariadb = topology.flavour.name == "mariadb"
+        self.servers = dict(zip(NAMES, topology.servers, strict=False))
+        self._names = {server.key: name for name, server in self.servers.items()}
+
+    @classmethod
+    def fresh(cls, topology: MySQLTopology) -> Moves:
+        """All replicas below the master, with an empty table ``app.t``."""
+        for server in topology.servers:
+            if not server.is_running:
+                server.start()
+        moves = cls(topology)
+        side_by_side(moves._forget_source, topology.servers)
+        side_by_side(moves._empty, topology.servers)
+        for replica, source in topology.links():
+            topology._replicate(replica, source)
+        topology._await_replication()
+        moves.world.create_table()
+        return moves
+
+    def _forget_source(self, server: MySQLServer) -> None:
+        word = "SLAVE" if self.mariadb else "REPLICA"
+        server.execute(f"STOP {word}", f"RESET {word} ALL")
+
+    def _empty(self, server: MySQLServer) -> None:
+        reset = ("RESET MASTER", "SET GLOBAL gtid_slave_pos = ''")
+        server.execute(
+            "SET SESSION sql_log_bin = 0",
+            "SET GLOBAL read_only = 0",
+            "DROP DATABASE IF EXISTS app",
+            *(reset if self.mariadb else ("RESET BINARY LOGS AND GTIDS",)),
+        )
+
+    # what is requested
+
+    async def plan(self, words: str, pattern: str = "") -> OperationPlan | OperationRefusal:
+        """``"relocate c a"``, for the servers as they are now."""
+        name, server, *other = words.split()
+        await self.look()
+        key = self.servers[other[0]].key if other else NO_KEY
+        request = MoveRequest(name, self.servers[server].key, key, pattern)
+        return plan_move(request, self.instances(), ReplicationPolicy())
+
+    async def look(self) -> None:
+        await self.world.look()
+        for server in self.world.topology.servers:
+            if not server.is_running:
+                dead = Observation(key=server.key, outcome=CheckOutcome.REFUSED, error="connection refused")
+                known = self.world.seen.get(server.key)
+                self.world.seen[server.key] = merge(known, dead, now=100.0, utc="2026-11-23T08:00:00Z")
+
+    def instances(self) -> list[Instance]:
+        return list(derive(self.world.seen.values(), [], TreePolicy(), 100.0).instances.values())
+
+    def environment(self, mandate: FakeMandate | None = None) -> Environment:
+        account = self.world.topology.accounts.replication
+        query = f"SELECT '{account.user}' AS user, '{account.password}' AS password" if self.mariadb else ""
+        reading = partial(read_account, query=query)
+        return replace(self.world.environment(mandate), replication_account=reading)
+
+    async def run(self, plan: OperationPlan) -> OperationOutcome:
+        env = self.environment()
+        env.sessions.know(self.instances())
+        try:
+            return await asyncio.wait_for(OperationRun(env).run(plan, self.instances()), 60)
+        finally:
+            await env.sessions.close()
+
+    async def __call__(self, words: str, pattern: str = "") -> OperationPlan:
+        """Do it, and see that all is as planned."""
+        plan = await self.plan(words, pattern)
+        assert isinstance(plan, OperationPlan), f"{words}: {plan}"
+        before = self.tree()
+        outcome = await self.run(plan)
+        assert (outcome.error, outcome.failures) == ("", ()), words
+        self.assert_sound(self.planned(before, plan))
+        return plan
+
+    def planned(self, before: str, plan: OperationPlan) -> str:
+        """The tree once ``plan`` is carried out."""
+        sources = dict(link.split(">") for link in before.split())
+        for step in plan.steps:
+            assert step.kind in _MOVES, step
+            sources[self._names[step.instance]] = self._names[step.source]
+        return " ".join(f"{name}>{sources[name]}" for name in NAMES if name in sources)
+
+    def stop_receiver(self, server: MySQLServer) -> None:
+        server.execute(f"STOP {'SLAVE' if self.mariadb else 'REPLICA'} IO_THREAD")
+
+    # how things are
+
+    def channel(self, name: str) -> dict[str, object]:
+        rows = self.servers[name].query("SHOW SLAVE STATUS" if self.mariadb else "SHOW REPLICA STATUS")
+        return modern_columns(rows[0]) if rows else {}
+
+    def tree(self) -> str:
+        """As the servers have it."""
+        sources = {name: self.channel(name) for name, server in self.servers.items() if server.is_running}
+        by_port = {server.port: name for name, server in self.servers.items()}
+        return " ".join(
+            f"{name}>{by_port[int(str(channel['Source_Port']))]}"
+            for name, channel in sources.items()
+            if channel
+        )
+
+    def replicates(self, name: str) -> bool:
+        channel = self.channel(name)
+        return (channel["Replica_IO_Running"], channel["Replica_SQL_Running"]) == ("Yes", "Yes")
+
+    def assert_sound(self, tree: str = "") -> None:
+        """One writable server, every other one replicates, and what is written arrives everywhere."""
+        assert not tree or self.tree() == tree
+        master = self.world.master
+        assert self.world.writable() == [master]
+        for name, _, _ in (link.partition(">") for link in self.tree().split()):
+            wait_until(lambda name=name: self.replicates(name), describe=lambda name=name: self.channel(name))
+        master.execute(f"INSERT INTO app.t VALUES ({next(_ROWS)})")
+        rows = self.world.rows(master)
+        for server in self.world.topology.servers:
+            if server.is_running:
+                wait_until(lambda server=server: self._rows(server) == rows, 10, f"rows of {server}")
+
+    def _rows(self, server: MySQLServer) -> set[int]:
+        with suppress(pymysql.MySQLError):  # the table may be on its way
+            return self.world.rows(server)
+        return set()

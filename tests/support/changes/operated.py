@@ -1,0 +1,86 @@
+"""Operations on real servers, as the Leader runs them, in the event loop of a test."""
+
+from __future__ import annotations
+
+import time
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import partial
+
+from services.execution.operation_run import OperationRun
+from services.execution.replication_account import read_account
+from services.execution.results import OperationOutcome
+from services.lifecycle.cluster_view import ClusterView
+from services.operations.service import OperationService
+from services.planning.operation import OperationPlan, OperationResult
+from services.planning.request import OperationPolicy, OperationRequest, plan_operation
+from services.sandbox.server import MySQLServer
+from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.tree import TreePolicy, derive
+from tests.support.changes.recovery_world import World
+from tests.support.nodes.live_node import LiveNode, live_node
+
+__all__ = ["Operated", "carry_out", "operating"]
+
+
+async def carry_out(world: World, name: str, server: MySQLServer, argument: str = "") -> OperationOutcome:
+    """Plan an operation for the servers of a world, and do it; the journal is the world's."""
+    await world.look()
+    seen = tuple(derive(world.seen.values(), [], TreePolicy(), 100.0).instances.values())
+    request = OperationRequest(name=name, key=server.key, argument=argument)
+    plan = plan_operation(request, seen, OperationPolicy())
+    assert isinstance(plan, OperationPlan), str(plan)
+    env = replace(world.environment(), replication_account=read_account)
+    env.sessions.know(seen)
+    try:
+        return await OperationRun(env).run(plan, seen)
+    finally:
+        await env.sessions.close()
+
+
+class Operated:
+    """A node, and what is requested of it."""
+
+    def __init__(self, node: LiveNode) -> None:
+        self.node = node
+        self.servers = node.topology.servers
+        self.polls = 0
+        """How often an operation has waited until all servers were polled."""
+        self._operations = OperationService(node.coordinator)
+
+    async def __call__(
+        self,
+        name: str,
+        server: MySQLServer,
+        other: InstanceKey = NO_KEY,
+        *,
+        argument: str = "",
+        force: bool = False,
+        dry_run: bool = False,
+    ) -> OperationResult:
+        request = OperationRequest(
+            name=name, key=server.key, other=other, argument=argument, force=force, by="somebody"
+        )
+        view_of = partial(self._view, server.key)
+        return await self._operations.run(request, self.node.mandate, view_of, dry_run=dry_run)
+
+    async def _view(self, key: InstanceKey, _others: tuple[InstanceKey, ...]) -> ClusterView:
+        self.polls += 1
+        began = time.monotonic()
+        self.node.look(*self.node.keys, burst=False)
+        await self.node.until(
+            lambda: all(
+                one.checked_at >= began or one.may_await_acknowledgement
+                for one in map(self.node.seen, self.node.keys)
+            )
+        )
+        (view,) = (view for view in self.node.views() if view.instance(key) is not None)
+        return view
+
+
+@asynccontextmanager
+async def operating(topology, folder, **settings):
+    """A node on these servers that knows their replication account."""
+    settings = {"ReplicationCredentialsQuery": topology.flavour.account_query, **settings}
+    async with live_node(topology, folder, **settings) as node:
+        yield Operated(node)

@@ -1,0 +1,56 @@
+"""Planned takeovers on the servers of a `World`, by the same plan and executor as the Leader's."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from functools import partial
+
+from services.execution.environment import Environment
+from services.execution.operation_run import OperationRun
+from services.execution.replication_account import read_account
+from services.execution.results import OperationOutcome
+from services.planning.operation import OperationPlan
+from services.planning.takeover import TakeoverPolicy, plan_takeover
+from services.topology.instance import Instance
+from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.tree import TreePolicy, derive
+from tests.support.changes.recovery_world import FakeMandate, World
+
+__all__ = ["resume", "take_over"]
+
+
+async def take_over(
+    world: World, designated: InstanceKey = NO_KEY, *, master: InstanceKey = NO_KEY, argument: str = ""
+) -> OperationOutcome:
+    """Have a replica take the place of ``master``, or of the one that was set up as master."""
+    await world.look()
+    seen = _derived(world)
+    policy = TakeoverPolicy(may_choose=True)
+    key = world.master.key if master == NO_KEY else master
+    plan = plan_takeover(seen[key], list(seen.values()), policy, designated, argument=argument)
+    assert isinstance(plan, OperationPlan), plan
+    env = _environment(world)
+    try:
+        await env.sessions.prepare(seen.values())
+        return await asyncio.wait_for(OperationRun(env).run(plan, list(seen.values())), 30)
+    finally:
+        await env.sessions.close()
+
+
+async def resume(world: World, mandate: FakeMandate) -> OperationOutcome:
+    """Take up what the journal has, as a later term does."""
+    env = _environment(world, mandate)
+    try:
+        return await asyncio.wait_for(OperationRun(env).resume(list(world.journal.entries)), 30)
+    finally:
+        await env.sessions.close()
+
+
+def _derived(world: World) -> dict[InstanceKey, Instance]:
+    return dict(derive(world.seen.values(), [], TreePolicy(), 100.0).instances)
+
+
+def _environment(world: World, mandate: FakeMandate | None = None) -> Environment:
+    account = partial(read_account, query=world.topology.flavour.account_query)
+    return replace(world.environment(mandate), replication_account=account)

@@ -1,0 +1,1 @@
+"""Networks, hosts and machine conditions."""

@@ -1,0 +1,1 @@
+"""Real and misbehaving database servers, and their clients."""

@@ -1,0 +1,1 @@
+"""Whole nodes, raft members and Ray clusters."""

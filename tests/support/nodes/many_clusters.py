@@ -1,0 +1,87 @@
+"""Several clusters of MariaDB on one node, which can fail together."""
+
+from __future__ import annotations
+
+import shutil
+import sqlite3
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from services.sandbox.accounts import Accounts
+from services.sandbox.binaries import Mysqld
+from services.sandbox.server import MySQLServer
+from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.support.mysql.servers import short_directory
+from tests.support.nodes.node import Node, settings_of
+
+__all__ = ["ManyClusters", "many_clusters"]
+
+_STARTED_AT_ONCE = 4
+_MIB_PER_SERVER = 100
+
+
+@dataclass(frozen=True)
+class ManyClusters:
+    node: Node
+    topologies: Sequence[MySQLTopology]
+
+    @staticmethod
+    def kill_together(servers: Sequence[MySQLServer]) -> None:
+        for server in servers:
+            server.signal_kill()
+        for server in servers:
+            server.kill()
+
+    @staticmethod
+    def writable(topologies: Sequence[MySQLTopology]) -> list[list[MySQLServer]]:
+        """Of each cluster, those of its living servers that take writes."""
+        return [
+            [one for one in topology.servers if one.is_running and one.variable("read_only") == "0"]
+            for topology in topologies
+        ]
+
+    def ended(self) -> Counter[int]:
+        """How many recoveries have ended, by the port of the failed server."""
+        ended = "SELECT port FROM recoveries WHERE ended_at <> ''"
+        with closing(sqlite3.connect(f"file:{self.node.database}?mode=ro", uri=True)) as store:
+            return Counter(port for (port,) in store.execute(ended))
+
+
+def _directory_of_servers(number: int) -> TemporaryDirectory[str]:
+    """In memory if there is room: on one disk, so many servers hold up each other and the node's store."""
+    memory = Path("/dev/shm")
+    has_room = memory.is_dir() and shutil.disk_usage(memory).free > number * _MIB_PER_SERVER * 2**20
+    return TemporaryDirectory(prefix="orc-", dir=memory if has_room else None)
+
+
+@contextmanager
+def many_clusters(
+    mariadbd: Mysqld, specs: Sequence[TopologySpec], **settings: object
+) -> Iterator[ManyClusters]:
+    """A node that sees all of them."""
+    accounts = Accounts.random()
+    with ExitStack() as endings:
+        parent = Path(endings.enter_context(_directory_of_servers(sum(spec.servers for spec in specs))))
+
+        def start(numbered: tuple[int, TopologySpec]) -> MySQLTopology:
+            number, spec = numbered
+            topology = MySQLTopology(mariadbd, parent / str(number), spec, die_with_parent=True)
+            topology.accounts = accounts
+            endings.callback(topology.stop)
+            return topology.start()
+
+        with ThreadPoolExecutor(_STARTED_AT_ONCE) as pool:
+            topologies = list(pool.map(start, enumerate(specs)))
+        folder = short_directory()
+        endings.callback(shutil.rmtree, folder, ignore_errors=True)
+        masters = [topology.master for topology in topologies]
+        node = Node(folder, settings_of(accounts.orchestray, *masters, **settings))
+        endings.callback(node.destroy)
+        node.start()
+        node.wait_instances([server for topology in topologies for server in topology.servers], 60)
+        yield ManyClusters(node, topologies)

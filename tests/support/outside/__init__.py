@@ -1,0 +1,1 @@
+"""Other systems: proxies, key-value stores, and orchestrator's interface."""

@@ -1,0 +1,105 @@
+"""Real Consul, etcd and ZooKeeper servers on loopback, where they are installed."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import pytest
+
+from services.host.ports import free_port
+from services.sandbox.binaries import cache_directory
+from services.sandbox.processes import spawn
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import ask
+
+__all__ = ["consul", "etcd", "served", "zookeeper"]
+
+
+@contextmanager
+def served(folder: Path, port: int, command: list[str]) -> Iterator[None]:
+    log = folder / "server.log"
+    process = spawn(command, log=log, directory=folder, die_with_parent=True, environment=dict(os.environ))
+
+    def accepts() -> bool:
+        with socket.socket() as client:
+            return client.connect_ex(("127.0.0.1", port)) == 0
+
+    try:
+        wait_until(accepts, 60, lambda: log.read_text(errors="replace"))
+        yield
+    finally:
+        process.kill()
+        process.wait(10)
+
+
+def _needs(program: str, package: str) -> str:
+    found = shutil.which(program)
+    if found is None and os.environ.get("CI") == "true":
+        pytest.fail(f"{program} is not here: scripts/install-test-packages installs {package}")
+    if found is None:
+        pytest.skip(f"{program} is not here: install {package}")
+    return found
+
+
+@contextmanager
+def consul(folder: Path) -> Iterator[str]:
+    """Its address."""
+    program = shutil.which("consul", path=f"{os.environ['PATH']}:{cache_directory() / 'consul' / 'bin'}")
+    if program is None:
+        pytest.skip("Consul is not here: scripts/install-test-packages installs it where micromamba is")
+    ports = {name: free_port() for name in ("http", "server", "serf_lan", "serf_wan")}
+    configuration = folder / "consul.json"
+    configuration.write_text(
+        json.dumps({"ports": {**ports, "dns": -1, "grpc": -1}, "disable_update_check": True})
+    )
+    address = f"127.0.0.1:{ports['http']}"
+    with served(folder, ports["http"], [program, "agent", "-dev", f"-config-file={configuration}"]):
+        wait_until(lambda: ask(f"http://{address}/v1/status/leader")[1], 30)
+        yield address
+
+
+@contextmanager
+def etcd(folder: Path) -> Iterator[str]:
+    """Its address."""
+    port, of_peers = free_port(), free_port()
+    command = [
+        _needs("etcd", "etcd-server"), "--data-dir", str(folder / "etcd"),
+        "--listen-client-urls", f"http://127.0.0.1:{port}", "--advertise-client-urls", f"http://127.0.0.1:{port}",
+        "--listen-peer-urls", f"http://127.0.0.1:{of_peers}",
+        "--initial-advertise-peer-urls", f"http://127.0.0.1:{of_peers}",
+        "--initial-cluster", f"default=http://127.0.0.1:{of_peers}",
+    ]  # fmt: skip
+    with served(folder, port, command):
+        yield f"127.0.0.1:{port}"
+
+
+@contextmanager
+def zookeeper(folder: Path, *, port: int = 0) -> Iterator[str]:
+    """Its address."""
+    java, jar = shutil.which("java"), Path("/usr/share/java/zookeeper.jar")
+    if java is None or not jar.exists():
+        pytest.skip("ZooKeeper is not here: install zookeeper and default-jre-headless")
+    port = port or free_port()
+    configuration = folder / "zoo.cfg"
+    configuration.write_text(
+        f"dataDir={folder / 'zookeeper'}\nclientPort={port}\nclientPortAddress=127.0.0.1\n"
+        "tickTime=500\nadmin.enableServer=false\n4lw.commands.whitelist=srvr\n"
+    )
+    main = "org.apache.zookeeper.server.ZooKeeperServerMain"
+
+    def is_ready() -> bool:
+        """Not by ``ruok``, which is answered before sessions are."""
+        with suppress(OSError), socket.create_connection(("127.0.0.1", port), 2) as client:
+            client.sendall(b"srvr")
+            return client.recv(100).startswith(b"Zookeeper version")
+        return False
+
+    with served(folder, port, [java, "-cp", "/usr/share/java/*", main, str(configuration)]):
+        wait_until(is_ready, 60)
+        yield f"127.0.0.1:{port}"
