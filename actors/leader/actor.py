@@ -204,7 +204,7 @@ class LeaderActor:
         return number
 
     async def stand_by(self, keys: tuple[InstanceKey, ...]) -> None:
-        """Keep idle connections to these distant replicas."""
+        """Keep idle connections to these replicas."""
         self._periodic.spawn(self._running().coordinator.stand_by(keys))
 
     # key-value stores and proxies

@@ -11,13 +11,13 @@ import structlog
 from actors.clients import LeaderClient
 from actors.spec import Configuration, NodeSpec
 from actors.tasks import Periodic
-from actors.topology.distant_replicas import DistantReplicas
 from actors.topology.findings import Findings
 from actors.topology.gateway_set import GatewaySet
 from actors.topology.known_servers import KnownServers
 from actors.topology.masters import MasterReports
 from actors.topology.node_supervisor import NodeSupervisor
 from actors.topology.pushes import State
+from actors.topology.standby_replicas import StandbyReplicas
 from services.config import ConfigurationError, Settings, changed_keys
 from services.inventory.inventory import Inventory
 from services.inventory.store_sync import StoreSync
@@ -50,7 +50,7 @@ class RunningTopology:
         self._store_warning = ""
         self._undecided = UndecidedServers()
         self._masters = MasterReports()
-        self._distant = DistantReplicas()
+        self._standby = StandbyReplicas()
         self._configuration = configuration
         self._periodic = periodic
         settings = configuration.settings
@@ -97,7 +97,7 @@ class RunningTopology:
         self._periodic.spawn(servers.polling.adopt())
         every(1.0, self._tick)
         every(1.0, self._report_masters)
-        every(2.0, lambda: self._distant.send(servers.now(), self.settings))
+        every(2.0, lambda: self._standby.send(servers.now(), self.settings))
         every(0.5, servers.keep_names)
         every(60.0, servers.forget_unseen)
         every(60.0, partial(servers.take_snapshots, RegularSnapshots(time.monotonic())))

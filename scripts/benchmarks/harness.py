@@ -113,8 +113,9 @@ class Service:
         )
         config.chmod(0o600)
         self._log = (folder / "serve.log").open("w+b")
+        within = host.within if host else ()
         self._process = subprocess.Popen(
-            [*(host.within if host else ()), sys.executable, "-m", "api.cli.main", "serve", "--config", str(config)],
+            [*within, sys.executable, "-m", "api.cli.main", "serve", "--config", str(config)],
             stdout=self._log, stderr=subprocess.STDOUT,
         )  # fmt: skip
         try:

@@ -1,4 +1,4 @@
-"""Idle connections to distant replicas, so that a failover does not spend five round trips on logging in.
+"""Idle connections to replicas, so that a failover does not spend five round trips on logging in.
 
 They hold no lock and run no statement until an acting session takes them over.
 """
@@ -16,7 +16,6 @@ from services.topology.keys import InstanceKey
 
 __all__ = ["StandbyConnections"]
 
-_CONNECTIONS_MAX = 500
 _OPENED_AT_ONCE = 16
 _LOGIN_SECONDS = 2.0
 _LIFETIME_SECONDS = 60.0
@@ -36,7 +35,7 @@ class StandbyConnections:
         """Have connections to exactly these servers. Call it regularly: it replaces old and lost ones."""
         if login != self._login:
             self.close()
-        self._login, self._wanted = login, frozenset(sorted(keys)[:_CONNECTIONS_MAX])
+        self._login, self._wanted = login, frozenset(keys)
         for key in self._idle.keys() - self._wanted:
             self._idle.pop(key).abort()
         if self._is_opening:

@@ -199,7 +199,7 @@ class Coordinator:
         return await cancel(self._context, uid, by)
 
     async def stand_by(self, keys: Collection[InstanceKey]) -> None:
-        """Keep connections to these distant replicas, while this node may recover their masters."""
+        """Keep connections to these replicas, while this node may recover their masters."""
         may_recover = self._mandate() is not None and self._preconditions.recoveries_enabled
         await self._ready.stand_by(keys if may_recover else ())
 

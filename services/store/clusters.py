@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from sqlalchemy import Connection, and_, delete, select, update
@@ -16,7 +17,7 @@ from services.store.schema import CLUSTERS, DEPOSED_MASTERS, SETTINGS
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import AuditEntry, DeposedMaster
 
-__all__ = ["ClusterRecord", "ClusterStore"]
+__all__ = ["ClusterRecord", "ClusterStore", "promote_in"]
 
 _CLUSTERS = select(CLUSTERS).order_by(CLUSTERS.c.id)
 _DEPOSED = select(DEPOSED_MASTERS).order_by(
@@ -98,18 +99,17 @@ class ClusterStore:
         ``expected`` is the master that the plan was made for. A repetition changes nothing. The new master is
         no longer deposed, if it was. Raises MasterChangedError, StaleTermError.
         """
-
-        def work(connection: Connection) -> ClusterRecord:
-            refuse_stale_term(connection, term)
-            found = _found(connection, cluster_id) or ClusterRecord(id=cluster_id, master_key=expected)
-            if found.master_key not in (expected, master):
-                raise MasterChangedError(cluster_id, expected, found.master_key)
-            moved = _with_master(connection, found, master, at)
-            if deposed is not None:
-                upsert(connection, DEPOSED_MASTERS, [_deposed_columns(deposed)])
-            return moved
-
-        return await self._database.write(work)
+        return await self._database.write(
+            partial(
+                promote_in,
+                cluster_id=cluster_id,
+                expected=expected,
+                master=master,
+                at=at,
+                term=term,
+                deposed=deposed,
+            )
+        )
 
     async def change_master(
         self, cluster_id: str, *, expected: InstanceKey, master: InstanceKey, at: str
@@ -141,6 +141,27 @@ class ClusterStore:
     async def rejoined(self, cluster_id: str, key: InstanceKey) -> bool:
         """A deposed master is an ordinary replica again. False if it was not deposed."""
         return await self._database.write(lambda connection: _end_deposal(connection, cluster_id, key))
+
+
+def promote_in(
+    connection: Connection,
+    *,
+    cluster_id: str,
+    expected: InstanceKey,
+    master: InstanceKey,
+    at: str,
+    term: int,
+    deposed: DeposedMaster | None,
+) -> ClusterRecord:
+    """`ClusterStore.promote` within a transaction."""
+    refuse_stale_term(connection, term)
+    found = _found(connection, cluster_id) or ClusterRecord(id=cluster_id, master_key=expected)
+    if found.master_key not in (expected, master):
+        raise MasterChangedError(cluster_id, expected, found.master_key)
+    moved = _with_master(connection, found, master, at)
+    if deposed is not None:
+        upsert(connection, DEPOSED_MASTERS, [_deposed_columns(deposed)])
+    return moved
 
 
 def _found(connection: Connection, cluster_id: str) -> ClusterRecord | None:

@@ -10,6 +10,7 @@ import contextlib
 
 from sqlalchemy import Connection
 
+from services.store.clusters import promote_in
 from services.store.database import Database
 from services.store.detections import add_detection_in
 from services.store.journal import append_in
@@ -17,7 +18,7 @@ from services.store.recoveries import RecoveryOutcome, begin_in, end_in
 from services.store.rows import key_columns
 from services.store.schema import RECOVERY_JOURNAL, RECOVERY_STEPS
 from services.topology.keys import InstanceKey
-from services.topology.records import AnalysisEntry, FailureDetection, JournalPhase, Recovery
+from services.topology.records import AnalysisEntry, DeposedMaster, FailureDetection, JournalPhase, Recovery
 
 __all__ = ["warm_up"]
 
@@ -58,5 +59,17 @@ def _run_through(connection: Connection) -> None:
     append_in(connection, RECOVERY_STEPS, [{"recovery_uid": recovery.uid, "at": _AT, "message": ""}])
     detection = FailureDetection(analysis_entry=entry, is_actionable=True, recovery_start_timestamp=_AT)
     add_detection_in(connection, detection, 60.0)
+    deposed = DeposedMaster(
+        cluster_id="rehearsal", key=_NOBODY, deposed_at=_AT, until=_AT, term=_TERM, recovery_uid=recovery.uid
+    )
+    promote_in(
+        connection,
+        cluster_id="rehearsal",
+        expected=_NOBODY,
+        master=_NOBODY,
+        at=_AT,
+        term=_TERM,
+        deposed=deposed,
+    )
     end_in(connection, registered, RecoveryOutcome(is_successful=True, successor_key=_NOBODY), _AT, 60.0)
     raise _RolledBackError

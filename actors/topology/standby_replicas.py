@@ -1,4 +1,4 @@
-"""Tells the Leader which distant replicas a failover would need: it keeps connections to them."""
+"""Tells the Leader which replicas a failover would need: it keeps connections to them."""
 
 from __future__ import annotations
 
@@ -9,23 +9,26 @@ from services.config import Settings, cluster_matches
 from services.requests.errors import NodeError
 from services.topology.tree import Topology
 
-__all__ = ["DistantReplicas"]
+__all__ = ["StandbyReplicas"]
+
+_CONNECTIONS_MAX = 500
 
 
-class DistantReplicas:
+class StandbyReplicas:
     def __init__(self) -> None:
         self._leader = LeaderClient()
         self._has_sent_any = False
 
     async def send(self, topology: Topology, settings: Settings) -> None:
-        distant = (one for one in topology.instances.values() if one.is_distant and one.is_last_check_valid)
-        keys = tuple(
-            one.key
-            for one in distant
-            if (cluster := topology.cluster_of(one.key)) is not None
-            and one.master_key == cluster.master_key
-            and cluster_matches(settings.RecoverMasterClusterFilters, cluster.name, cluster.alias)
+        replicas = (
+            replica
+            for cluster in topology.clusters
+            if cluster_matches(settings.RecoverMasterClusterFilters, cluster.name, cluster.alias)
+            for replica in topology.replicas_of(cluster.master_key)
+            if replica.is_last_check_valid
         )
+        distant_first = sorted(replicas, key=lambda one: not one.is_distant)
+        keys = tuple(one.key for one in distant_first[:_CONNECTIONS_MAX])
         if keys or self._has_sent_any:
             with contextlib.suppress(NodeError):
                 await self._leader.stand_by(keys)
