@@ -28,7 +28,7 @@ from services.topology.tree import Cluster, Topology
 __all__ = ["Findings", "view_of"]
 
 _REMIND_SECONDS = 0.9  # what is still to be acted upon is reported to the Leader again
-_REMIND_IDLE_SECONDS = 10.0  # the same for a failure of this age that it can only record
+_REMIND_IDLE_SECONDS = 10.0  # the same for a failure of this age about which it can do nothing more
 _NO_PROBLEM = "NoProblem"
 _GAP_SECONDS = 3.0
 _UNCOVERED_SECONDS = 10.0
@@ -132,23 +132,24 @@ class Findings:
         urgent: _Urgent = tuple(
             (f.analyzed_instance_key, f.analysis) for f in wrong if f.actionable or f.is_detected
         )
-        recorded_only: set[tuple[InstanceKey, str]] = {
+        can_wait: set[tuple[InstanceKey, str]] = {
             (f.analyzed_instance_key, f.analysis) for f in wrong if not f.actionable
         }
         silent = master is not None and master.last_check_outcome.is_silence
         if master is not None and silent and (replicas := topology.replicas_of(master.key)):
             urgent = (*urgent, (master.key, master.last_check_outcome.value))
             if all(one.last_check_outcome.is_silence for one in replicas):
-                recorded_only.add(urgent[-1])
+                can_wait.add(urgent[-1])
         if master is not None and master.departures:
             absent = still_connected(master, topology.replicas_of(master.key))
             urgent = (*urgent, *((one.key, "absent") for one in absent))
+            can_wait.update((one.key, "absent") for one in absent)  # it is handled once
         urgent = (*urgent, *_to_heal(cluster, topology, inventory.policy.analysis))
         reported_at, reported = self._urgent.get(cluster.name, (0.0, ()))
         if urgent != reported:
             self._urgent_since[cluster.name] = now
         is_old = now - self._urgent_since.get(cluster.name, now) > _REMIND_IDLE_SECONDS
-        pause = _REMIND_IDLE_SECONDS if is_old and recorded_only.issuperset(urgent) else _REMIND_SECONDS
+        pause = _REMIND_IDLE_SECONDS if is_old and can_wait.issuperset(urgent) else _REMIND_SECONDS
         if urgent == reported and (not urgent or now - reported_at < pause):
             return
         self._urgent[cluster.name] = (now, urgent)

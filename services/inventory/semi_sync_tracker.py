@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from heapq import nlargest
 
 from services.inventory.known_instances import KnownInstances
 from services.inventory.poll_changes import Changes
@@ -17,6 +18,8 @@ from services.topology.merging import has_lossless_settings
 __all__ = ["SemiSyncTracker"]
 
 _EARLY_POLLS_SECONDS = 60.0
+_EARLY_CLUSTERS_MAX = 10
+"""The latest ones. After a mass failure, early polls of all would delay the regular ones."""
 _NEED_POLLS = (DepartureCause.UNREACHABLE, DepartureCause.RELAY_LOG_LOST)
 
 
@@ -89,14 +92,14 @@ class SemiSyncTracker:
 
     def undecided(self, now: float) -> set[InstanceKey]:
         """Servers to poll each second, because a failover would be refused until they are polled."""
-        found: set[InstanceKey] = set()
         for key, since in tuple(self._unsettled.items()):
             master = self._known.all.get(key)
             if master is None or now - since > _EARLY_POLLS_SECONDS or not _is_unsettled(master):
                 del self._unsettled[key]
-            elif master.last_check_outcome is CheckOutcome.OK:
-                found |= {key, *(one.key for one in self._replicas(key) if one.last_check_outcome.is_answer)}
-        return found
+        up = [key for key in self._unsettled if self._known.all[key].last_check_outcome is CheckOutcome.OK]
+        masters = nlargest(_EARLY_CLUSTERS_MAX, up, key=self._unsettled.__getitem__)
+        replicas = (one for key in masters for one in self._replicas(key))
+        return {*masters, *(one.key for one in replicas if one.last_check_outcome.is_answer)}
 
     def _replicas(self, key: InstanceKey) -> list[Instance]:
         return [self._known.all[one] for one in self._known.topology.replicas_of(key)]

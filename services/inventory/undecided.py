@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from heapq import nlargest
+from operator import itemgetter
+
 from services.analysis import AnalysisCode, Emergency, RecoveryKind
 from services.inventory.inventory import Inventory
 from services.topology.keys import InstanceKey
@@ -10,6 +13,8 @@ __all__ = ["UndecidedServers"]
 
 _SECONDS = 60.0
 """A problem that has lasted for so long is followed by the regular polls."""
+_FINDINGS_MAX = 25
+"""The same for all but the latest ones, so that a mass failure does not overload the node."""
 
 
 class UndecidedServers:
@@ -31,7 +36,8 @@ class UndecidedServers:
             if finding.emergency is not Emergency.NONE or finding.recovery is not RecoveryKind.NONE
         ]
         self._since = {one: self._since.get(one, now) for one in undecided}
-        keys = {key for (key, _), since in self._since.items() if now - since < _SECONDS}
+        latest = nlargest(_FINDINGS_MAX, self._since.items(), key=itemgetter(1))
+        keys = {key for (key, _), since in latest if now - since < _SECONDS}
         topology = inventory.topology(now)
         return (
             inventory.semi_sync.undecided(now)

@@ -20,6 +20,9 @@ __all__ = ["ReadReports", "ReportReader", "ReportSender", "decoded", "encoded"]
 
 Sent = tuple[InstanceKey, Report]
 
+_REPORTS_MAX = 200
+"""In one call. Thousands at once would block Topology until its supervisor takes it for hung."""
+
 
 @dataclass(frozen=True, slots=True)
 class _Waiting:
@@ -53,6 +56,7 @@ class ReportSender:
         self._sent: dict[InstanceKey, tuple[int, Observation]] = {}
         self._waiting: dict[InstanceKey, _Waiting] = {}
         self._under_way: dict[InstanceKey, _Waiting] = {}
+        self._has_backlog = False
 
     def add(self, observation: Observation, now: float) -> News:
         """Returns how much is new in it."""
@@ -67,14 +71,18 @@ class ReportSender:
 
     def take(self, now: float) -> list[Sent]:
         """What to send now. Call `taken_over` or `failed` before the next time."""
-        self._under_way, self._waiting = self._waiting, {}
+        keys = list(self._waiting)
+        if len(keys) > _REPORTS_MAX:
+            keys.sort(key=lambda key: not self._waiting[key].observation.is_awaited)
+        self._under_way = {key: self._waiting.pop(key) for key in keys[:_REPORTS_MAX]}
+        self._has_backlog = bool(self._waiting)
         return [(key, self._report(key, waiting, now)) for key, waiting in self._under_way.items()]
 
     def taken_over(self, lacking: Collection[InstanceKey]) -> bool:
         """The call has succeeded, except for these. True if that leaves something to send."""
         self._again(lacking)
         self._under_way = {}
-        return bool(lacking)
+        return bool(lacking) or self._has_backlog
 
     def failed(self) -> None:
         """It is not known what has arrived: all of it is sent again, and whole."""
