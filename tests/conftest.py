@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager
+from itertools import groupby
 from typing import Any
 
 import hypothesis
@@ -46,6 +47,16 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> object:
             return "the package's node" if file.endswith(_ON_ONE_NODE) else file
 
     return ByNode(config, log)
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--reverse", action="store_true", help="run the tests of each file from last to first")
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if config.getoption("--reverse"):
+        items[:] = [item for _, file in groupby(items, lambda one: one.path) for item in reversed(list(file))]
 
 
 MakeTopology = Callable[..., MySQLTopology]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from services.planning.acknowledgements import first_shortage
+from services.planning.acknowledgements import first_shortage, is_acknowledging
 from services.planning.compatibility import GtidGap, uses_gtid, why_not_follow
 from services.planning.control_subject import step
 from services.planning.eligibility import rule_order
@@ -19,6 +19,7 @@ from services.topology.durability import is_left_alone
 from services.topology.durability_record import NO_RECORD
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.merging import has_lossless_settings
 from services.topology.rejoining import why_not_comparable
 from services.topology.versions import Version
 
@@ -170,7 +171,9 @@ def _donor(request: RebuildRequest, target: Instance, master: Instance, servers:
         )
     members = [one for one in servers if one.cluster_name == master.cluster_name and one.key != target.key]
     options = [one for one in members if request.donor in (NO_KEY, one.key)]
-    reasons = {one.key: _why_not_donor(one, target, master, request) for one in options}
+    reasons = {
+        one.key: _why_not_donor(one, target, master, request) or _why_blocked(one, members) for one in options
+    }
     able = [one for one in options if not reasons[one.key]]
     if not able:
         listed = "; ".join(f"{key} {why}" for key, why in reasons.items())
@@ -204,12 +207,21 @@ def _why_not_donor(donor: Instance, target: Instance, master: Instance, request:
         (is_replica and not (donor.replication_running and uses_gtid(donor)), "does not replicate by GTID"),
         (is_replica and donor.master_key != master.key and request.donor == NO_KEY, "is an indirect replica"),
         (is_replica and donor.has_replication_filters, "has replication filters"),
-        (
-            lacks_acknowledgement(donor.commit_wait) and donor.durability == NO_RECORD,
-            "has commits that wait for a replica, and would block the copy: disable its semi-sync first",
-        ),
         (donor.sql_delay_seconds > 0, "is delayed"),
         (donor.has_several_sources, "has several sources"),
         (is_replica and bool(donor.gtid_errant), "has errant transactions"),
     )
     return next((reason for applies, reason in checks if applies), "")
+
+
+def _why_blocked(donor: Instance, members: Sequence[Instance]) -> str:
+    """A commit that waits for a replica blocks the copy. Under a policy, the rebuild sees to that."""
+    acknowledging = sum(is_acknowledging(one) for one in members if one.master_key == donor.key)
+    is_short = has_lossless_settings(donor) and acknowledging < max(1, donor.semi_sync_master_wait_count)
+    will_wait = (is_short and not donor.read_only) or lacks_acknowledgement(donor.commit_wait)
+    if not will_wait or donor.durability != NO_RECORD:
+        return ""
+    return (
+        "has too few semi-sync replicas, so its commits would block the copy: run "
+        f"`orchestray -c disable-semi-sync-master -i {donor.key}` first"
+    )

@@ -92,5 +92,5 @@ def is_left_alone(server: Instance) -> bool:
 
 
 def awaits_reopening(master: Instance) -> bool:
-    """It is read-only because it booted so, and not because a DBA has set that."""
+    """It is read-only because it booted so or its writes are held, and not because a DBA has set that."""
     return master.read_only and master.durability != NO_RECORD and has_restarted(master)

@@ -31,6 +31,11 @@ class _Waiting:
     found: tuple[News, Changes] | None
     """As `difference` from what was sent last; None: send it whole."""
 
+    @property
+    def can_wait(self) -> tuple[bool, bool]:
+        """For sorting: first those that somebody awaits, then changes of state."""
+        return not self.observation.is_awaited, self.found is not None and self.found[0] is not News.STATE
+
 
 def encoded(reports: Iterable[Sent]) -> bytes:
     """What goes from one end to the other. Objects take ten times as long to pickle as tuples."""
@@ -73,7 +78,7 @@ class ReportSender:
         """What to send now. Call `taken_over` or `failed` before the next time."""
         keys = list(self._waiting)
         if len(keys) > _REPORTS_MAX:
-            keys.sort(key=lambda key: not self._waiting[key].observation.is_awaited)
+            keys.sort(key=lambda key: self._waiting[key].can_wait)
         self._under_way = {key: self._waiting.pop(key) for key in keys[:_REPORTS_MAX]}
         self._has_backlog = bool(self._waiting)
         return [(key, self._report(key, waiting, now)) for key, waiting in self._under_way.items()]

@@ -10,6 +10,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.browser.drawn import Meter, State, cluster, draw, server
+from tests.support.hosts.promises import check_speed
 
 GROUP = {"Name": "g", "State": "ONLINE", "IsSinglePrimary": True}
 
@@ -77,7 +78,6 @@ def test_no_card_covers_another(page: Page, shape: str) -> None:
         expect(page.locator(".channels text")).to_have_text(["from db2"])
 
 
-@pytest.mark.alone
 def test_many_servers_are_drawn_at_once(page: Page) -> None:
     """Each with a rule, so that none is stacked."""
     meter = Meter(page)
@@ -89,11 +89,10 @@ def test_many_servers_are_drawn_at_once(page: Page) -> None:
     )
     changes = [meter.cpu_ms(change % (n, n) + SHOW) for n in range(50, 500, 50)]
     expect(page.locator(".card.tone-pause")).to_have_count(len(changes))
-    assert first < 200
-    assert min(changes) < 16
+    check_speed(first, 200)
+    check_speed(min(changes), 16)
 
 
-@pytest.mark.alone
 def test_many_clusters_are_drawn_at_once_and_keep_still_below_the_pointer(browser: Browser) -> None:
     clusters = [cluster(f"c{number}") for number in range(200)]
     page = draw(browser, "", clusters[:1])
@@ -102,7 +101,7 @@ def test_many_clusters_are_drawn_at_once_and_keep_still_below_the_pointer(browse
     few = "store.set({ clusters: all.slice(0, 1) }, true)"
     spent = meter.least_ms("store.set({ clusters: all }, true)", before=few)
     expect(page.locator(".rows .row")).to_have_count(200)
-    assert spent < 200
+    check_speed(spent, 200)
 
     names = page.locator(".rows .c-name")
     broken = "{ ...one, Rank: 0, State: 'No master', Tone: 'down' }"

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.changes.healing import healing
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.servers import general_log, start_general_log
 
 pytestmark = pytest.mark.timeout(180)
@@ -92,7 +93,7 @@ def test_a_pair_continues_without_its_replica_and_is_protected_again(program, fa
         cluster.write()
         getattr(replica, fault)()
         print(f"alone after {(seconds := cluster.resume()):.1f} s")
-        assert seconds < 5, cluster.story()
+        check_speed(seconds, 5, cluster.story)
         cluster.until(lambda: "UnprotectedMaster" in cluster.findings(master))
         replica.start() if fault == "kill" else replica.resume()
         cluster.settled()

@@ -11,6 +11,7 @@ from services.sandbox import topology as sandbox
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.changes.moving import Moves, ready_servers
+from tests.support.hosts.promises import check_speed
 
 _REPLICAS = 30
 
@@ -34,4 +35,4 @@ async def test_thirty_replicas_of_mariadb_are_relocated_within_three_seconds(
             assert (outcome.error, outcome.failures) == ("", ())
             moves.assert_sound(moves.planned(before, plan))
             print(f"{words}: {took:.2f} s")
-            assert took < 3.0
+            check_speed(took, 3.0)

@@ -17,6 +17,7 @@ from services.host.ports import free_port
 from services.raft.config import Address, RaftConfig
 from services.raft.errors import RaftConfigurationError
 from services.topology.keys import InstanceKey
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.servers import wait_until_async
 from tests.support.nodes.raft_members import SECRET, Member, Setup
@@ -55,7 +56,7 @@ async def test_a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost(setu
     await setup.equal()
     for member in setup.members.values():
         assert [command for _, command in await member.ask("commands")] == acknowledged
-    assert statistics.median(took) <= 1.5, took
+    check_speed(statistics.median(took), 1.5, lambda: took)
 
 
 async def test_all_killed_at_once_lose_nothing(setup: Setup) -> None:

@@ -19,7 +19,7 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from tests.integration.registered_live import known_to_all
-from tests.support.hosts.promises import Promise, contention
+from tests.support.hosts.promises import Promise, check_speed
 from tests.support.mysql.servers import Stage, short_directory, wait_until
 from tests.support.nodes.node import Node, ask, key_of, orchestray
 from tests.support.nodes.raft_nodes import SECRET, RaftNodes
@@ -132,7 +132,7 @@ def test_a_master_and_the_acting_node_killed_together(setup: RaftNodes) -> None:
     acts_after = time.monotonic() - began
     promise.kept(lambda: preferred.variable("read_only") == "0", setup.story)
     print(f"next acts after {acts_after:.2f} s, recovered after {promise.elapsed:.2f} s")
-    assert acts_after <= NEXT_ACTS_SECONDS * contention() * 1.2  # of one round; the median is a long test
+    check_speed(acts_after, NEXT_ACTS_SECONDS * 1.2)  # of one round; the median is a long test
     wait_until(lambda: _term(acting) > term, 10, setup.story)
     acting.wait_said(rf"promoted {preferred.key} in place of {topology.master.key} ", 30)
     acting.wait_settled(preferred, [topology.replicas[0]])
@@ -327,13 +327,11 @@ def test_ten_times_the_acting_node_is_killed(setup: RaftNodes) -> None:
         left = setup.others(leader)
         for node in left:
             wait_until(lambda node=node: node.answers("raft-health") == "healthy", 30, setup.story)
-        busy = contention()
         began = time.monotonic()
         setup.kill(leader)
         wait_until(lambda left=left: any(node.leads for node in left), 20, setup.story)
         took.append(time.monotonic() - began)
-        alone.append(took[-1] / busy)
         leader.start()
         wait_until(lambda node=leader: node.answers("raft-state") == "Follower", 30, setup.story)
     print(f"next acts after {', '.join(f'{seconds:.2f}' for seconds in took)} s")
-    assert statistics.median(alone) <= NEXT_ACTS_SECONDS, took
+    check_speed(statistics.median(took), NEXT_ACTS_SECONDS, lambda: took)

@@ -15,7 +15,7 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.processes import Process
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.hosts.promises import Promise, contention
+from tests.support.hosts.promises import Promise
 from tests.support.mysql.servers import Stage, wait_until
 from tests.support.nodes.node import ask, settings_of
 from tests.support.nodes.ray_cluster import RayCluster, ray_cluster
@@ -118,7 +118,7 @@ def test_a_worker_is_room_for_as_many_probes_again(head: World) -> None:
 
     def shared_out() -> bool:
         known = cluster.instances()
-        late = 4 * contention()
+        late = 4
         stale.update(name for name, one in known.items() if one["SecondsSinceLastSeen"]["Int64"] > late)
         return titles_of_probes(head) == servers
 

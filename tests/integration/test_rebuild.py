@@ -206,3 +206,17 @@ def test_a_lost_replica_returns_only_after_the_downtime_of_a_dba(program):
         assert cluster.source_of(lost) != new.port
         cluster.node.api(f"end-downtime/{lost.host}/{lost.port}")
         cluster.until(lambda: cluster.source_of(lost) == new.port, 60)
+
+
+def test_an_unmanaged_master_whose_commits_would_wait_is_no_donor_until_the_advice_is_followed(mysqld):
+    with healing(mysqld, replicas=1) as cluster:
+        master, replica = cluster.servers
+        replica.execute("STOP REPLICA")
+        master.execute(
+            "SET GLOBAL rpl_semi_sync_source_timeout = 4294967295, GLOBAL rpl_semi_sync_source_enabled = 1"
+        )
+        cluster.watch(DurabilityPolicy="unmanaged", RejoinPolicy="none")
+        refused = cluster.client("rebuild", "-i", replica.key, "--dry-run")
+        assert f"`orchestray -c disable-semi-sync-master -i {master.key}`" in refused.stderr
+        assert cluster.client("disable-semi-sync-master", "-i", master.key).returncode == 0
+        assert cluster.client("rebuild", "-i", replica.key, "--dry-run").stderr == ""

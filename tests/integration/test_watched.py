@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.support.hosts.promises import contention
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import Watched
 
@@ -138,8 +138,8 @@ def test_the_client_reads_what_the_node_sees(watched: Watched) -> None:
 
 
 def test_the_client_starts_in_well_under_half_a_second(watched: Watched) -> None:
-    took = min(client(watched, "which-api")[2] / contention() for _ in range(5))
-    assert took < 0.5
+    took = min(client(watched, "which-api")[2] for _ in range(5))
+    check_speed(took, 0.5)
 
 
 def test_an_instance_has_every_field_of_the_reference(watched: Watched) -> None:

@@ -10,6 +10,7 @@ import pytest
 from services.sandbox.topology import TopologySpec
 from tests.support.changes.healing import Healing
 from tests.support.hosts.namespaces import switched, why_none
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.hosted_servers import HostedTopology
 from tests.support.mysql.servers import short_directory
 from tests.support.nodes.raft_nodes import RaftNodes
@@ -64,7 +65,7 @@ def test_each_zone_is_lost_and_comes_back(program):
             cluster.writers.resume(30, raft.story)
             seconds = time.monotonic() - began
             print(f"zone {zone.address} ({roles}): writes resumed after {seconds:.1f} s")
-            assert seconds < 6, raft.story()
+            check_speed(seconds, 6, raft.story)
             set_link(zone, "up")
             supervisor = cluster.supervise()
             if loses_power:

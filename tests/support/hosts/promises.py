@@ -1,37 +1,32 @@
-"""Promised times, measured on a machine that may be busy with other things."""
+"""Promised times. Tests only wait for the result; ``scripts/bench promises`` also checks how long it took."""
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
 from tests.support.mysql.servers import wait_until
 
-__all__ = ["Promise", "contention"]
+__all__ = ["Promise", "check_speed"]
 
 T = TypeVar("T")
-_WORK_SECONDS = 0.05
+_TIMED = "ORCHESTRAY_TEST_TIMED"
 _PATIENCE = 8
 
 
-def contention() -> float:
-    """How many times longer work takes than it would alone: 1 on a quiet machine."""
-    wall, own = time.perf_counter(), time.process_time()
-    while time.process_time() - own < _WORK_SECONDS:
-        pass
-    return max(1.0, (time.perf_counter() - wall) / _WORK_SECONDS)
+def check_speed(took: float, promised: float, describe: Callable[[], Any] = lambda: "") -> None:
+    """A test allows several times as long, because the machine may be busy."""
+    limit = promised if os.environ.get(_TIMED) else promised * _PATIENCE
+    assert took <= limit, f"took {took:.2f}, promised {promised:g}: {describe()}"
 
 
 class Promise:
-    """``promise = Promise(3)`` when it begins to count, ``promise.kept(condition)`` until it is seen.
-
-    Where others use the processors, what takes processor time takes longer: the promise is longer by as much.
-    """
+    """``promise = Promise(3)`` when it begins to count, ``promise.kept(condition)`` until it is seen."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
-        self._contention = contention()
         self._began = time.monotonic()
 
     @property
@@ -39,11 +34,7 @@ class Promise:
         return time.monotonic() - self._began
 
     def kept(self, condition: Callable[[], T | None], describe: Callable[[], Any] = lambda: "") -> T:
-        """What the condition gave, in time. Fails if it came too late, or not at all."""
+        """What the condition gave. Fails if it came too late, or not at all."""
         found = wait_until(condition, self._seconds * _PATIENCE - self.elapsed, describe)
-        took = self.elapsed
-        busy = max(self._contention, contention())
-        assert took <= self._seconds * busy, (
-            f"came after {took:.1f} s, promised in {self._seconds:g} s (contention {busy:.1f}): {describe()}"
-        )
+        check_speed(self.elapsed, self._seconds, describe)
         return found

@@ -16,8 +16,8 @@ from contextlib import contextmanager, suppress
 from itertools import count
 
 import pymysql
-from scripts.fleet import packets
 
+from scripts.benchmarks.responders import packets
 from services.sandbox.accounts import Account
 from services.topology.keys import InstanceKey
 from tests.support.mysql.servers import wait_until

@@ -15,6 +15,7 @@ from services.raft.status import FOLLOWER, MemberStatus
 from services.topology.instance import CheckOutcome
 from services.topology.keys import InstanceKey
 from services.topology.tree import TreePolicy, derive
+from tests.support.hosts.promises import check_speed
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import NOW, R1, M, MemoryNode, fleet, master, replica
 
@@ -231,5 +232,5 @@ async def test_a_scrape_of_two_thousand_servers_is_cheap(node: MemoryNode, http:
         began = time.process_time()
         await http.get("/metrics")
         took.append(time.process_time() - began)
-    assert sorted(took)[2] < 0.1
+    check_speed(sorted(took)[2], 0.1)
     print(f"\n{1000 * sorted(took)[2]:.1f} ms of processor time a scrape")

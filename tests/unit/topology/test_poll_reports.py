@@ -241,3 +241,14 @@ def test_what_is_not_watched_any_more_is_not_kept() -> None:
         sender.keep({A})
     assert (type(reports[A]), type(reports[B])) == (Difference, WholeReport)
     assert reader.read(reports.items()).lacking == (A,)
+
+
+def test_a_backlog_is_sent_in_parts_and_awaited_reports_go_first() -> None:
+    sender, keys = ReportSender(), [InstanceKey(f"db{number}", 3306) for number in range(450)]
+    for key in keys:
+        sender.add(Observation(key=key, outcome=CheckOutcome.REFUSED, is_awaited=key == keys[-1]), 0.0)
+    parts = [sender.take(0.0)]
+    while sender.taken_over(()):
+        parts.append(sender.take(0.0))
+    assert [len(part) for part in parts] == [200, 200, 50]
+    assert [key for part in parts for key, _ in part] == [keys[-1], *keys[:-1]]

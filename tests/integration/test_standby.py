@@ -1,0 +1,61 @@
+"""Standby connections, and the round trips of a failover."""
+
+import asyncio
+
+import pytest
+
+from services.execution.environment import Sessions, Timing
+from services.mysql.connection import Login
+from services.mysql.standby import StandbyConnections
+from tests.support.mysql.servers import wait_until_async
+
+
+class Term:
+    setup, term = "standby", 1
+
+    def remaining_seconds(self):
+        return 60.0
+
+
+def _sessions_of(server):
+    rows = server.query("SHOW PROCESSLIST")
+    return {row["Id"] for row in rows if row["User"] == server.user and row["Command"] == "Sleep"}
+
+
+@pytest.fixture
+async def standing_by(stage):
+    server, standby = stage.server(), StandbyConnections()
+    login = Login(server.user, server.password)
+    await standby.keep([server.key], login)
+    sessions = Sessions(login, Term(), Timing(), standby=standby)
+    yield server, standby, sessions
+    await sessions.close()
+    standby.close()
+
+
+async def test_a_session_takes_the_idle_connection_over(standing_by):
+    server, _, sessions = standing_by
+    (idle,) = _sessions_of(server)
+    assert server.query("SELECT IS_USED_LOCK('orchestray:standby') AS holder") == [{"holder": None}]
+    assert (await sessions.on(server.key)).thread_id == idle
+
+
+async def test_a_lost_connection_is_replaced(standing_by):
+    server, _, sessions = standing_by
+    (idle,) = _sessions_of(server)
+    server.execute(f"KILL {idle}")  # the event loop has not noticed it yet
+    assert (await sessions.on(server.key)).thread_id != idle
+
+
+async def test_a_silent_connection_says_nothing_about_its_server(standing_by):
+    server, _, sessions = standing_by
+    (idle,) = _sessions_of(server)
+    server.pause()
+    asyncio.get_running_loop().call_later(0.5, server.resume)
+    assert (await sessions.on(server.key, timeout=20)).thread_id != idle
+
+
+async def test_connections_of_another_login_are_closed(standing_by):
+    server, standby, _ = standing_by
+    await standby.keep([server.key], Login(server.user, "rotated"))
+    await wait_until_async(lambda: not _sessions_of(server))
