@@ -7,7 +7,7 @@ WORKDIR /src
 RUN python -m venv /opt/orchestray
 # First the dependencies: Docker keeps this layer until pyproject.toml changes
 COPY pyproject.toml ./
-RUN mkdir actors api orchestray services && touch README.md orchestray/orchestray.pth && /opt/orchestray/bin/pip install --no-cache-dir --quiet . \
+RUN mkdir actors api orchestray services && touch README.md orchestray/orchestray.pth && /opt/orchestray/bin/pip install --no-cache-dir --quiet '.[zookeeper]' \
     && /opt/orchestray/bin/pip uninstall --yes --quiet orchestray
 COPY actors actors
 COPY api api
@@ -22,15 +22,17 @@ COPY --from=build /opt/orchestray /opt/orchestray
 RUN useradd --system --uid 990 --create-home --home-dir /var/lib/orchestray orchestray \
     && install -d -o orchestray -g orchestray /etc/orchestray \
     && install -d /usr/local/orchestrator && ln -s /opt/orchestray/bin/orchestrator /usr/local/orchestrator/
+# Percona's operator fills in this file when it starts a pod
+COPY deploy/docker/orc-topology.cnf /etc/orchestrator/orc-topology.cnf
 USER 990
 WORKDIR /var/lib/orchestray
 VOLUME /var/lib/orchestray
 # USER and HOME also hold for a user id that has no name
-ENV PATH=/opt/orchestray/bin:$PATH PYTHONUNBUFFERED=1 USER=orchestray HOME=/var/lib/orchestray
+ENV PATH=/opt/orchestray/bin:$PATH PYTHONUNBUFFERED=1 USER=orchestray HOME=/var/lib/orchestray \
+    ORCHESTRAY_SOURCES_FILE=/tmp/orchestray-sources.json
 EXPOSE 3000 10008
 STOPSIGNAL SIGTERM
-# lb-check succeeds on every node that answers; leader-check only on the acting one.
-HEALTHCHECK --interval=5s --timeout=3s --start-period=60s CMD ["python", "-c", \
-    "import urllib.request; urllib.request.urlopen('http://127.0.0.1:3000/api/lb-check', timeout=2)"]
+# It reads the configuration that the node was started with, and so follows its port and TLS
+HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["orchestray", "health"]
 ENTRYPOINT ["tini", "--", "orchestray"]
 CMD ["serve", "--config", "/etc/orchestray/orchestray.conf.json"]

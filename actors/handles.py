@@ -82,7 +82,7 @@ class ActorClient(Generic[Actor]):
             reference = cast(Any, method(handle)).remote(*arguments, **named)
             return cast(R, await asyncio.wait_for(asyncio.wrap_future(reference.future()), seconds))
         except asyncio.TimeoutError:
-            raise NoAnswerError(f"{self.name} did not answer within {seconds:g} s") from None
+            raise NoAnswerError(f"{self.name} did not respond within {seconds:g} s") from None
         except (
             ActorDiedError,
             ActorUnschedulableError,

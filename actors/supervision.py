@@ -122,7 +122,7 @@ class LockHolder:
     async def end(self) -> None:
         """End the process; Ray restarts the actor."""
         if end_holder(self._lock) is not None:
-            message = f"{self._name} did not answer for {self.patience:g} s: ended, Ray restarts it"
+            message = f"{self._name} did not respond for {self.patience:g} s and was killed; Ray restarts it"
             self._event("supervision", message, NO_KEY, "")
 
 

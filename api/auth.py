@@ -43,6 +43,7 @@ __all__ = [
     "Caller",
     "authenticate",
     "why_not_change",
+    "why_read_only",
 ]
 
 _PERMITTING_KEYS = (
@@ -119,6 +120,20 @@ def why_not_change(
                 f"neither this host nor ListenAddress; call 127.0.0.1, or {_PERMITTING_KEYS}"
             )
     return _why_foreign(headers, is_post=is_post)
+
+
+def why_read_only(settings: Settings, caller: Caller) -> str:
+    """The cause and the fix of a bare "Unauthorized", which stays bare because scripts compare it."""
+    if settings.AuthenticationMethod == "token":
+        return "you are not logged in: open a link from `orchestray access-token`"
+    if settings.AuthenticationMethod != "proxy":
+        return f"{caller.user or 'this user'} has read-only access: log in as HTTPAuthUser"
+    if caller.user:
+        return f"{caller.user} has read-only access: add the user to PowerAuthUsers or PowerAuthGroups"
+    return (
+        f"the request has no {settings.AuthUserHeader} header from a trusted proxy: go through the proxy, "
+        "or send the header (-e) from an address in AuthProxies"
+    )
 
 
 def _is_open(settings: Settings) -> bool:

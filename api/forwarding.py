@@ -56,7 +56,7 @@ _log = structlog.get_logger(__name__)
 def _target(node: Node, acting: ActingNode, prefix: str) -> Target:
     """Raises NotLeaderError if the acting node or its address is not known."""
     if not acting.node or acting.node == acting.me:
-        raise NotLeaderError("Unauthorized: no node acts at the moment, nothing was done; try again")
+        raise NotLeaderError("Unauthorized: there is no leader, nothing was done; try again")
     if not acting.uri:
         raise NotLeaderError(
             f"Unauthorized: this node does not lead, nothing was done; {acting.node} does, but the address "
@@ -84,8 +84,8 @@ async def forward_change(request: Request, node: Node, prefix: str) -> Response:
     acting = node.acting()
     if caller.front:
         raise NotLeaderError(
-            f"Unauthorized: {caller.front} forwarded this to {acting.me}, which does not act either, nothing "
-            f"was done; as far as {acting.me} knows, {acting.node or 'no node'} acts"
+            f"Unauthorized: {caller.front} forwarded this to {acting.me}, which is not the leader either; "
+            f"nothing was done, and the leader is {acting.node or 'not elected yet'}"
         )
     target = _target(node, acting, prefix)
     body = await read_body(request.receive, request.headers)
@@ -105,7 +105,9 @@ async def have_acting_node_resign(request: Request, node: Node, prefix: str) -> 
     change = _change(request, node, f"{prefix}/api/reelect")
     reply = await _forward(node, _target(node, node.acting(), prefix), change)
     if reply.status >= 400:
-        raise RefusedError(f"{node.acting().node} acts and does not resign: {reply.body.decode()[:500]}")
+        raise RefusedError(
+            f"{node.acting().node} is the leader and does not resign: {reply.body.decode()[:500]}"
+        )
 
 
 def _change(request: Request, node: Node, path: str, *, body: bytes = b"", content_type: str = "") -> Change:

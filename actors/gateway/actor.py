@@ -32,6 +32,7 @@ from actors.supervision import ORPHAN_SECONDS
 from actors.tasks import Periodic, until_started
 from services.config import Settings
 from services.config.addresses import parse_listen_address
+from services.host.ports import bind_unix
 from services.host.process_lock import ProcessLock
 from services.host.processor_time import hangs
 from services.node.haproxy_agent import HAProxyAgent
@@ -83,12 +84,12 @@ class Gateway:
         if self._name == GATEWAY:
             await self._lock.acquire(patience=ORPHAN_SECONDS)
             settings = Configuration(self._spec).settings
-            listening = await self._bind(*settings.listen_endpoint)
+            listening = await self._bind_api(settings, *settings.listen_endpoint)
         else:  # its port is its lock
             configuration = (await self._first_snapshot()).configuration
             assert configuration is not None, "the first push is complete"
             settings = configuration.settings
-            listening = await self._bind(*listen_endpoint(settings, self._place))
+            listening = await self._bind_api(settings, *listen_endpoint(settings, self._place))
         with listening:
             # Topology has prepared the store by the time that it gives a snapshot.
             snapshot = await self._first_snapshot()
@@ -119,7 +120,7 @@ class Gateway:
 
     async def _start_agent(self, node: Node, settings: Settings) -> asyncio.Server | None:
         """For HAProxy; on the head alone."""
-        if self._name != GATEWAY or not settings.HAProxyAgentAddress:
+        if self._name != GATEWAY or not settings.HAProxyAgentAddress or settings.ObserveOnly:
             return None
         host, port = parse_listen_address(settings.HAProxyAgentAddress)
         return await HAProxyAgent(node).start(await self._bind(host, port, "HAProxyAgentAddress"))
@@ -149,6 +150,15 @@ class Gateway:
                 await asyncio.sleep(_BIND_RETRY_SECONDS)
             else:
                 return snapshot
+
+    async def _bind_api(self, settings: Settings, host: str, port: int) -> socket.socket:
+        while settings.ListenSocket:
+            try:
+                return bind_unix(settings.ListenSocket)
+            except OSError as error:
+                self._state = f"cannot listen on {settings.ListenSocket}: {error.strerror} (ListenSocket)"
+                await asyncio.sleep(_BIND_RETRY_SECONDS)
+        return await self._bind(host, port)
 
     async def _bind(self, host: str, port: int, key: str = "ListenAddress") -> socket.socket:
         """The listening address, as soon as it is free. Connections are accepted only when we can answer."""

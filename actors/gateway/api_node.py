@@ -262,7 +262,7 @@ class ApiNode:
         try:
             result = await self._leader.operate(request, dry_run)
         except NoAnswerError:
-            raise RequestUnconfirmedError(f"{request} takes long and goes on: see /api/operations") from None
+            raise RequestUnconfirmedError(f"{request} is still running: see /api/operations") from None
         if not dry_run:
             await self._catch_up()
         return result

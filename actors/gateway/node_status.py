@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from actors.leadership import Lead, LeaderClock
 from actors.spec import NodeSpec
-from services import VERSION
 from services.config import LoadedConfiguration
 from services.host.clock import boottime
 from services.node.status import ActingNode, NodeIdentity, NodeStatus
@@ -16,6 +15,7 @@ from services.raft.status import MemberStatus
 from services.store.backend import backend_of
 from services.store.nodes import NodeRow
 from services.store.times import utc_now
+from services.version import VERSION
 
 __all__ = ["STALE_SECONDS", "StatusTracker"]
 
@@ -74,7 +74,7 @@ class StatusTracker:
         if since < _NO_ACTING_SECONDS:
             return ""
         why = f" ({'; '.join(raft.notes)})" if raft and raft.notes else ""
-        return f"no acting node for {since:.0f} s: a failed master would not be recovered{why}"
+        return f"no leader for {since:.0f} s: a failed master would not be recovered{why}"
 
     def acting(self) -> ActingNode:
         raft = self.raft()

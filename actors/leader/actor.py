@@ -27,6 +27,7 @@ from services.election.raft_election import RaftElection
 from services.host.process_lock import ProcessLock
 from services.lifecycle.cluster_view import ClusterView
 from services.lifecycle.errors import ChangeRefusedError, TryAgainError
+from services.lifecycle.reasons import OBSERVING
 from services.planning.operation import OperationResult
 from services.planning.rebuild import REBUILD
 from services.planning.request import OperationRequest
@@ -154,7 +155,9 @@ class LeaderActor:
                     view, finding, candidate or NO_KEY, skip_hooks=skip_hooks
                 )
             except ChangeRefusedError as error:
-                refused = RefusedError(f"Recovery not attempted or not successful: {error}", key)
+                refused = RefusedError(
+                    f"Recovery not attempted, or attempted but no instance promoted: {error}", key
+                )
                 if not isinstance(error, TryAgainError):
                     break
         raise refused
@@ -164,7 +167,7 @@ class LeaderActor:
         running = self._acting()
         mandate = running.election_loop.mandate()
         if mandate is None:
-            raise NotLeaderError("this node does not lead any more")
+            raise NotLeaderError("this node is no longer the leader")
         named = {request.other} - {NO_KEY}
 
         def view_of(others: tuple[InstanceKey, ...]) -> Awaitable[ClusterView]:
@@ -217,6 +220,8 @@ class LeaderActor:
 
     async def submit_masters(self, masters: tuple[PublishedMaster, ...]) -> Mapping[str, str]:
         """Write these to the key-value stores. Raises RefusedError."""
+        if self._acting().settings.ObserveOnly:
+            raise RefusedError(f"nothing was done: {OBSERVING}")
         try:
             return await self._acting().publishing.key_values.submit(masters)
         except KeyValueError as error:
@@ -247,7 +252,7 @@ class LeaderActor:
             raise RefusedError(f"{key} is not deposed", key)
         for cluster_id in clusters:
             await stored(store.clusters.rejoined(cluster_id, key))
-        message = f"{key} is not deposed any more, requested by {owner or 'an operator'}"
+        message = f"{key} is no longer deposed, requested by {owner or 'an operator'}"
         await stored(store.audit.add(AuditEntry(at=utc_now(), type="deposed", instance=key, message=message)))
         self._links.events.report("deposed", message, key, "")
         await best_effort(self._links.topology.changed([key]))

@@ -11,7 +11,6 @@ from collections.abc import Callable
 
 from actors.leader.raft_callbacks import RaftCallbacks
 from actors.spec import NodeSpec
-from services import VERSION
 from services.config import Settings
 from services.election.election import Election
 from services.election.lease_election import LeaseElection
@@ -24,6 +23,7 @@ from services.replicated_store.store import agreed_store
 from services.store.backend import backend_of
 from services.store.nodes import NodeRow
 from services.store.store import Store
+from services.version import VERSION
 
 __all__ = ["heartbeat_of", "join_election", "member_views_of"]
 

@@ -99,6 +99,7 @@ class RunningLeader:
             lambda text: links.events.report("hook", text, NO_KEY, ""),
             acts=lambda: self._acts,
             node=spec.hostname,
+            view_of=links.topology.view_of,
         )
         self.healing = SelfHealing(self.coordinator, settings, self.operations, periodic.spawn)
 

@@ -115,7 +115,7 @@ class TopologyActor:
 
     async def events(self, events: tuple[EventRecord, ...]) -> None:
         """Events of the Leader, for operators."""
-        self._running.gateways.changed(*events)
+        self._running.publish(*events)
 
     async def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:
         """The cluster's identity goes with its new master, from now on."""

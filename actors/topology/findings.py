@@ -178,12 +178,17 @@ class Findings:
             self._codes[key] = code
             reasons = f" ({'; '.join(finding.reasons)})" if finding is not None and finding.reasons else ""
             message = f"{code}: {key}{reasons}"
+            is_replaced = cluster.is_fragment and key == cluster.master_key
+            if is_replaced and code == AnalysisCode.DEAD_MASTER_WITHOUT_REPLICAS:
+                message = f"the old master {key} is down; it will be set read-only if it returns"
             if code == _NO_PROBLEM:
                 gap = finding.semi_sync_gap if finding is not None else ""
                 if finding is not None and finding.is_master and finding.is_read_only:
                     gap = f"it is read-only{reasons}"
-                message = f"{key}: the failure is over, but {gap}" if gap else f"{key}: no problem any more"
-                if cluster.is_fragment and key == cluster.master_key:
+                message = (
+                    f"{key}: the failure is over, but {gap}" if gap else f"{key}: the problem is resolved"
+                )
+                if is_replaced:
                     message = f"{key} is up again, but has been replaced as the master"
                 if finding is not None and AnalysisCode.NO_WRITEABLE_MASTER in finding.structure_analysis:
                     message = f"{key} is reachable, but read-only{reasons}"

@@ -15,13 +15,13 @@ import structlog
 
 from actors.clients import LeaderClient
 from actors.topology.background_discovery import BackgroundDiscovery
-from actors.topology.hostnames import keep_names, look_up
 from actors.topology.polling import Polling
 from actors.topology.single_checks import check_once, locate_errant
 from services.config import Settings
 from services.inventory.inventory import Inventory
 from services.inventory.poll_changes import Changes
 from services.inventory.store_sync import StoreSync
+from services.node.hostnames import keep_names, look_up
 from services.policies.polling import login
 from services.registrations import RegularSnapshots, SnapshotCluster
 from services.requests.errors import (

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from functools import partial
 from typing import Any
@@ -9,6 +10,7 @@ from typing import Any
 import structlog
 
 from actors.clients import LeaderClient
+from actors.events import EventRecord
 from actors.spec import Configuration, NodeSpec
 from actors.tasks import Periodic
 from actors.topology.findings import Findings
@@ -23,13 +25,14 @@ from services.inventory.inventory import Inventory
 from services.inventory.store_sync import StoreSync
 from services.inventory.undecided import UndecidedServers
 from services.node.health_warnings import warnings_of
+from services.node.log_copies import LogCopies
 from services.node.recovery_totals import RecoveryTotals
 from services.policies.polling import inventory_policy
 from services.registrations import RegularSnapshots
 from services.replicated_store.store import Propose, agreed_store
 from services.requests.errors import NodeError, RefusedError, RequestUnconfirmedError, UnavailableError
 from services.store.backend import backend_of
-from services.store.errors import StoreTimeoutError, StoreUnavailableError
+from services.store.errors import StoreError, StoreTimeoutError, StoreUnavailableError
 from services.store.store import Store
 from services.store.times import utc_now
 from services.topology.keys import NO_KEY, InstanceKey
@@ -53,6 +56,9 @@ class RunningTopology:
         self._standby = StandbyReplicas()
         self._configuration = configuration
         self._periodic = periodic
+        self._copies = LogCopies(
+            store.audit, lambda: self.settings, spec.folder / "audit-copied", self._cluster_name
+        )
         settings = configuration.settings
         inventory = Inventory(inventory_policy(settings, spec.hostname, spec.token))
         store_sync = StoreSync(store, inventory, self.event, in_raft=settings.RaftEnabled)
@@ -98,6 +104,7 @@ class RunningTopology:
         every(1.0, self._tick)
         every(1.0, self._report_masters)
         every(2.0, lambda: self._standby.send(servers.now(), self.settings))
+        every(1.0, self._copy_audit)
         every(0.5, servers.keep_names)
         every(60.0, servers.forget_unseen)
         every(60.0, partial(servers.take_snapshots, RegularSnapshots(time.monotonic())))
@@ -148,7 +155,20 @@ class RunningTopology:
 
     def event(self, kind: str, message: str, instance: InstanceKey, cluster: str) -> None:
         _log.info(kind, message=message, instance=str(instance), cluster=cluster)
-        self.gateways.changed((utc_now(), kind, message, instance, cluster, ""))
+        self.publish((utc_now(), kind, message, instance, cluster, ""))
+
+    def publish(self, *events: EventRecord) -> None:
+        for _, kind, message, *_ in events:
+            self._copies.event(kind, message)
+        self.gateways.changed(*events)
+
+    async def _copy_audit(self) -> None:
+        with contextlib.suppress(StoreError):  # health reports it
+            await self._copies.copy_audit()
+
+    def _cluster_name(self, key: InstanceKey) -> str:
+        cluster = self.servers.now().cluster_of(key)
+        return cluster.name if cluster is not None else ""
 
     def _state(self) -> State:
         """What gateways show."""
@@ -167,7 +187,12 @@ class RunningTopology:
 
     def _warn(self) -> None:
         own = warnings_of(self.servers.inventory, self.settings, time.monotonic())
-        self._warnings = (*own, *self._masters.problems, *filter(None, [self._store_warning]))
+        self._warnings = (
+            *own,
+            *self._masters.problems,
+            *self._copies.problems,
+            *filter(None, [self._store_warning]),
+        )
 
     async def reload(self, extra: str) -> tuple[str, ...]:
         """As `TopologyActor.reload`."""

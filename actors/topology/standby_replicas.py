@@ -25,7 +25,8 @@ class StandbyReplicas:
             for cluster in topology.clusters
             if cluster_matches(settings.RecoverMasterClusterFilters, cluster.name, cluster.alias)
             for replica in topology.replicas_of(cluster.master_key)
-            if replica.is_last_check_valid
+            # A connection keeps the privileges of its login, and would miss a later GRANT.
+            if replica.is_last_check_valid and not replica.lacking_privileges
         )
         distant_first = sorted(replicas, key=lambda one: not one.is_distant)
         keys = tuple(one.key for one in distant_first[:_CONNECTIONS_MAX])

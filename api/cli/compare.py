@@ -21,6 +21,7 @@ Instance = Mapping[str, Any]
 _FACTS: Mapping[str, Callable[[Instance], object]] = {
     "source": lambda one: _name(one["MasterKey"]),
     "cluster": lambda one: one["SuggestedClusterAlias"] or one["ClusterName"],
+    "cluster alias": lambda one: one.get("ClusterAlias", ""),
     "reachable": lambda one: one["IsLastCheckValid"],
     "read-only": lambda one: one["ReadOnly"],
     "receiver running": lambda one: one["ReplicationIOThreadRuning"],
@@ -62,7 +63,11 @@ def _seen_by(api: Api) -> tuple[list[Instance], list[Mapping[str, Any]]]:
     instances, analysis = api.get("all-instances"), api.get("replication-analysis")
     if not isinstance(instances, list) or not isinstance(analysis, dict):
         raise ClientError(f"{masked(api.url)} is no API of orchestrator")
-    return instances, analysis.get("Details") or []
+    aliases = {one["ClusterName"]: one["ClusterAlias"] for one in api.get("clusters-info") or ()}
+    named: list[Instance] = [
+        {**one, "ClusterAlias": aliases.get(one["ClusterName"], "")} for one in instances
+    ]
+    return named, analysis.get("Details") or []
 
 
 def differences(

@@ -1,16 +1,4 @@
-"""The command ``orchestray``. It imports only what the given subcommand needs.
-
-orchestray serve [--config FILE] …      run a node here, with its own Ray, in the foreground
-orchestray up|down|status|reload …      the same node inside a running Ray cluster
-orchestray sandbox up|down|status|…     a real MySQL or MariaDB topology on this machine
-orchestray analyze FILE                 what is wrong in a topology that is in a file
-orchestray compare --with URL           where this node and a running orchestrator differ
-orchestray import --from FILE           take over what people have registered in orchestrator
-orchestray access-token                 a token for one login, with AuthenticationMethod "token"
-orchestray rehearse CLUSTER             what would happen if its master died now
-orchestray explain|replay UID           what a recovery decided and did; decide on the same servers again
-orchestray -c COMMAND …                 client of a running node
-"""
+"""The command ``orchestray``. It imports only what the given subcommand needs."""
 
 from __future__ import annotations
 
@@ -18,28 +6,56 @@ import importlib
 import sys
 from collections.abc import Sequence
 
-from services import VERSION
+__all__ = ["SUBCOMMANDS", "main"]
 
-__all__ = ["main"]
+_OVERVIEW = """\
+orchestray: high availability for MySQL and MariaDB replication
 
+Get started:
+  orchestray serve --sandbox          try it on real servers on this machine
+  orchestray check --config FILE      find out whether a failover would work on your servers
+  orchestray serve --config FILE      run a node in the foreground
 
-_COMMANDS = {
+Work with a running node (ORCHESTRATOR_API or -U, by default http://localhost:3000):
+  orchestray -c outlook               show for each cluster which replica would be promoted
+  orchestray -c topology -a CLUSTER   show a replication tree
+  orchestray -c replication-analysis  list current failures
+  orchestray rehearse CLUSTER         show what would happen if the master died now
+  orchestray explain UID              show what a recovery decided and did; `replay` decides again
+  orchestray -c help                  list all client commands
+
+Migrate from orchestrator:
+  orchestray import --from FILE       import its downtimes, tags and promotion rules
+  orchestray compare --with URL       list where both see a topology differently
+
+Other commands:
+  up, down, status, reload            manage a node inside an existing Ray cluster
+  sandbox                             start and stop test servers
+  analyze                             analyse a topology in a file
+  access-token                        create a login token
+  health                              check that the node on this host serves
+  completion                          print a script for shell completion
+
+`orchestray help COMMAND` explains one command. `orchestray --version` prints the version."""
+
+SUBCOMMANDS = {
     "access-token": "api.cli.access_token",
-    "import": "api.cli.importing",
     "analyze": "api.cli.analyze",
+    "check": "api.cli.check",
     "compare": "api.cli.compare",
-    "rehearse": "api.cli.explain",
+    "completion": "api.cli.completion",
+    "down": "api.cli.cluster",
     "explain": "api.cli.explain",
+    "health": "api.cli.health",
+    "import": "api.cli.importing",
+    "rehearse": "api.cli.explain",
+    "reload": "api.cli.cluster",
     "replay": "api.cli.explain",
     "sandbox": "api.cli.sandbox",
     "serve": "api.cli.serve",
-    "up": "api.cli.cluster",
-    "down": "api.cli.cluster",
     "status": "api.cli.cluster",
-    "reload": "api.cli.cluster",
+    "up": "api.cli.cluster",
 }
-
-
 _ON_LINUX = frozenset({"serve", "sandbox", "up"})
 _OF_SEVERAL = frozenset({"api.cli.cluster", "api.cli.explain"})
 """Modules with several commands: they get the command's name too."""
@@ -48,31 +64,39 @@ _OF_SEVERAL = frozenset({"api.cli.cluster", "api.cli.explain"})
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command; the exit status."""
     words = list(sys.argv[1:] if argv is None else argv)
-    command = words[0] if words else "--help"
+    if words[:1] == ["help"] and len(words) > 1:
+        words = [words[1], "--help"] if words[1] in SUBCOMMANDS else ["-c", words[1], "--help"]
+    if words in ([], ["-h"], ["help"]) or words[0] == "--help":
+        print(_OVERVIEW)
+        return 0 if words else 1
+    command = words[0]
     if command == "--version":
+        from services.version import VERSION
+
         print(f"orchestray {VERSION}")
-    elif command == "--help":
-        print(__doc__)
-    elif command in _ON_LINUX and sys.platform != "linux":
-        print(
-            f"orchestray {command} needs Linux: on macOS use a Linux container or virtual machine, and on "
-            "Windows WSL 2",
-            file=sys.stderr,
-        )
+        return 0
+    if command in _ON_LINUX and sys.platform != "linux":
+        advice = "on macOS use a Linux container or virtual machine, and on Windows WSL 2"
+        print(f"orchestray {command} needs Linux: {advice}", file=sys.stderr)
         return 1
-    elif command in _COMMANDS:
-        module = importlib.import_module(_COMMANDS[command])
-        is_one_of_several = _COMMANDS[command] in _OF_SEVERAL
-        status: int = module.run(words if is_one_of_several else words[1:])
-        return status
-    elif command.startswith("-"):
-        client = importlib.import_module("api.cli.client.main")
-        answered: int = client.run(words)
-        return answered
-    else:
-        print(f"orchestray: no command {command!r}\n{__doc__}", file=sys.stderr)
+    if command not in SUBCOMMANDS and not command.startswith("-"):
+        print(f"orchestray: no command {command!r}{_advice(command)}", file=sys.stderr)
         return 1
-    return 0 if words else 1
+    module = SUBCOMMANDS.get(command, "api.cli.client.main")
+    keeps_name = module in _OF_SEVERAL or command not in SUBCOMMANDS
+    status: int = importlib.import_module(module).run(words if keeps_name else words[1:])
+    return status
+
+
+def _advice(typed: str) -> str:
+    from api.cli.client.commands import COMMANDS
+    from api.cli.client.help import suggestion
+
+    if typed in COMMANDS:
+        return f"; did you mean `orchestray -c {typed}`?"
+    return (
+        suggestion(typed, [*SUBCOMMANDS, *(f"-c {name}" for name in COMMANDS)]) or "; see `orchestray help`"
+    )
 
 
 if __name__ == "__main__":

@@ -9,21 +9,35 @@ Flags are written as Go programs accept them: ``-config FILE``, ``--config=FILE`
 from __future__ import annotations
 
 import os
+import socket
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from services import VERSION
+from services.version import VERSION
 
 __all__ = ["run"]
 
+_USAGE = """\
+usage: orchestrator [-config FILE] http            run a node, as `orchestray serve`
+       orchestrator [-config FILE] -c COMMAND …    send a command to the node with that configuration
+
+`orchestray -c help` lists the commands, and `orchestray help COMMAND` explains one."""
 _ABOUT_LOGS = frozenset({"debug", "quiet", "stack", "verbose"})
-_SWITCHES = _ABOUT_LOGS | {"version", "help", "h", "discovery", "noop"}
+_WITHOUT_EFFECT = frozenset(
+    {
+        "ignore-raft-setup", "strict", "grab-election", "enable-database-update", "skip-binlog-search",
+        "skip-continuous-registration", "skip-unresolve", "skip-unresolve-check",
+    }
+)  # fmt: skip
+"""They concern a command that works on the backend by itself, or Pseudo-GTID. Here a node does the work."""
+_SWITCHES = _ABOUT_LOGS | _WITHOUT_EFFECT | {"version", "help", "h", "discovery", "noop"}
 _OF_CLIENT = {
     "c": "-c", "command": "-c", "i": "-i", "instance": "-i", "d": "-d", "destination": "-d", "s": "-s",
     "sibling": "-s", "a": "-a", "alias": "-a", "owner": "-o", "reason": "-r", "duration": "-u",
     "promotion-rule": "-R", "pool": "-l", "t": "-t", "tag": "-t", "hostname": "-H", "binlog": "-n",
+    "pattern": "--pattern", "statement": "-q",
 }  # fmt: skip
 
 
@@ -45,7 +59,7 @@ def run(argv: Sequence[str]) -> int:
     try:
         return _run(_parse(argv))
     except _UsageError as error:
-        print(f"orchestrator: {error}\n\n{__doc__}", file=sys.stderr)
+        print(f"orchestrator: {error}\n\n{_USAGE}", file=sys.stderr)
         return 2
 
 
@@ -54,7 +68,7 @@ def _run(line: _Line) -> int:
         print(f"orchestray {VERSION}")
         return 0
     if {"help", "h"} & line.switches.keys():
-        print(__doc__)
+        print(_USAGE)
         return 0
     if line.mode == "http":
         if line.client:
@@ -70,20 +84,25 @@ def _run(line: _Line) -> int:
 
         return access_token.run([f"--config={line.configuration}", f"--owner={options.get('-o', '')}"])
     if line.client:
-        return _client(line)
+        return _client(line, options)
     raise _UsageError("says neither http nor -c COMMAND")
 
 
-def _client(line: _Line) -> int:
+def _client(line: _Line, options: dict[str, str]) -> int:
     """Queries the node that has this configuration, unless the environment names others."""
     from api.cli.client import main as client
     from services.config import ConfigurationError, load
 
     if line.switches.get("noop") == "true":
         line.client.append("--dry-run")
+    if line.switches.get("skip-unresolve") == "true":
+        print("orchestrator: -skip-unresolve has no effect: registered host names are used", file=sys.stderr)
+    if line.configuration:
+        line.client += ["--config", line.configuration]
     if not os.environ.get("ORCHESTRATOR_API"):
         try:
             settings = load([Path(line.configuration)] if line.configuration else None).settings
+            line.client += ["-D", str(settings.DefaultInstancePort)]
             if settings.AuthenticationMethod == "token":
                 from api.cli.access_token import cookie_header
 
@@ -97,7 +116,24 @@ def _client(line: _Line) -> int:
         ):
             os.environ["ORCHESTRATOR_AUTH_USER"] = settings.HTTPAuthUser
             os.environ["ORCHESTRATOR_AUTH_PASSWORD"] = settings.HTTPAuthPassword.reveal()
-    return client.run(line.client)
+    return max(client.run([*line.client, *instance]) for instance in _instances(options))
+
+
+def _instances(options: dict[str, str]) -> list[list[str]]:
+    """``-i`` may be a list, and defaults to this host. The command runs once for each entry."""
+    from api.cli.client.commands import COMMANDS
+
+    name, given = options.get("-c", ""), options.get("-i", "")
+    if name in ("submit-pool-instances", "search"):  # their -i is one text
+        return [[]]
+    if given:
+        listed = given.replace(",", " ").split()
+        return [["-i", one] for one in listed] if len(listed) > 1 else [[]]
+    needs = COMMANDS[name].needs if name in COMMANDS else ()
+    is_missing = "instance" in needs or ("instance|alias" in needs and "-a" not in options)
+    return [
+        ["-i", socket.gethostname()] if is_missing and not os.environ.get("ORCHESTRATOR_INSTANCE") else []
+    ]
 
 
 def _parse(argv: Sequence[str]) -> _Line:

@@ -13,6 +13,7 @@ from types import TracebackType
 from actors.predecessor import await_predecessor
 from services.config import Settings
 from services.config.addresses import parse_listen_address
+from services.host.ports import bind_unix
 from services.node.startup_checks import refuse_moved_member, refuse_unsupported
 
 __all__ = ["NodeLock", "PreflightError", "check_place", "check_settings"]
@@ -33,6 +34,14 @@ def check_place(settings: Settings, stop: threading.Event) -> None:
     await_predecessor(settings.node_directory(), stop.is_set)
     addresses = {"ListenAddress": settings.ListenAddress, "HAProxyAgentAddress": settings.HAProxyAgentAddress}
     with ExitStack() as probes:
+        if settings.ListenSocket:
+            del addresses["ListenAddress"]
+            try:
+                probes.enter_context(bind_unix(settings.ListenSocket))
+            except OSError as error:
+                raise PreflightError(
+                    f"ListenSocket: cannot listen on {settings.ListenSocket}: {error.strerror or error}"
+                ) from None
         for key, address in addresses.items():
             if not address:
                 continue

@@ -13,21 +13,23 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from shlex import quote
 from types import FrameType
 from typing import Any
 
+from api.cli.demo import DemoSummary
 from api.cli.descendants import adopt_orphans, end_descendants
+from api.cli.health import note_sources
 from api.cli.narrator import Narrator
 from api.cli.output import Output
 from api.cli.preflight import NodeLock, PreflightError, check_place, check_settings
 from api.cli.ray_head import HeadFailedError, RayHead
 from api.cli.sandbox_options import add_sandbox_options, given_options, sandbox_image, sandbox_spec
 from api.cli.work_directory import work_directory
-from services.config import ConfigurationError, LoadedConfiguration, load, settings_for_demo
+from services.config import ConfigurationError, LoadedConfiguration, Settings, load, settings_for_demo
 from services.host.ports import NoFreePortError
 from services.host.processor_time import LoadAwareDeadline
 from services.sandbox.errors import SandboxError
@@ -62,6 +64,9 @@ def _parser() -> argparse.ArgumentParser:
         prog="orchestray serve", description="Run a node here, with its own Ray."
     )
     parser.add_argument("--config", action="append", metavar="FILE", help="configuration file (JSON)")
+    parser.add_argument(
+        "--port", type=_port, help="of the page and the API, in place of that of ListenAddress"
+    )
     parser.add_argument("--strict-config", action="store_true", help="unknown keys are errors")
     parser.add_argument("--dashboard", action="store_true", help="also run the Ray dashboard")
     sandbox = parser.add_argument_group("sandbox", "real servers on 127.0.0.1, as long as the node runs")
@@ -70,6 +75,12 @@ def _parser() -> argparse.ArgumentParser:
     )
     add_sandbox_options(sandbox)
     return parser
+
+
+def _port(text: str) -> int:
+    if not text.isascii() or not text.isdigit() or not 0 < int(text) < 65536:
+        raise argparse.ArgumentTypeError("give a number from 1 to 65535")
+    return int(text)
 
 
 def _parse(argv: Sequence[str]) -> argparse.Namespace:
@@ -125,7 +136,7 @@ class _Service:
             self._interruptible = False
 
     def _serve(self, work: Path) -> int:
-        loaded = self._configuration(work)
+        loaded = self._on_port(self._configuration(work), work)
         for warning in loaded.warnings:
             self._output.say(f"configuration: {warning}")
         settings = loaded.settings
@@ -133,6 +144,7 @@ class _Service:
         directory = settings.node_directory()
         with NodeLock(directory):
             check_place(settings, self._stop)
+            note_sources(loaded.sources)
             url = settings.own_url
             self._output.say(f"starting on {url}, state in {directory.absolute().parent}")
             self._head = RayHead(
@@ -153,7 +165,7 @@ class _Service:
             if self._sandbox is not None:
                 for line in self._sandbox.describe():
                     self._output.say(line)
-            return self._watch(self._head, Narrator(url, settings, self._output.event))
+            return self._watch(self._head, settings)
 
     def _up(self, head: RayHead, loaded: LoadedConfiguration) -> None:
         strict = ["--strict-config"] if self._arguments.strict_config else []
@@ -198,9 +210,25 @@ class _Service:
             layers.append(_written(work / "sandbox.json", overrides))
         return load(layers, strict=self._arguments.strict_config)
 
-    def _watch(self, head: RayHead, narrator: Narrator) -> int:
-        narrator.start()
+    def _on_port(self, loaded: LoadedConfiguration, work: Path) -> LoadedConfiguration:
+        if not self._arguments.port:
+            return loaded
+        address = f"{loaded.settings.ListenAddress.rpartition(':')[0]}:{self._arguments.port}"
+        layer = _written(work / "port.json", {"ListenAddress": address, "ListenSocket": ""})
+        return load([*loaded.sources, layer], strict=self._arguments.strict_config)
+
+    def _watch(self, head: RayHead, settings: Settings) -> int:
+        summary = DemoSummary(settings)
+
+        def narrate(event: Mapping[str, Any]) -> None:
+            self._output.event(event)
+            if self._sandbox is not None:
+                summary.event(event)
+
+        Narrator(settings, narrate).start()
         while not self._stop.wait(_WATCH_SECONDS):
+            for line in summary.lines():
+                self._output.say(line)
             if self._hangup.is_set():
                 self._hangup.clear()
                 self._reload(head)

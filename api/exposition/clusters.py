@@ -94,9 +94,9 @@ def _servers(topology: Topology, labels: Mapping[str, str], settings: Settings) 
             if not instance.is_downtimed:
                 lags[label] = max(lags.get(label, 0.0), lag)
     late = MISSED_POLLS * settings.InstancePollSeconds + _REPORT_DELAY_SECONDS
-    meaning = "1 while the master answers and is not read-only."
+    meaning = "1 while the master is reachable and writable."
     yield gauges("orchestray_cluster_writable", meaning, "cluster", writable)
-    meaning = "Time since the oldest of the last polls of the servers that answer."
+    meaning = "Time since the oldest of the last polls of reachable servers."
     yield gauges("orchestray_poll_age_seconds", meaning, "cluster", ages)
     meaning = "Clusters with a server that was not polled for three intervals."
     yield gauge("orchestray_unpolled_clusters", meaning, sum(age > late for age in ages.values()))

@@ -36,8 +36,8 @@ def _election(node: Node) -> Iterator[Metric]:
     yield gauges("orchestray_info", "Version and host name of this node.", ("version", "host"), info)
     yield gauge("orchestray_healthy", "1 while /api/health answers 200.", status.healthy)
     yield gauge("orchestray_warnings", "Number of Warnings of /api/health.", len(status.warnings))
-    yield gauge("orchestray_leader", "1 on the node that acts.", status.is_leader)
-    yield gauge("orchestray_term", "Term of the acting node, as far as this one knows.", acting.term)
+    yield gauge("orchestray_leader", "1 on the leader.", status.is_leader)
+    yield gauge("orchestray_term", "Term of the leader, as far as this one knows.", acting.term)
     lease = acting.lease_seconds if status.is_leader else 0.0
     yield gauge("orchestray_lease_seconds", "How long this node may act without a renewal.", lease)
     enabled = node.global_recoveries_enabled
@@ -77,7 +77,11 @@ def _recoveries(totals: Totals) -> Iterator[Metric]:
         {**ended, **totals.recoveries},
     )
     yield histogram("orchestrator_recovery_duration_seconds", "Time they took.", totals.recovery_seconds)
+    meaning = (
+        "From the last good contact with a master until its successor could commit; or a takeover's pause."
+    )
+    yield histogram("orchestray_write_outage_seconds", meaning, totals.outage_seconds)
     meaning = "Time that recoveries spent in each kind of step."
     yield summary("orchestray_recovery_stage_seconds", meaning, "stage", totals.stages, totals.stage_seconds)
-    meaning = "Recoveries that have ended and that nobody acknowledged."
+    meaning = "Recoveries that have ended and are not acknowledged."
     yield gauges("orchestray_recoveries_unacknowledged", meaning, labels, totals.unacknowledged)

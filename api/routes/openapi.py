@@ -21,7 +21,7 @@ from api.replies import bare
 from api.routes.call import ToCall
 from api.routes.descriptions import DESCRIPTIONS, Bare, Description, Reply, path_parameter
 from api.routes.routing import reading_router, route
-from services import VERSION
+from services.version import VERSION
 
 __all__ = ["document", "reads"]
 

@@ -40,7 +40,7 @@ changes = changing_router()
 _ONE, _PAIR = ":host/:port", ":host/:port/:below_host/:below_port"
 _SIBLING = ":host/:port/:sibling_host/:sibling_port"
 _DRY_RUN = {
-    "dry-run": Parameter("true: answer with the plan, and change nothing"),
+    "dry-run": Parameter("true: return the plan, and change nothing"),
     "plan": Parameter("Id of a plan: refuse if what would be done now is something else"),
 }
 _FORCE = {
@@ -173,7 +173,7 @@ _INSTANCES = list_of(INSTANCE_TYPE)
 for _name, _path, _reply, _type, _what in (
     ("relocate", _PAIR, _instance, INSTANCE_TYPE, "Have an instance replicate from another"),
     ("relocate-below", _PAIR, _instance, INSTANCE_TYPE, "The same"),
-    ("repoint", _PAIR, _instance, INSTANCE_TYPE, "Have a replica connect to a source anew"),
+    ("repoint", _PAIR, _instance, INSTANCE_TYPE, "Reconnect a replica to its source"),
     ("move-up", _ONE, _instance, INSTANCE_TYPE, "Have a replica replicate from the source of its source"),
     ("move-below", _SIBLING, _instance, INSTANCE_TYPE, "Have a replica replicate from a sibling"),
     ("move-below-gtid", _PAIR, _instance, INSTANCE_TYPE, "Have a replica replicate from another, by GTID"),
@@ -189,7 +189,7 @@ for _name, _path, _reply, _type, _what in (
     ("take-siblings", _ONE, _instance, INSTANCE_TYPE, "Have all its siblings replicate from an instance"),
     ("take-master", _ONE, _instance, INSTANCE_TYPE, "Have a replica and its source change places"),
     ("relocate-replicas", _PAIR, _replicas, _INSTANCES, "Have all replicas replicate from another instance"),
-    ("repoint-replicas", _ONE, _replicas, _INSTANCES, "Have all replicas of an instance connect anew"),
+    ("repoint-replicas", _ONE, _replicas, _INSTANCES, "Reconnect all replicas of an instance"),
     ("move-up-replicas", _ONE, _replicas, _INSTANCES, "Have all replicas replicate from its source"),
     ("move-replicas-gtid", _PAIR, _destination, Key, "Have all replicas replicate from another, by GTID"),
 ):  # fmt: skip
@@ -241,7 +241,7 @@ async def rebuild(call: ToCall) -> Response:
 
 def _taken_over(call: Call, request: OperationRequest, result: OperationResult) -> Response:
     assert result.recovery is not None
-    message = f"{request.name}: {result.plan.successor} took the place of {request.key}{_warning(result)}"
+    message = f"{request.name}: {result.plan.successor} replaced {request.key}{_warning(result)}"
     has_failed = result.plan.successor in dict(result.failures)
     return (call.error if has_failed else call.ok)(message, recovery_to_wire(result.recovery))
 
@@ -276,7 +276,7 @@ def _taking_over(name: str) -> tuple[Callable[[ToCall], Awaitable[Response]], ..
 _DESIGNATED = "/:designated_host/:designated_port"
 _ENDS = {"force-master-failover": ("",), "force-master-takeover": (_DESIGNATED,)}
 """These choose the server, or have it named; the others can do either."""
-_ENDING = {END_TRANSACTIONS: Parameter("true: end sessions of the master that hold up the takeover")}
+_ENDING = {END_TRANSACTIONS: Parameter("true: kill the connections that block the takeover")}
 _LOSING = {ACCEPT_LOSS: Parameter("true: of a dead master, promote a replica although transactions are lost")}
 for _name in sorted(TAKEOVERS):
     for _handler, _path in zip(_taking_over(_name), (":hint", _ONE), strict=True):

@@ -21,6 +21,7 @@ from services.recovery.outlooks import MANY_SERVERS
 from services.store.recoveries import RecoveryFilter
 from services.store.times import utc_now
 from services.topology.keys import InstanceKey, host_and_port
+from services.views.outcomes import sequel_of
 from services.views.overview import holding_of
 from services.views.rehearsal import without
 from services.views.timeline import timeline_of
@@ -83,5 +84,7 @@ async def recovery(call: ToCall, uid: str) -> Response:
         raise BadRequestError(f"The record of {uid} is of another version: {error!r}") from None
     messages = await store.journal.steps(uid)
     names = (await call.api.overviews.of(call.node)).names
-    timeline = timeline_of(found[0], explained, journal, messages, names)
+    timeline = timeline_of(
+        found[0], explained, journal, messages, names, sequel=sequel_of(found[0], call.topology, names)
+    )
     return bare(explanation_to_wire(found[0], explained, messages, timeline))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
+from api.auth import why_read_only
 from api.replies import bare
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare
@@ -15,8 +16,8 @@ from api.wire.page.states import (
     server_states_to_wire,
     standing_to_wire,
 )
-from services import VERSION
 from services.store.times import utc_now
+from services.version import VERSION
 from services.views.nodes import shown_names
 
 __all__ = ["reads"]
@@ -29,9 +30,7 @@ async def session(call: ToCall) -> Response:
     """Who the caller is, what they may do, and how the page shows things."""
     why_not = call.why_not_change().removeprefix("Unauthorized: ")
     if why_not == "Unauthorized":
-        why_not = f"{call.caller.user or 'this user'} may look, and not change anything"
-        if call.settings.AuthenticationMethod == "token":
-            why_not += ": log in with a link from `orchestray access-token`"
+        why_not = why_read_only(call.settings, call.caller)
     found: sessions.Session = {
         "User": call.caller.user,
         "MayChange": not why_not,

@@ -60,7 +60,7 @@ async def recoveries(call: ToCall) -> Response:
     which = RecoveryFilter(cluster_id=call.cluster(hint).id) if hint else RecoveryFilter()
     store, names = call.node.store, (await call.api.overviews.of(call.node)).names
     found = await store.recoveries.page(which, page=call.page(call.query("page")), now=utc_now())
-    lines = [await call.api.recovery_lines.of(store, one, names) for one in found]
+    lines = [await call.api.recovery_lines.of(store, one, call.topology, names) for one in found]
     return bare({"Recoveries": named(lines), "IsLast": len(found) < PAGE_SIZE})
 
 

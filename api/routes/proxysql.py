@@ -8,8 +8,9 @@ from contextlib import closing
 from starlette.responses import Response
 from typing_extensions import TypedDict
 
+from api.replies import bare
 from api.routes.call import BadRequestError, Call, ToCall
-from api.routes.descriptions import Enveloped
+from api.routes.descriptions import Bare, Enveloped
 from api.routes.routing import reading_router, route
 from services.proxies.proxysql_admin import ProxySQLAdmin, ProxySQLError
 from services.proxies.proxysql_settings import all_proxies
@@ -28,6 +29,27 @@ class ProxySQLServer(TypedDict):
     Status: str
     Weight: int
     Comment: str
+    hostgroup_id: int
+    """This and the following fields are named as in ProxySQL's fork of orchestrator."""
+    hostname: str
+    port: int
+    status: str
+    weight: int
+    max_connections: int
+
+
+class ForkError(TypedDict):
+    code: str
+    message: str
+
+
+class ForkReply(TypedDict, total=False):
+    """The envelope of the fork's ``v2`` routes."""
+
+    status: str
+    data: list[ProxySQLServer]
+    error: ForkError
+    message: str
 
 
 @route(reads, "proxysql/servers", "proxysql/servers/:hostgroup", reply=Enveloped(list[ProxySQLServer]))
@@ -39,6 +61,23 @@ async def servers(call: ToCall) -> Response:
         return call.error(failures)
     found = [row for rows in read.values() for row in rows if wanted in (None, row["HostgroupID"])]
     return call.ok(f"Found {len(found)} servers" + (f"; warning: {failures}" if failures else ""), found)
+
+
+@route(reads, "v2/proxysql/servers", reply=Bare(ForkReply, {500: ForkReply, 503: ForkReply}))
+async def servers_as_fork(call: ToCall) -> Response:
+    """The servers of each ProxySQL, in the envelope of ProxySQL's fork of orchestrator."""
+    try:
+        read, failures = await _read_all(call)
+    except BadRequestError as error:
+        return _fork_error("PROXYSQL_NOT_CONFIGURED", str(error), 503)
+    if not read:
+        return _fork_error("PROXYSQL_ERROR", failures, 500)
+    reply = ForkReply(status="ok", data=[row for rows in read.values() for row in rows])
+    return bare({**reply, "message": failures} if failures else reply)
+
+
+def _fork_error(code: str, message: str, status: int) -> Response:
+    return bare(ForkReply(status="error", error=ForkError(code=code, message=message)), status)
 
 
 @route(reads, "proxysql/test", reply=Enveloped(list[str]))
@@ -75,6 +114,12 @@ async def _read(call: Call, address: InstanceKey) -> list[ProxySQLServer] | str:
             Status=row.status,
             Weight=row.weight,
             Comment=row.comment,
+            hostgroup_id=row.hostgroup,
+            hostname=row.key.hostname,
+            port=row.key.port,
+            status=row.status,
+            weight=row.weight,
+            max_connections=int(row.others.get("max_connections", 0)),
         )
         for row in sorted(rows, key=lambda row: (row.hostgroup, row.key))
     ]

@@ -148,7 +148,10 @@ async def register_candidate(call: ToCall, host: str, port: str, rule: str) -> R
     if rule == "must":
         raise BadRequestError("CandidatePromotionRule: must is unsupported; use prefer")
     if rule not in _PROMOTION_RULES:
-        raise BadRequestError(f"Invalid CandidatePromotionRule: {rule}; use {', '.join(_PROMOTION_RULES)}")
+        known = " (not supported yet)" if rule == "must" else ""
+        raise BadRequestError(
+            f"Invalid CandidatePromotionRule: {rule}{known}; use {', '.join(_PROMOTION_RULES)}"
+        )
     await call.node.register(RegisterCandidate(key=key, rule=rule, by=call.by))
     return call.ok(f"Registered candidate {key} with promotion rule {rule}", key_to_wire(key))
 

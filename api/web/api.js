@@ -53,7 +53,7 @@ async function send(path, { signal, ...how }, limit) {
   } catch (error) {
     if (error instanceof Refusal) throw error;
     if (signal?.aborted) throw error;
-    throw new Refusal(end.signal.aborted ? 'The node did not reply in time.' : 'The node does not reply.', 0);
+    throw new Refusal(end.signal.aborted ? 'The node did not reply in time.' : 'The node is unreachable.', 0);
   } finally {
     clearTimeout(timer);
   }

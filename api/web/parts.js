@@ -20,7 +20,7 @@ export const Named = ({ text }) => html`${text.replace(USUAL_PORT, '').replace(T
 /** A time in UTC; its title says it in the reader's own zone. @param {{ at: number | string, seconds?: boolean, withDay?: boolean }} props */
 export function Time({ at, seconds = true, withDay = false }) {
   const time = typeof at === 'string' ? parse(at) : at;
-  if (!time) return html`<span>Not known</span>`;
+  if (!time) return html`<span>Unknown</span>`;
   return html`<time datetime=${new Date(time).toISOString()} title=${`${new Date(time).toLocaleString()} here`}>${withDay && day(time) !== 'Today' ? `${day(time)} ` : ''}${clock(time, seconds)}</time>`;
 }
 

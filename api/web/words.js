@@ -39,7 +39,8 @@ export function day(time) {
   const days = Math.floor(now() / 864e5) - Math.floor(time / 864e5);
   if (days === 0) return 'Today';
   if (days === 1) return 'Yesterday';
-  return new Date(time).toLocaleDateString('en-GB', { weekday: 'short', day: 'numeric', month: 'short', timeZone: 'UTC' });
+  const date = new Date(time), isThisYear = date.getUTCFullYear() === new Date(now()).getUTCFullYear();
+  return date.toLocaleDateString('en-GB', { weekday: 'short', day: 'numeric', month: 'short', year: isThisYear ? undefined : 'numeric', timeZone: 'UTC' });
 }
 
 /** A length of time: 0.2 s, 48 s, 13 min, 4 h, 61 days. @param {number} seconds */

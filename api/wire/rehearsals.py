@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Literal
 
 from typing_extensions import TypedDict
@@ -131,6 +132,8 @@ class Rehearsal(TypedDict):
     Headline: str
     LossSentence: str
     """What would be lost; if nobody takes over, why."""
+    OnRequest: str
+    """What ``recover`` would do: it ignores switches, filters, downtimes and blocks."""
     Better: list[Improvement]
     """What would make the outcome better."""
     Survival: list[SupposedLoss]
@@ -159,6 +162,7 @@ def rehearsal_to_wire(outlook: Outlook, topology: Topology, names: Names) -> Reh
     supposed = outlook.supposed
     record = supposed.master.durability if supposed.master is not None else NO_RECORD
     short = succession_of(outlook, topology, names, utc_now())
+    requested = succession_of(replace(outlook, hindrances=()), topology, names, utc_now())
     cluster, rehearsal = supposed.cluster, supposed.rehearsal
     decided = rehearsal.decided if rehearsal is not None else None
     plan = decided if isinstance(decided, Plan) else None
@@ -188,6 +192,7 @@ def rehearsal_to_wire(outlook: Outlook, topology: Topology, names: Names) -> Reh
         "Successor": succession_to_wire(short),
         "Headline": verdict(short),
         "LossSentence": losing(outlook, short),
+        "OnRequest": f"{verdict(requested)} {losing(outlook, requested)}",
         "Better": named(tuple(improvements(outlook, short, topology, names))),
         "Survival": [
             {

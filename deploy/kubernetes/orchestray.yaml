@@ -69,6 +69,7 @@ metadata:
 spec:
   serviceName: orchestray-nodes
   replicas: 3
+  minReadySeconds: 15 # a member is reported ready for its first 5 s, before an election can have ended
   podManagementPolicy: Parallel # the first start of raft needs all of them
   selector:
     matchLabels: { app.kubernetes.io/name: orchestray }
@@ -106,8 +107,8 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 3
             failureThreshold: 60
-          readinessProbe:
-            httpGet: { path: /api/lb-check, port: http }
+          readinessProbe: # lb-check would also succeed on a member that is locked out of raft
+            httpGet: { path: /health/ready, port: http }
             periodSeconds: 5
             timeoutSeconds: 3
           livenessProbe: # it restarts its own parts, so this is for a node that cannot

@@ -159,7 +159,7 @@ def _await(port: int) -> None:
         except OSError:
             pass
         time.sleep(0.2)
-    raise SystemExit("the gateway did not answer within a minute")
+    raise SystemExit("the gateway did not respond within a minute")
 
 
 # the gateway

@@ -33,6 +33,7 @@ TABLE = "CREATE TABLE app.acknowledged (id BIGINT PRIMARY KEY)"
 """For `Writer`."""
 _WRITE = "INSERT INTO app.acknowledged (id) VALUES (%s)"
 _LIMIT_SECONDS = 60.0
+_FROM_ANY_HOST = {"AuthenticationMethod": "proxy", "PowerAuthUsers": ["*"]}
 _REST = 0.25
 """Processor seconds in a second. Watching four servers takes less."""
 
@@ -107,6 +108,7 @@ class Service:
                     "ListenAddress": self.url.removeprefix("http://"),
                     "RecoverMasterClusterFilters": ["*"],
                     "RecoveryPeriodBlockSeconds": 1,
+                    **(_FROM_ANY_HOST if host else {}),
                     **settings,
                 }
             )

@@ -119,7 +119,7 @@ def _report_rest(service: Service, seconds: int) -> None:
 def _report(rounds: list[tuple[float, float, float, float]]) -> None:
     print(f"\n{'s':<44}{'min':>8}{'median':>8}{'max':>8}")
     names = (
-        "lb-check answers",
+        "lb-check is reachable",
         "  processor time until then",
         "all servers are seen",
         "  processor time until then",

@@ -87,7 +87,7 @@ class Emergency(Enum):
     REREAD_MASTER_AND_REPLICAS = "re-read the analysed server and all its replicas"
     REREAD_SOURCE = "re-read the source of the analysed server"
     RECORD_COORDINATES = "re-read the analysed server and record its binary log coordinates"
-    RESTART_RECEIVERS = "restart the receivers of all replicas"
+    RESTART_RECEIVERS = "restart the IO threads of all replicas"
 
 
 class RecoveryKind(Enum):
@@ -109,5 +109,5 @@ class Evidence(Enum):
     """What must be seen, beyond the condition of a problem, before anything is done about it."""
 
     CONDITION = "the condition itself"
-    RECEIVERS = "a receiver in a network error"
-    DEATH = "silence of the server itself, and a receiver in a network error or a failed witness"
+    RECEIVERS = "a IO thread in a network error"
+    DEATH = "silence of the server itself, and a IO thread in a network error or a failed witness"

@@ -44,7 +44,7 @@ def weigh(problem: Problem, facts: Facts, failed_witness: bool, is_fragment: boo
     """Whether ``problem`` may be acted upon, and what is missing for that."""
     missing = tuple(_missing(problem, facts, failed_witness))
     if is_fragment:
-        missing += ("this part of the cluster was left behind when another was promoted",)
+        missing += ("this fragment was detached from the cluster by a failover",)
     if facts.instance.maintenance:
         what, key = facts.instance.maintenance, facts.instance.key
         missing += (
@@ -64,7 +64,7 @@ def _missing(problem: Problem, facts: Facts, failed_witness: bool) -> Iterator[s
     if failed_witness:
         return
     if not _failing(facts):
-        yield "no replica seen since has its receiver in a network error, and no witness failed"
+        yield "no replica's IO thread reports a network error, and no witness test failed"
     reachable = (each for each in facts.replicas if each.is_last_check_valid)
     if receiving := [each for each in reachable if each.receiver_state is ThreadState.RUNNING]:
         yield f"{_names(receiving)} still receives"
@@ -73,9 +73,9 @@ def _missing(problem: Problem, facts: Facts, failed_witness: bool) -> Iterator[s
 def _missing_of_death(facts: Facts) -> Iterator[str]:
     outcome = facts.instance.last_check_outcome
     if facts.answers_with_error:
-        yield "the server answers"
+        yield "the server is reachable"
     elif not outcome.is_silence:
-        yield f"a connection that is refused or goes unanswered was not seen (last check: {outcome.value})"
+        yield f"no refused or timed-out connection was seen (last check: {outcome.value})"
 
 
 def _fresh(facts: Facts) -> Iterator[Instance]:
@@ -93,8 +93,8 @@ def _seen(facts: Facts, failed_witness: bool) -> Iterator[str]:
     """What was seen of the server and its replicas."""
     instance = facts.instance
     if not facts.is_valid:
-        error = f": {instance.last_check_error}" if instance.last_check_error else ""
-        yield f"{instance.key}: last check {instance.last_check_outcome.value}{error}"
+        error = instance.last_check_error or f"last check {instance.last_check_outcome.value}"
+        yield f"{instance.key}: {error}"
     if facts.count_replicas:
         yield (
             f"replicas: {facts.count_replicas}, valid {facts.count_valid},"
@@ -103,9 +103,9 @@ def _seen(facts: Facts, failed_witness: bool) -> Iterator[str]:
     if failing := _failing(facts):
         errnos = sorted({replica.last_io_errno for replica in failing if replica.last_io_errno is not None})
         shown = f" ({', '.join(map(str, errnos))})" if errnos else ""
-        yield f"receiver in a network error{shown}: {_names(failing)}"
+        yield f"IO thread in a network error{shown}: {_names(failing)}"
     if failed_witness:
-        yield "a witness, a replica whose receiver was restarted, could not connect"
+        yield "a replica whose IO thread was restarted as a test could not connect"
 
 
 def _names(instances: list[Instance]) -> str:

@@ -84,7 +84,7 @@ def _privilege_gap(instance: Instance, topology: Topology, policy: AnalysisPolic
     filters = policy.recovers_master, policy.recovers_intermediate_master
     if not any(recovers(cluster.name, cluster.alias) for recovers in filters):
         return ""
-    return f"a recovery can fail at {instance.key}: the account lacks {instance.lacking_privileges}"
+    return f"failover may fail on {instance.key}: the account lacks {instance.lacking_privileges}"
 
 
 def _writable_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> str:
@@ -96,8 +96,8 @@ def _writable_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy
     if cluster is None or not policy.recovers_master(cluster.name, cluster.alias):
         return ""
     return (
-        f"{instance.key} is a replica and takes writes: close it (`orchestray -c set-read-only -i "
-        f"{instance.key}`), and write read_only = ON into its option file"
+        f"{instance.key} is a replica and is writable: set it read-only (`orchestray -c set-read-only -i "
+        f"{instance.key}`), and put read_only = ON in its option file"
     )
 
 

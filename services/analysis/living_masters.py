@@ -15,6 +15,7 @@ from services.analysis.problems import Problem
 from services.topology.commit_wait import WaitCause
 from services.topology.instance import ThreadState
 from services.topology.network_errors import NETWORK_ERRNOS
+from services.topology.plurals import many
 
 __all__ = ["LIVING_MASTER_PROBLEMS", "more_exact"]
 
@@ -73,13 +74,13 @@ def _is_cut_off(f: Facts) -> bool:
 
 
 def _waiting(f: Facts) -> str:
-    return f"{f.stuck.sessions} session(s) wait" if f.stuck is not None else ""
+    return "" if f.stuck is None else many(f.stuck.sessions, "connection waits", "connections wait")
 
 
 _STUCK = Problem(
     _Code.MASTER_WITH_STUCK_COMMITS,
     lambda f: _is_stuck(f, WaitCause.SERVER),
-    "The master answers, but its commits do not end",
+    "The master is up, but its commits hang",
     is_detected=True,
     recovery=RecoveryKind.LIVING_MASTER,
 )
@@ -90,19 +91,19 @@ _ROWS = (
         _VAGUE | _NOT_REPLICATING | _OR_DEAD,
         lambda f: (
             f"{_waiting(f)} in their commits, and no transaction was added meanwhile: its disk is full or "
-            "does not answer, or a transaction is very large; its error log says which"
+            "is unreachable, or a transaction is very large; its error log says which"
         ),
     ),
     _Row(
         replace(
             _STUCK,
             condition=lambda f: _is_stuck(f, WaitCause.ACKNOWLEDGEMENT),
-            description="The master answers, but its commits wait for an acknowledgement that does not come",
+            description="The master is up, but its commits wait for an acknowledgement that does not come",
             recovery=RecoveryKind.NONE,
         ),
         _VAGUE | _NOT_REPLICATING | _OR_DEAD,
         lambda f: (
-            f"{_waiting(f)} for a semi-sync replica: look at the disks and the network of the replicas, or "
+            f"{_waiting(f)} for a semi-sync replica: check the disks and the network of the replicas, or "
             "enable semi-sync on another one"
         ),
     ),
@@ -110,25 +111,25 @@ _ROWS = (
         replace(
             _STUCK,
             condition=lambda f: _is_stuck(f, WaitCause.READ_LOCK),
-            description="The master answers, but its writes wait for a global read lock",
+            description="The master is up, but its writes wait for a global read lock",
             recovery=RecoveryKind.NONE,
         ),
         _VAGUE | _NOT_REPLICATING | _OR_DEAD,
         lambda f: (
-            f"{_waiting(f)} for the lock of a backup or of FLUSH TABLES WITH READ LOCK: wait for its end, or "
-            "end the session that holds it"
+            f"{_waiting(f)} for the lock of a backup or of FLUSH TABLES WITH READ LOCK: wait for it, or "
+            "kill the connection that holds it"
         ),
     ),
     _Row(
         Problem(
             _Code.MASTER_WITH_TOO_MANY_CONNECTIONS,
             _refuses_connections,
-            "The master answers, but refuses new connections, because all are in use",
+            "The master is up, but refuses new connections, because all are in use",
             is_detected=True,
             recovery=RecoveryKind.LIVING_MASTER,
         ),
         _VAGUE | _NOT_REPLICATING | _OR_DEAD,
-        lambda f: "raise max_connections there, or end sessions",
+        lambda f: "raise max_connections, or kill connections",
     ),
     _Row(
         Problem(
@@ -140,9 +141,7 @@ _ROWS = (
             recovery=RecoveryKind.LIVING_MASTER,
         ),
         _NOT_REPLICATING,
-        lambda f: (
-            "look at the network and the firewall between them, and at the address that the replicas use"
-        ),
+        lambda f: "check the network and the firewall between them, and the address that the replicas use",
     ),
 )
 LIVING_MASTER_PROBLEMS = tuple(row.problem for row in _ROWS)

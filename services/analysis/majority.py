@@ -77,7 +77,7 @@ def judge(members: Collection[str], views: Mapping[str, MemberView]) -> Agreemen
 
 def _described(view: MemberView | None) -> str:
     if view is None:
-        return "did not answer"
+        return "did not respond"
     error = f" ({view.error})" if view.error else ""
     return f"reports {view.opinion.value} at {view.at}: {view.outcome.value}{error}{_of_replicas(view)}"
 

@@ -126,7 +126,7 @@ _MASTER_PROBLEMS = (
             and f.count_failing > 0
             and f.some_replicate
         ),
-        "The master answers in part only, and some of its replicas cannot connect to it",
+        "The master responds only partly, and some of its replicas cannot connect to it",
         emergency=Emergency.REREAD_MASTER_AND_REPLICAS,
         is_detected=True,
     ),
@@ -354,7 +354,7 @@ def _unreachable(facts: Facts) -> Problem:
         row = _UNREACHABLE_MASTER
     else:
         row = _UNREACHABLE_CO_MASTER if facts.is_co_master else _UNREACHABLE_INTERMEDIATE_MASTER
-    return replace(row, description="The server answers, with an error: it is alive, but cannot be checked")
+    return replace(row, description="The server is up, but its check fails with an error")
 
 
 def as_disputed(problem: Problem, facts: Sequence[str]) -> Problem:

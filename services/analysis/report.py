@@ -16,6 +16,7 @@ from services.analysis.policy import AnalysisPolicy
 from services.analysis.problems import NO_PROBLEM, Problem, as_disputed, problem_of
 from services.analysis.severity import Severity, severity_of
 from services.analysis.structure import structure_problems_of
+from services.analysis.structure_advice import advice_for
 from services.topology.ancestry import is_unread
 from services.topology.coordinates import BinlogCoordinates
 from services.topology.fast_pickle import fast_pickle
@@ -131,6 +132,9 @@ class ReplicationAnalysis:
     recovery: RecoveryKind
     semi_sync_gap: str = ""
     """Semi-sync settings with which a failover can lose committed writes, or ""."""
+
+    advice: tuple[tuple[AnalysisCode, str], ...] = ()
+    """The cause and the fix of each structure finding."""
 
     def held_back_by(self, obstacle: str) -> ReplicationAnalysis:
         return replace(
@@ -248,6 +252,11 @@ def _entry(
     is_top = str(instance.key) == details.cluster_name and not details.is_fragment
     way = way_out(facts) if is_top and not verdict.actionable and not facts.is_group_member else ""
     is_replicas_downtimed = problem.is_skipped_with_replicas and facts.count_downtimed == facts.count_replicas
+    advice = {code: gaps.get(code) or advice_for(code, facts) for code in structure}
+    if way:  # it says more exactly what to do about a read-only master
+        advice.pop(AnalysisCode.NO_WRITEABLE_MASTER, None)
+    # A failure's reasons go into its recovery's log, where advice on its structure would distract.
+    texts = advice.values() if problem is NO_PROBLEM else gaps.values()
     return ReplicationAnalysis(
         analyzed_instance_key=instance.key,
         analyzed_instance_master_key=instance.master_key,
@@ -301,7 +310,8 @@ def _entry(
         max_replica_gtid_errant=facts.max_gtid_errant,
         is_read_only=instance.read_only,
         actionable=verdict.actionable,
-        reasons=(*verdict.reasons, *problem.facts, *gaps.values(), *filter(None, [way])),
+        reasons=(*verdict.reasons, *problem.facts, *dict.fromkeys(texts), *filter(None, [way])),
+        advice=tuple(advice.items()),
         obstacles=verdict.obstacles,
         severity=severity_of(problem.code, structure),
         emergency=problem.emergency,

@@ -9,6 +9,7 @@ from services.analysis.facts import Facts
 from services.topology.instance import CheckOutcome
 from services.topology.lossless import shortcomings, too_few_acknowledge
 from services.topology.merging import has_lossless_settings
+from services.topology.plurals import many
 
 __all__ = ["blocked_applier", "blocked_commits", "semi_sync_gap"]
 
@@ -25,7 +26,7 @@ def semi_sync_gap(facts: Facts) -> str:
     gaps, fixes = [], []
     if not master.semi_sync_master_enabled:  # without it the others mean nothing
         off = next(shortcomings(master))
-        gaps.append(f"{off.text}, although {willing} replica(s) have semi-sync enabled")
+        gaps.append(f"{off.text}, although semi-sync is enabled on {many(willing, 'replica')}")
         fixes.append(off.fix)
     else:
         found = tuple(shortcomings(master))
@@ -34,7 +35,7 @@ def semi_sync_gap(facts: Facts) -> str:
         missing = master.semi_sync_master_wait_count - willing
         if missing > 0:
             wanted = master.semi_sync_master_wait_count
-            gaps.append(f"writes wait for {wanted} replica(s), but only {willing} have semi-sync enabled")
+            gaps.append(f"writes wait for {many(wanted, 'replica')}, but semi-sync is enabled on {willing}")
             fixes.append(f"enable it on {missing} more")
     if not gaps:
         return ""

@@ -180,6 +180,11 @@ class Draft:
                     self._problem(self._origin(file_key), file_key, problem)
                 self._faulty |= {user_key, password_key}  # the file would have given them
                 continue
+            self.warnings += found.warnings
+            if found.password is None and not self._values.get(password_key):
+                self.warnings.append(
+                    f"{path}: has no password under [client], and {password_key} is empty; add one"
+                )
             if found.user is not None:
                 self._set(path, user_key, found.user)
             if found.password is not None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from services.config.keys import key
-from services.config.kinds import FLAG, NO_SECRET, SECRET, TEXT, Choice, Whole
+from services.config.kinds import FLAG, NO_SECRET, PATH, SECRET, TEXT, Choice, Whole
 from services.config.recovery_keys import RecoveryKeys
 from services.config.values import Secret
 
@@ -30,7 +30,16 @@ class KeyValueKeys(RecoveryKeys):
         "`http` or `https`, whose certificate is verified",
         restart=True,
     )
-    ConsulAclToken: Secret = key(SECRET, NO_SECRET, "token for Consul", restart=True)
+    ConsulAclToken: Secret = key(
+        SECRET, NO_SECRET, "token for Consul; empty: `CONSUL_HTTP_TOKEN`", restart=True
+    )
+    ConsulSSLCAFile: str = key(
+        PATH, "", "CA of Consul's certificate; empty: the host's CAs", restart=True, own=True
+    )
+    ConsulSSLCertFile: str = key(PATH, "", "client certificate for Consul", restart=True, own=True)
+    ConsulSSLPrivateKeyFile: str = key(
+        PATH, "", "its private key, if that is in another file", restart=True, own=True
+    )
     ConsulKVStoreProvider: str = key(
         Choice("consul", "consul-txn", others_mean="consul"),
         "consul",
@@ -49,3 +58,10 @@ class KeyValueKeys(RecoveryKeys):
     )
     EtcdUser: str = key(TEXT, "", "user at etcd, if it wants one", restart=True, own=True)
     EtcdPassword: Secret = key(SECRET, NO_SECRET, "password of `EtcdUser`", restart=True, own=True)
+    EtcdSSLCAFile: str = key(
+        PATH, "", "CA of etcd's certificate; empty: the host's CAs", restart=True, own=True
+    )
+    EtcdSSLCertFile: str = key(PATH, "", "client certificate for etcd", restart=True, own=True)
+    EtcdSSLPrivateKeyFile: str = key(
+        PATH, "", "its private key, if that is in another file", restart=True, own=True
+    )

@@ -35,10 +35,8 @@ class Key:
     """A change takes effect only when the service is restarted."""
     own: bool
     """orchestrator does not know it."""
-    later: str
-    """Why it has no effect yet; empty if it has."""
     never: str
-    """Why it has no effect, and will have none; empty if it has."""
+    """Why it has no effect; empty if it has one."""
 
     @property
     def is_secret(self) -> bool:
@@ -54,7 +52,6 @@ def key(
     unit: str = "",
     restart: bool = False,
     own: bool = False,
-    later: str = "",
     never: str = "",
 ) -> T:
     """Declare a field of a settings class; typed as its value, so that mypy compares both.
@@ -62,7 +59,7 @@ def key(
     ``group`` is given with the first key of a group, and holds for those that follow.
     """
     return field(
-        default=default, metadata={_META: (group, (kind, default, meaning, unit, restart, own, later, never))}
+        default=default, metadata={_META: (group, (kind, default, meaning, unit, restart, own, never))}
     )
 
 

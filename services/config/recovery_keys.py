@@ -35,7 +35,9 @@ LIVING_MASTER_FAILURES = (
 
 def _check_failure(text: str) -> str:
     if text not in LIVING_MASTER_FAILURES:
-        raise UnfitValueError(f"is no failure of a living master; give {', '.join(LIVING_MASTER_FAILURES)}")
+        raise UnfitValueError(
+            f"is not a failure of a running master; give {', '.join(LIVING_MASTER_FAILURES)}"
+        )
     return text
 
 
@@ -102,7 +104,7 @@ class RecoveryKeys(TopologyKeys):
         "as many replicas acknowledge as a semi-sync master waits for: by priority, the others not",
     )
     RecoverNonWriteableMaster: bool = key(
-        FLAG, False, "open a master that is read-only and has replicas that replicate"
+        FLAG, False, "make a read-only master writable if its replicas are replicating"
     )
     ReduceReplicationAnalysisCount: bool = key(
         FLAG, True, "leave servers without replicas and without a failure out of the analysis"
@@ -115,7 +117,7 @@ class RecoveryKeys(TopologyKeys):
     ReplaceLivingMasterAfterSeconds: FrozenMap[int] = key(
         Map(POSITIVE, _check_failure),
         _NO_ENTRIES,
-        "failures of a master that lives, each with the time after which it is closed and replaced; the "
+        "failures of a master that is up but unusable, each with the time after which it is replaced; the "
         "others are only reported",
         unit="s",
         own=True,
@@ -155,7 +157,7 @@ class RecoveryKeys(TopologyKeys):
     FenceOldMasterSeconds: int = key(
         NATURAL,
         86_400,
-        "how long a deposed master is dialled again in order to make it read-only",
+        "how long a deposed master is rechecked, to set it read-only",
         unit="s",
         own=True,
     )
@@ -206,9 +208,9 @@ class RecoveryKeys(TopologyKeys):
     DelayMasterPromotionIfSQLThreadNotUpToDate: bool = key(
         FLAG, False, "wait until the candidate has executed its relay log", never="always so"
     )
-    ApplyMySQLPromotionAfterMasterFailover: bool = key(FLAG, True, "open the promoted server for writes")
+    ApplyMySQLPromotionAfterMasterFailover: bool = key(FLAG, True, "make the promoted server writable")
     MasterFailoverDetachReplicaMasterHost: bool = key(
-        FLAG, False, "detach the promoted server from its source, if it is not opened"
+        FLAG, False, "detach the promoted server from its source, if it is not made writable"
     )
     MasterFailoverDetachSlaveMasterHost: bool = key(FLAG, False, "former name; `true` sets the key above")
     DetachLostReplicasAfterMasterFailover: bool = key(
@@ -247,13 +249,13 @@ class RecoveryKeys(TopologyKeys):
     FenceProcesses: tuple[str, ...] = key(
         TEXTS,
         (),
-        "when all is ready, before the candidate is opened: commands that fence the failed master",
+        "just before the candidate is made writable: commands that fence the failed master",
         own=True,
     )
     FenceProcessesRequired: bool = key(
         FLAG,
         True,
-        "a failure of `FenceProcesses` undoes the recovery; `false`: it is noted, and the recovery goes on",
+        "a failure of `FenceProcesses` undoes the recovery; `false`: it is noted, and the recovery continues",
         own=True,
     )
     PreRebuildProcesses: tuple[str, ...] = key(

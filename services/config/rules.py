@@ -251,7 +251,7 @@ def _backend_remarks(s: Settings) -> Iterator[tuple[str, str]]:
     ):
         yield (
             "MySQLOrchestratorUseMutualTLS",
-            "is true without MySQLOrchestratorSSLCAFile: nobody checks the backend's certificate; give it",
+            "is true without MySQLOrchestratorSSLCAFile: the backend's certificate is not verified; give it",
         )
 
 

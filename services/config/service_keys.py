@@ -41,7 +41,7 @@ from services.config.values import Secret
 __all__ = ["HOST_FILTERS", "ServiceKeys"]
 
 _NOR_ORCHESTRATOR = "orchestrator does not use it either"
-_LOG = "logs go to standard error, and the audit to the backend and /api/audit"
+
 _BULK = "the size follows from what is waiting"
 
 HOST_FILTERS = Texts(check_host_filter)
@@ -71,7 +71,10 @@ class ServiceKeys:
         group="Service and API",
     )
     ListenSocket: str = key(
-        PATH, "", "a unix socket in place of TCP", restart=True, later="a node that has it set does not start"
+        PATH,
+        "",
+        "a unix socket in place of TCP; other nodes then need `HTTPAdvertise`, of a proxy before it",
+        restart=True,
     )
     HTTPAdvertise: str = key(
         CheckedText(check_advertised_url), "", "URL at which other nodes reach this node's API", restart=True
@@ -79,6 +82,13 @@ class ServiceKeys:
     URLPrefix: str = key(CheckedText(check_url_prefix), "", "path before all routes", restart=True)
     StatusEndpoint: str = key(_URL_PATH, "/api/status", "path of the status check", restart=True)
     ReadOnly: bool = key(FLAG, False, "refuse all requests that change something")
+    ObserveOnly: bool = key(
+        FLAG,
+        False,
+        "change no server, proxy or key-value store and run no hook; log what would be done",
+        restart=True,
+        own=True,
+    )
     PrependMessagesWithOrcIdentity: str = key(
         _IDENTITY,
         "",
@@ -101,7 +111,7 @@ class ServiceKeys:
         FLAG, False, "`/metrics` needs no password, whatever `AuthenticationMethod` is", own=True
     )
     RemoveTextFromHostnameDisplay: str = key(TEXT, "", "text that is cut from host names on the web page")
-    WebMessage: str = key(TEXT, "", "text for everybody who opens the web page")
+    WebMessage: str = key(TEXT, "", "text shown on the web page")
     ProbeActorsMax: int = key(
         NATURAL,
         0,
@@ -112,7 +122,7 @@ class ServiceKeys:
         own=True,
     )
     RestartLeaderAfterSeconds: int = key(
-        POSITIVE, 5, "a Leader that does not answer for so long is ended and replaced", unit="s", own=True
+        POSITIVE, 5, "a Leader actor that hangs for this long is restarted", unit="s", own=True
     )
     NodeDirectory: str = key(
         PATH,
@@ -153,7 +163,10 @@ class ServiceKeys:
     AuthProxies: tuple[str, ...] = key(
         Texts(check_network),
         (),
-        "`proxy`: addresses or networks of the proxies whose header is believed; empty: everybody's",
+        (
+            "`proxy`: addresses or networks of the proxies whose header is trusted; empty: it is trusted "
+            "from any client"
+        ),
         own=True,
     )
     PowerAuthUsers: tuple[str, ...] = key(
@@ -176,7 +189,7 @@ class ServiceKeys:
     )
     StatusOUVerify: bool = key(FLAG, False, "demand certificates for status checks too")
 
-    Debug: bool = key(FLAG, False, "more detailed log", never="the log has one level", group="Log and audit")
+    Debug: bool = key(FLAG, False, "also log each step of a recovery or operation", group="Log and audit")
     LogFormat: str = key(
         Choice("text", "json", "auto"),
         "text",
@@ -185,9 +198,9 @@ class ServiceKeys:
         restart=True,
         own=True,
     )
-    EnableSyslog: bool = key(FLAG, False, "log to syslog as well", later=_LOG)
-    AuditLogFile: str = key(PATH, "", "file to which the audit is appended", later=_LOG)
-    AuditToSyslog: bool = key(FLAG, False, "audit to syslog as well", later=_LOG)
+    EnableSyslog: bool = key(FLAG, False, "log to syslog as well")
+    AuditLogFile: str = key(PATH, "", "file to which the audit is appended")
+    AuditToSyslog: bool = key(FLAG, False, "audit to syslog as well")
     AuditToBackendDB: bool = key(
         FLAG, False, "the audit is always kept; with `false` in the file, `/api/audit` shows nothing"
     )
@@ -229,7 +242,7 @@ class ServiceKeys:
         SIGNED_POSITIVE, 128, "open connections of each process", restart=True
     )
     MySQLOrchestratorReadTimeoutSeconds: int = key(
-        SIGNED_POSITIVE, 30, "limit of each answer, within the 5 s of a call of the store", restart=True
+        SIGNED_POSITIVE, 30, "limit of each response, within the 5 s of a call of the store", restart=True
     )
     MySQLOrchestratorRejectReadOnly: bool = key(
         FLAG, False, "reconnect when the server is read-only", restart=True
@@ -255,7 +268,7 @@ class ServiceKeys:
     LeaseMilliseconds: int = key(
         Whole(100),
         3000,
-        "how long the right to act lasts without a renewal; at least twice `LeaseRenewMilliseconds`",
+        "how long the leader's lease lasts without renewal; at least twice `LeaseRenewMilliseconds`",
         unit="ms",
         restart=True,
         own=True,

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from types import MappingProxyType
 from typing import NewType
+from urllib.parse import quote
 
 from services.config.addresses import parse_listen_address
 from services.config.keys import Key, declared_keys
@@ -46,6 +47,8 @@ class Settings(UnsupportedKeys):
     @property
     def own_url(self) -> str:
         """Where this host reaches the node's HTTP interface."""
+        if self.ListenSocket:
+            return f"http+unix://{quote(str(Path(self.ListenSocket).absolute()), safe='')}{self.URLPrefix}"
         host, port = self.listen_endpoint
         host = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)  # noqa: S104
         scheme, named = "https" if self.UseSSL else "http", f"[{host}]" if ":" in host else host

@@ -80,12 +80,12 @@ class TopologyKeys(ServiceKeys):
     MySQLTopologySSLCAFile: str = key(PATH, "", "CA that signed the servers' certificates")
     MySQLTopologySSLSkipVerify: bool = key(FLAG, False, "do not verify the servers' certificates")
     MySQLTopologyMaxAllowedPacket: int = key(
-        _PACKET, -1, "largest packet", never="a reply is bounded by its time-out"
+        _PACKET, -1, "largest packet", never="a reply is bounded by its timeout"
     )
     MySQLConnectTimeoutSeconds: int = key(
         SIGNED_POSITIVE, 2, "limit of each connect and login, also to the backend"
     )
-    MySQLDiscoveryReadTimeoutSeconds: int = key(SIGNED_POSITIVE, 10, "limit of a poll's answer")
+    MySQLDiscoveryReadTimeoutSeconds: int = key(SIGNED_POSITIVE, 10, "time limit of a poll")
     MySQLTopologyReadTimeoutSeconds: int = key(
         SIGNED_POSITIVE,
         600,
@@ -101,7 +101,7 @@ class TopologyKeys(ServiceKeys):
     InstanceHeartbeatMilliseconds: int = key(
         Whole(10, 60_000),
         500,
-        "how often a server with replicas is pinged, and how long the answer may take",
+        "how often a server with replicas is pinged, and how long the reply may take",
         unit="ms",
         own=True,
     )
@@ -132,7 +132,7 @@ class TopologyKeys(ServiceKeys):
     )
     DeadInstancePollSecondsMax: int = key(POSITIVE, 300, "longest such pause")
     DeadInstanceDiscoveryMaxConcurrency: int = key(
-        NATURAL, 0, "dead servers that a process dials at a time; 0: 32"
+        NATURAL, 0, "dead servers that a process checks at a time; 0: 32"
     )
     DeadInstanceDiscoveryLogsEnabled: bool = key(
         FLAG, False, "log each failed poll of a dead server", never="each change is logged once"

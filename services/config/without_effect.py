@@ -16,9 +16,6 @@ _MISSED = (
     "AutoPseudoGTID",
     "PseudoGTIDPattern",
     "GraphiteAddr",
-    "AuditLogFile",
-    "AuditToSyslog",
-    "EnableSyslog",
     "SkipMaxScaleCheck",
 )
 """Keys whose effect users would miss. The default asks for nothing."""
@@ -28,9 +25,5 @@ def ineffective_remarks(s: Settings) -> Iterator[tuple[str, str]]:
     """(key, text) for each that is set."""
     for name in _MISSED:
         entry = KEYS[name]
-        if getattr(s, name) == entry.default:
-            continue
-        if entry.later:
-            yield name, f"has no effect yet: {entry.later}"
-        else:
+        if getattr(s, name) != entry.default:
             yield name, f"has no effect: {entry.never}; remove it"

@@ -52,7 +52,7 @@ class Timing:
     def __post_init__(self) -> None:
         if not (0 < 2 * self.heartbeat < self.election_min < self.election_max and 0 <= self.drift < 0.5):
             raise ValueError(
-                f"two heartbeats of {self.heartbeat:g} s must fit into the shortest election time-out, "
+                f"two heartbeats of {self.heartbeat:g} s must fit into the shortest election timeout, "
                 f"{self.election_min:g} s, that into the longest, {self.election_max:g} s, and the drift of "
                 f"clocks, {self.drift:g}, must be less than a half"
             )

@@ -39,6 +39,12 @@ _LAPSE_SECONDS = 1.5
 """A leader without the right to act is reported as a follower only after this time: by then it has stepped
 down."""
 
+_LOCKED_OUT = (
+    "raft members have different secrets. Without RaftSecret it is derived from the MySQL password at the "
+    "start, so a restart after a password change locks a member out: restart the other members too, and set "
+    "the same RaftSecret on all of them"
+)
+
 
 class RaftElection:
     """Call ``start`` first. ``uri`` is the address of this node's HTTP interface."""
@@ -141,7 +147,9 @@ class RaftElection:
         behind and learns it from the others."""
         if self._leads_in(term):
             _log.error(
-                "another setup of this SetupName acts there, with a higher term", server=where, term=term
+                "another setup with this SetupName is active there, with a higher term",
+                server=where,
+                term=term,
             )
             with contextlib.suppress(RaftError):
                 self.node.step_down()
@@ -213,9 +221,11 @@ class RaftElection:
         for peer in self.node.peers():
             if not (peer.can_send and peer.can_receive):
                 notes.append(
-                    f"{peer.member} is not reached: {peer.error or 'it cannot connect to this node'}"
+                    f"{peer.member} is unreachable: {peer.error or 'it cannot connect to this node'}"
                 )
         notes.extend(self.node.connection_problems())
+        if any("another secret" in note for note in notes):
+            notes.append(_LOCKED_OUT)
         if state.is_learner:
             waits = f"; waiting for {', '.join(state.waits_for)}" if state.waits_for else ""
             notes.append(f"this raft member is new or has lost its log: it votes when it has a copy{waits}")

@@ -105,13 +105,13 @@ async def dial_old_master(step: Step, env: Environment) -> None:
             executed = await fence_and_read(step, env, session)
         except ConnectError as error:
             if not error.outcome.is_answer:
-                remark(f"no answer: {error.text}")
+                remark(f"unreachable: {error.text}")
                 return
-            raise MasterAnswersError(step, f"it answers: {error.text}") from None
+            raise MasterAnswersError(step, f"it is reachable: {error.text}") from None
         except LostError:
             continue  # it answered a moment ago: it is dead only if it does not answer when dialled again
         except StatementError as error:
-            raise MasterAnswersError(step, f"it answers and cannot be fenced: {error.text}") from None
+            raise MasterAnswersError(step, f"it is reachable, but cannot be fenced: {error.text}") from None
         is_read_only = env.before[step.instance].read_only
         if step.by_position and is_read_only:
             await env.journal.note(
@@ -119,15 +119,17 @@ async def dial_old_master(step: Step, env: Environment) -> None:
             )
             return
         if step.by_position:
-            raise MasterAnswersError(step, "it answers again, and without GTID it is unknown what it has")
+            raise MasterAnswersError(
+                step, "it is reachable again, and without GTID its transactions cannot be compared"
+            )
         ahead = executed - read_text(session, step.gtid_set)
         if ahead:
-            reason = f"it answers again and has {ahead.count} transactions more: {ahead}"
+            reason = f"it is reachable again and has {ahead.count} extra transactions: {ahead}"
             raise MasterAnswersError(step, reason, surplus=str(ahead) if is_read_only else "")
-        text = f"{step.instance} answers again: it is read-only now and has nothing of its own"
+        text = f"{step.instance} is reachable again: it is now read-only and has no extra transactions"
         await env.journal.note(text)
         return
-    raise MasterAnswersError(step, "it answers and loses every connection")
+    raise MasterAnswersError(step, "it is reachable, but drops every connection")
 
 
 async def fence_and_read(step: Step, env: Environment, session: ActingSession) -> TransactionSet:
@@ -155,7 +157,7 @@ async def semi_sync_source(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     wrong = await apply_semi_sync_source(session, step.semi_sync, enabled=True, step=str(step.number))
     if wrong:
-        raise StepFailedError(step, f"semi-sync is not as it should be: {wrong}")
+        raise StepFailedError(step, f"semi-sync could not be configured: {wrong}")
 
 
 async def apply_semi_sync_source(
@@ -190,7 +192,7 @@ async def apply_semi_sync_source(
 
 async def fence_processes(step: Step, env: Environment) -> None:
     if env.mandate.remaining_seconds() <= 0:
-        raise MandateOverError(f"{step.title}: the right to act has ended (term {env.mandate.term})")
+        raise MandateOverError(f"{step.title}: the leader's lease has ended (term {env.mandate.term})")
     failure = await env.fence(step.instance, step.source) if env.fence is not None else ""
     if failure:
         raise StepFailedError(step, failure)

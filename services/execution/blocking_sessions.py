@@ -54,8 +54,10 @@ async def wait_until_unblocked(step: Step, env: Environment, master: ActingSessi
             flag = (
                 f", or repeat the request with --{END_TRANSACTIONS} (?{END_TRANSACTIONS}=true) to kill them"
             )
-            fix = f"wait for their end{'' if kills else flag}"
-            raise StepFailedError(step, f"{step.source} could not be closed at once: {listed(found)}; {fix}")
+            fix = f"wait for them to finish{'' if kills else flag}"
+            raise StepFailedError(
+                step, f"{step.source} could not be set read-only at once: {listed(found)}; {fix}"
+            )
         for each in found:
             if kills and not each.is_rolling_back and each.id not in killed:
                 killed.add(each.id)
@@ -107,6 +109,6 @@ def _activity(row: Row, open_seconds: int | None, longer_than: int) -> str:
         awaits_replica = "semi-sync" in str(row["State"])  # that wait outlasts the KILL
         return "is rolling back" if has_written and not awaits_replica else ""
     if row["Command"] in ("Query", "Execute") and seconds >= longer_than and not is_read(statement):
-        return f"runs a statement for {seconds} s"
+        return f"has run a statement for {seconds} s"
     is_old = (open_seconds or 0) >= _TRANSACTION_SECONDS
-    return f"has a transaction that writes open for {open_seconds} s" if is_old else ""
+    return f"has had a write transaction open for {open_seconds} s" if is_old else ""

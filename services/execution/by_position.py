@@ -35,9 +35,9 @@ async def wait_relay_log_executed(step: Step, env: Environment, session: ActingS
     while True:
         channel = await channel_of(session)
         if channel is None:
-            raise StepFailedError(step, "it has no replication channel any more")
+            raise StepFailedError(step, "it no longer has a replication channel")
         if int(channel["Last_SQL_Errno"]):
-            raise NoProgressError(step, f"its applier stopped with {channel['Last_SQL_Error']!r}")
+            raise NoProgressError(step, f"its SQL thread stopped with {channel['Last_SQL_Error']!r}")
         if channel["Replica_SQL_Running"] != "Yes" and not started:
             await session.act(session.dialect.start_applier, step=str(step.number))
             started = True
@@ -51,7 +51,7 @@ async def wait_relay_log_executed(step: Step, env: Environment, session: ActingS
         elif now - progress_at > _STANDS_STILL_SECONDS and not await _transaction_left(session, channel):
             return
         if await progress.has_ended(applied):
-            raise NoProgressError(step, f"its applier made no progress for {env.timing.no_progress:g} s")
+            raise NoProgressError(step, f"its SQL thread made no progress for {env.timing.no_progress:g} s")
         await env.reconsider(step, time.monotonic() - began)
         await asyncio.sleep(pause)
         pause = min(pause * 1.5, env.timing.poll * 10)

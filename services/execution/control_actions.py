@@ -107,7 +107,7 @@ async def restart_receiver(step: Step, env: Environment) -> None:
     if dialect.mariadb and channel.get("Using_Gtid") != "No" and channel["Replica_SQL_Running"] != "Yes":
         lost = await why_not_retrieved_again(env, session)
         if lost:
-            raise StepFailedError(step, f"a restart of its receiver would discard its relay log, but {lost}")
+            raise StepFailedError(step, f"a restart of its IO thread would discard its relay log, but {lost}")
     await session.act(dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
     await session.act(dialect.start_receiver, step=str(step.number), timeout=env.timing.stop)
     await _wait_running(step, env, session, "Replica_IO_Running")

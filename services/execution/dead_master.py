@@ -49,7 +49,7 @@ _CLEAN_UP_SECONDS = 1.0
 """A promotion is announced when the other replicas have been re-pointed, or after this time."""
 _NOT_OPENED = (
     "ApplyMySQLPromotionAfterMasterFailover is false; it stays read-only and keeps its replication channel, "
-    "stopped, for a hook or a person to open it"
+    "stopped, until a hook or an operator makes it writable"
 )
 
 
@@ -235,7 +235,7 @@ class DeadMasterRecovery:
             return
         undrained = await self._run(plan)
         for key, reason in undrained.items():
-            await self._env.journal.note(f"{key} did not execute all that it retrieved: {reason}")
+            await self._env.journal.note(f"{key} did not apply its relay log: {reason}")
         self._frozen = await read_again(self._env, self._frozen, {})
         drained = frozenset(step.instance for step in plan.steps) - undrained.keys()
         self._policy = replace(
@@ -255,11 +255,11 @@ class DeadMasterRecovery:
             if error.step.kind is not StepKind.OPEN:
                 raise
             # It may be open nevertheless. Only a new session, which ends this one, can find out.
-            unknown = f"whether {plan.candidate} is open is unknown: {error}"
+            unknown = f"whether {plan.candidate} is writable is unknown: {error}"
             raise RecoveryInterruptedError(unknown) from None
-        text = f"{plan.candidate} is open for writes"
+        text = f"{plan.candidate} is writable"
         if turning.kind is not StepKind.OPEN:
-            text = f"{plan.candidate} is the master and was not opened: {_NOT_OPENED}"
+            text = f"{plan.candidate} is the master, but was not made writable: {_NOT_OPENED}"
         await self._env.journal.note(text)
         rest = [step for step in plan.steps if step.stage > opening]
         outcome = await self._complete(plan.candidate, turning, rest, dict(plan.lost))
@@ -348,7 +348,7 @@ class DeadMasterRecovery:
         if error:
             await self._env.journal.note(error)
         failures = await self._executor.roll_back(self._touched)
-        complaints = [f"could not put back {key}: {why}" for key, why in sorted(failures.items())]
+        complaints = [f"could not roll back {key}: {why}" for key, why in sorted(failures.items())]
         for complaint in complaints:
             await self._env.journal.note(complaint)
         errors = tuple(text for text in (error, str(refusal or ""), *complaints) if text)

@@ -55,17 +55,18 @@ async def fence_deposed(
         finally:
             await session.close()
     except (MySQLError, MandateOverError) as error:
-        return f"{instance.key} is deposed, answers again and could not be made read-only: {error}"
+        return f"{instance.key} is deposed and reachable again, but could not be set read-only: {error}"
     if not first:
         return f"{instance.key} is deposed and was writable: made read-only again"
     if instance.is_mariadb or instance.gtid_mode == "ON":
         loss = await _loss(executed, session.dialect, deposed[0], login, store)
     else:
-        loss = "; without GTID it is unknown what it has that its successor has not"
-    text = "; ".join((f"{instance.key} is deposed and answers again: it is read-only now{loss}", *findings))
+        loss = "; without GTID it cannot be compared with its successor"
+    text = "; ".join((f"{instance.key} is deposed and reachable again: it is now read-only{loss}", *findings))
     for one in deposed:
         await store.clusters.seen_again(one.cluster_id, instance.key, utc_now())
-        await store.journal.add_step(one.recovery_uid, text, at=utc_now())
+        if one.recovery_uid:  # none if another tool replaced it
+            await store.journal.add_step(one.recovery_uid, text, at=utc_now())
     return text
 
 
@@ -98,7 +99,7 @@ async def _loss(
             connection.abort()
         lost = executed - parse_gtids(str(rows[0][0]["executed"] or ""), mariadb=dialect.mariadb)
     except (MySQLError, GtidSyntaxError) as error:
-        return f"; what it has that {master} has not could not be read: {error}"
+        return f"; it could not be compared with {master}: {error}"
     if not lost:
-        return f"; it has nothing that {master} has not"
-    return f"; it has {lost.count} transactions that {master} has not: {lost}"
+        return f"; it has no transaction that {master} lacks"
+    return f"; it has {lost.count} transactions that {master} lacks: {lost}"

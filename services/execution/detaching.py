@@ -56,6 +56,4 @@ async def detach(step: Step, env: Environment) -> None:
 
 async def _refuse_backlog(step: Step, session: ActingSession, channel: Row) -> None:
     if has_backlog(session, channel, await executed_on(session)):
-        raise StepFailedError(
-            step, "it has not executed all that it retrieved, which detaching it would throw away"
-        )
+        raise StepFailedError(step, "detaching it would discard its unapplied relay log")

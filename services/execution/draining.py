@@ -42,16 +42,18 @@ async def wait_executed(step: Step, env: Environment, session: ActingSession) ->
         executed = await executed_on(session)
         missing = (wanted - executed).count if missing is None else missing
         if executed >= wanted:
-            remark(f"{missing} transactions were executed" if missing else "it had executed all before")
+            remark(
+                f"{missing} transactions were executed" if missing else "its relay log was already applied"
+            )
             return
         channel = await channel_of(session)
         if channel is None:
-            raise StepFailedError(step, "it has no replication channel any more")
+            raise StepFailedError(step, "it no longer has a replication channel")
         covering = step.kind is StepKind.COVER
         if covering and channel["Replica_IO_Running"] == "No" and int(channel["Last_IO_Errno"]):
             raise StepFailedError(step, f"it cannot read from {step.source}: {channel['Last_IO_Error']!r}")
         if int(channel["Last_SQL_Errno"]):
-            raise NoProgressError(step, f"its applier stopped with {channel['Last_SQL_Error']!r}")
+            raise NoProgressError(step, f"its SQL thread stopped with {channel['Last_SQL_Error']!r}")
         if channel["Replica_SQL_Running"] != "Yes" and not started:
             await env.sessions.stopped(step.instance)  # a START waits for a STOP
             await session.act(session.dialect.start_applier, step=str(step.number))
@@ -65,7 +67,7 @@ async def wait_executed(step: Step, env: Environment, session: ActingSession) ->
             patience = f"for {env.timing.no_progress:g} s"
             if covering and channel["Replica_IO_Running"] != "Yes":
                 raise StepFailedError(step, f"it could not connect to {step.source} {patience}")
-            raise NoProgressError(step, f"its applier made no progress {patience}")
+            raise NoProgressError(step, f"its SQL thread made no progress {patience}")
         await env.reconsider(step, time.monotonic() - began)
         await asyncio.sleep(pause)
         pause = min(pause * 1.5, env.timing.poll * 10)

@@ -158,7 +158,7 @@ async def _explained(session: ActingSession, error: StatementError, step: str) -
     left = [f"{one.id} ({one.account})" for one in await _clients(session) if one.id in ended]
     if not left:
         return error
-    text = f"{error.text}; sessions that cannot be killed: {_listed(left)} ({advice_for(_NOT_OURS)})"
+    text = f"{error.text}; connections that cannot be killed: {_listed(left)} ({advice_for(_NOT_OURS)})"
     return StatementError(error.key, text, error.errno)
 
 
@@ -184,7 +184,7 @@ async def accounts_not_bound(session: ActingSession) -> tuple[str, ...]:
         await session.read("SELECT 1 AS one FROM mysql.global_priv LIMIT 1")
         rows = await session.read(statement)
     except StatementError as error:
-        text = "which accounts may write although it is read-only is unknown: grant SELECT ON mysql.*"
+        text = "the accounts that bypass read_only are unknown: grant SELECT ON mysql.*"
         return (f"{text}: {error.text}",)
     accounts = [str(row["account"]) for row in rows if str(row["account"]).replace("'", "") != row["ours"]]
     if not accounts:

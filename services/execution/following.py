@@ -107,7 +107,8 @@ async def _refuse_if_ahead(step: Step, env: Environment, session: ActingSession)
         return  # as a replica of the dead successor, it is a candidate in the failover
     if ahead := await executed_on(session) - await executed_on(source):
         raise StepFailedError(
-            step, f"accounts that read_only does not bind wrote to it what {step.source} has not: {ahead}"
+            step,
+            f"accounts that read_only does not bind wrote transactions that {step.source} lacks: {ahead}",
         )
 
 

@@ -30,7 +30,7 @@ async def close_master(step: Step, env: Environment) -> None:
     replicas = [one for key, one in env.before.items() if key != step.instance]
     if isinstance(none_of(Instance(key=step.instance), replicas), LogPrefix):
         raise StepFailedError(
-            step, "it was not closed: without GTID it is unknown which replica has all of it"
+            step, "it was not set read-only: without GTID it is unknown which replica has caught up"
         )
     for _ in range(_DIALS):
         try:
@@ -39,14 +39,14 @@ async def close_master(step: Step, env: Environment) -> None:
         except LostError:
             continue
         except MySQLError as error:
-            raise StepFailedError(step, f"it could not be closed: {error.reason}") from None
+            raise StepFailedError(step, f"it could not be set read-only: {error.reason}") from None
         await env.decide(step, executed)
         missing = await _on_no_replica(as_closed(Instance(key=step.instance), executed), replicas, env)
         if missing:
-            raise StepFailedError(step, f"no replica has all that it has: {missing}")
-        await env.journal.note(f"{step.instance} is closed, and a replica has all that it has")
+            raise StepFailedError(step, f"no replica has caught up with it: {missing}")
+        await env.journal.note(f"{step.instance} is read-only, and a replica has caught up")
         return
-    raise StepFailedError(step, "it loses every connection and could not be closed")
+    raise StepFailedError(step, "it drops every connection and could not be set read-only")
 
 
 def as_closed(master: Instance, executed: str) -> Instance:
@@ -67,7 +67,7 @@ async def _on_no_replica(master: Instance, replicas: Sequence[Instance], env: En
         if not all(missing):
             return ""
         if time.monotonic() > deadline:
-            return str(min(missing, key=lambda one: one.count)) if missing else "none answers"
+            return str(min(missing, key=lambda one: one.count)) if missing else "none is reachable"
         await asyncio.sleep(10 * env.timing.poll)
 
 

@@ -57,7 +57,7 @@ async def move(step: Step, env: Environment) -> None:
     known = await read_channel(session)
     channel = known.status
     if channel is None:
-        raise StepFailedError(step, "it is no replica")
+        raise StepFailedError(step, "it is not a replica")
     is_there = source_of(channel, env) == step.source
     if is_there and channel["Replica_IO_Running"] == "Yes" and step.argument != AGAIN:
         return
@@ -127,14 +127,14 @@ async def _go_back(
             await session.act(*start, step=number, timeout=timeout)
     except MySQLError as second:
         raise StepFailedError(
-            step, f"{error}; and it could not go on with {origin.source}: {second}"
+            step, f"{error}; and it could not resume replication from {origin.source}: {second}"
         ) from None
 
 
 async def check_source_has_all(step: Step, env: Environment, session: ActingSession) -> None:
     channel, executed = await channel_and_executed(session)
     if channel is None:
-        raise StepFailedError(step, "it has no replication channel any more")
+        raise StepFailedError(step, "it no longer has a replication channel")
     retrieved, applies = read_text(session, retrieved_by(channel)), channel["Replica_SQL_Running"] == "Yes"
     if session.dialect.mariadb:  # which also refuses a replica that is ahead of it
         variable = "gtid_current_pos" if channel.get("Using_Gtid") == "Current_Pos" else "gtid_slave_pos"

@@ -76,7 +76,7 @@ async def connect_again(step: Step, env: Environment, session: ActingSession) ->
         place = _executed(await _channel(step, session))
         source = await env.sessions.on(step.source)
         if place.log_file not in {str(row["Log_name"]) for row in await source.read("SHOW BINARY LOGS")}:
-            reason = f"{step.source} has purged {place.log_file}, from which it would go on"
+            reason = f"{step.source} has purged {place.log_file}, where it would resume"
             raise StepFailedError(step, reason)
         await _point(step, env, session, place, back=place)
     finally:

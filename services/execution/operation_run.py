@@ -90,9 +90,9 @@ class OperationRun:
                 return await self._complete(plan, switch)
             is_gone = await self._is_read_only(switch.source) is None
             return await self._roll_back(
-                f"it was interrupted, and {switch.source} does not answer any more"
+                f"it was interrupted, and {switch.source} is now unreachable"
                 if is_gone
-                else "it was interrupted before the new master was open"
+                else "it was interrupted before the new master was writable"
             )
         if any(step.kind is StepKind.REJOIN and step not in done for step in plan.steps):
             done = []  # the old master may have restarted meanwhile, and take writes again
@@ -160,7 +160,7 @@ class OperationRun:
     async def _complete(self, plan: OperationPlan, switch: Step) -> OperationOutcome:
         """There is a new master: what fails from now on is reported, and the rest is done."""
         env, old, new, self._stop_reason = self._env, switch.source, switch.instance, _never
-        await env.journal.note(f"{new} takes writes in place of {old}")
+        await env.journal.note(f"{new} has replaced {old}")
         await (env.depose if old in dict(plan.left_out) else env.hand_over)(old, new)
         failures: dict[InstanceKey, str] = {}
         for stage in stages_of(step for step in plan.steps if step.stage > switch.stage):

@@ -53,7 +53,7 @@ async def point_and_start(
     known, dialect = known or await read_channel(session), session.dialect
     channel = known.status
     if channel is None:
-        raise StepFailedError(step, "it has no replication channel any more")
+        raise StepFailedError(step, "it no longer has a replication channel")
     start = start_statements(session, receiver=step.starts("receiver"), applier=step.starts("applier"))
     by_gtid = replicates_by_gtid(session, channel)
     position = {} if by_gtid else dialect.by_gtid
@@ -129,7 +129,7 @@ async def wait_receiving(step: Step, env: Environment, session: ActingSession) -
     while True:
         channel, now = await channel_of(session), time.monotonic()
         if channel is None:
-            raise StepFailedError(step, "it has no replication channel any more")
+            raise StepFailedError(step, "it no longer has a replication channel")
         state, why = channel["Replica_IO_Running"], channel["Last_IO_Error"]
         since = min(since, now) if state == "Yes" and channel["Source_Log_File"] else math.inf
         is_shown_early = session.dialect.mariadb or not replicates_by_gtid(session, channel)

@@ -52,12 +52,12 @@ async def issue_stop(step: Step, env: Environment) -> None:
             if not isinstance(error, MySQLError):
                 raise error
             if state == "Yes":
-                raise StepFailedError(step, f"its receiver could not be stopped: {error}")
+                raise StepFailedError(step, f"its IO thread could not be stopped: {error}")
             # Another STOP may be under way there, of an earlier attempt: then that is as good.
         if state == "No" or (state != "Yes" and await _is_stopping(session)):
             return
         if time.monotonic() > deadline:
-            raise StepFailedError(step, f"its receiver still runs after STOP ({state})")
+            raise StepFailedError(step, f"its IO thread still runs after STOP ({state})")
 
 
 async def await_stop(step: Step, env: Environment) -> None:
@@ -65,7 +65,7 @@ async def await_stop(step: Step, env: Environment) -> None:
     deadline = time.monotonic() + _MARIADB_SECONDS
     while await _receiver(await env.sessions.on(step.instance)) == "Yes":
         if time.monotonic() > deadline:
-            raise StepFailedError(step, "its receiver still runs after STOP")
+            raise StepFailedError(step, "its IO thread still runs after STOP")
         await asyncio.sleep(_AT_ONCE_SECONDS)
 
 

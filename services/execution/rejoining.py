@@ -29,7 +29,7 @@ async def rejoin(step: Step, env: Environment) -> None:
     theirs = await _logged_on(await env.sessions.on(step.source))
     own = executed - theirs
     if own:
-        raise StepFailedError(step, f"it has {own.count} transactions that {step.source} has not: {own}")
+        raise StepFailedError(step, f"it has {own.count} transactions that {step.source} lacks: {own}")
     reason = forgotten(read_text(session, step.gtid_set), executed, theirs)
     if reason:
         raise StepFailedError(step, reason)

@@ -31,7 +31,7 @@ async def read_again(env: Environment, frozen: Frozen, unstopped: Mapping[Instan
         if not isinstance(read, Instance):
             why[replica.key] = f"it was stopped and cannot be read: {read}"
         elif read.receiver_state is ThreadState.RUNNING and not is_spared(read):
-            why[replica.key] = "its receiver was started again by another program or person"
+            why[replica.key] = "its IO thread was started again by another program or person"
         else:
             reachable.append(read)
     gone = tuple(one for one in frozen.reachable if one.key in why)

@@ -72,7 +72,7 @@ async def _wait(step: Step, env: Environment, session: ActingSession) -> None:
     if retrieved <= executed:
         return
     if int(channel.get("SQL_Delay") or 0) and step.argument != ALL:
-        raise NoProgressError(step, f"it executes everything {channel['SQL_Delay']} s late")
+        raise NoProgressError(step, f"it is delayed by {channel['SQL_Delay']} s")
     if step.argument != ALL:  # one that lags far behind is not waited for
         env = replace(env, timing=replace(env.timing, drain_within=env.timing.no_progress))
     await wait_executed(replace(step, gtid_set=str(retrieved)), env, session)

@@ -63,7 +63,7 @@ async def _failed(step: Step, env: Environment, session: ActingSession) -> str:
     await _fail_with_one_worker(step, env, session)
     channel, executed = await channel_and_executed(session)
     if channel is None:
-        raise StepFailedError(step, "it has no replication channel any more")
+        raise StepFailedError(step, "it no longer has a replication channel")
     if not int(channel["Last_SQL_Errno"]):
         return ""
     if not await _has_gtids(session, channel):

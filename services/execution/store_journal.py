@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 import structlog
 
 from services.execution.recovery_record import remark
+from services.planning.plan import StepKind
 from services.store.errors import StoreError
 from services.store.store import Store
 from services.store.times import utc_now
@@ -20,6 +21,7 @@ __all__ = ["FACTS_KIND", "StoreJournal"]
 
 FACTS_KIND = "facts"
 """Kind of the entries with the codes and fields of notes, as a JSON list."""
+_STEP_KINDS = frozenset(kind.value for kind in StepKind)
 _WAITING_LINES = 1000
 _GATHER_SECONDS = 0.25
 _KEEP_SECONDS = 5.0
@@ -33,6 +35,8 @@ class StoreJournal:
         self, store: Store, uid: str, term: int, before_changes: Callable[[], None] | None = None
     ) -> None:
         """``before_changes`` is called once, before the first intent is written."""
+        self.trace: Callable[[str], None] = lambda _text: None
+        """Gets each step and each note, for ``Debug``."""
         self._store = store
         self._uid = uid
         self._term = term
@@ -61,10 +65,14 @@ class StoreJournal:
             self._before_changes()
             self._before_changes = None
         await self._store.journal.write(*entries)
+        for entry in entries:
+            if entry.kind in _STEP_KINDS:
+                self.trace(f"step {entry.step_no} {entry.phase.value} on {entry.instance}: {entry.detail}")
 
     async def note(self, message: str) -> None:
         text, after = str(message), time.monotonic() - self._began
         remark(text)
+        self.trace(text)
         _log.info("recovery", recovery=self._uid, step=text)
         if len(self._lines) < _WAITING_LINES:
             # Programs rely on the whole seconds of a line's time, and most recoveries take less than one.

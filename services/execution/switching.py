@@ -32,6 +32,7 @@ from services.mysql.errors import LostError, MySQLError, StatementError
 from services.mysql.server_socket import ignore_outcome
 from services.mysql.session import ActingSession, MandateOverError
 from services.planning.plan import Step
+from services.topology.notes import Note, NoteCode
 
 __all__ = ["switch"]
 
@@ -61,7 +62,7 @@ async def _switch(step: Step, env: Environment) -> None:
     if step.semi_sync is not None:  # its settings take long to look up; switching it on does not
         wrong = await apply_semi_sync_source(new, step.semi_sync, enabled=False, step=number)
         if wrong:
-            raise StepFailedError(step, f"semi-sync is not as it should be: {wrong}")
+            raise StepFailedError(step, f"semi-sync could not be configured: {wrong}")
     unbound = await _users_not_bound(old)
     beside = await old.second_session(timeout=env.timing.statement)
     try:
@@ -82,6 +83,7 @@ async def _hand_over(
     semi_sync = [f"SET GLOBAL {new.semi_sync_names.source_enabled} = 1"] if step.semi_sync is not None else []
     clock = asyncio.ensure_future(new.read_clock())  # beside the closing, where it costs no time
     clock.add_done_callback(ignore_outcome)
+    began = time.monotonic()
     try:
         executed = await _close(step, env, old, beside)
         await clock
@@ -95,11 +97,13 @@ async def _hand_over(
     try:
         await new.set_writable(*semi_sync, step=number, timeout=env.timing.statement)
     except LostError as error:
-        unknown = f"whether {step.instance} is open is not known: {error}"
+        unknown = f"whether {step.instance} is writable is unknown: {error}"
         raise RecoveryInterruptedError(unknown) from None
     except (MySQLError, MandateOverError) as error:
         await _open_again(step, env, error)
         raise
+    seconds = round(time.monotonic() - began, 3)
+    await env.journal.note(Note.of(NoteCode.PAUSE, f"writes paused for {seconds:.3f} s", seconds=seconds))
 
 
 async def _close(step: Step, env: Environment, old: ActingSession, beside: ActingSession) -> str:
@@ -120,7 +124,7 @@ async def _close(step: Step, env: Environment, old: ActingSession, beside: Actin
         except StatementError as error:
             if error.errno != _INTERRUPTED:
                 raise
-            why = f"{step.source} could not be closed within {env.timing.close:g} s"
+            why = f"{step.source} could not be set read-only within {env.timing.close:g} s"
             named = f": {listed(in_the_way)}" if in_the_way else ""
             raise _NotClosedError(step, f"{why}{named}") from None
     return position_in(await closing)
@@ -128,7 +132,7 @@ async def _close(step: Step, env: Environment, old: ActingSession, beside: Actin
 
 async def _wait_executed(step: Step, env: Environment, new: ActingSession, executed: str) -> None:
     if not await wait_for_all(step, new, executed, env.timing.switch):
-        late = f"it has not executed what {step.source} had, after {env.timing.switch:g} s"
+        late = f"it has not caught up with {step.source} after {env.timing.switch:g} s"
         raise StepFailedError(step, late)
 
 
@@ -175,6 +179,6 @@ async def _open_again(step: Step, env: Environment, error: Exception) -> None:
         except (MySQLError, MandateOverError) as second:
             if attempt == 1 and isinstance(second, (LostError, StatementError)):
                 continue
-            text = f"{step.source} could not be opened again ({second}) after: {error}"
+            text = f"{step.source} could not be made writable again ({second}) after: {error}"
             raise RecoveryInterruptedError(text) from None
         return

@@ -96,7 +96,7 @@ async def _see_nothing_errant(step: Step, env: Environment, new: ActingSession, 
     deadline, own = time.monotonic() + env.timing.switch, await executed_on(new)
     while own := own - await executed_on(old):
         if time.monotonic() > deadline:
-            raise StepFailedError(step, f"it has transactions that {step.source} has not: {own}")
+            raise StepFailedError(step, f"it has transactions that {step.source} lacks: {own}")
         await asyncio.sleep(env.timing.poll)
 
 

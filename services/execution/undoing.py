@@ -52,7 +52,7 @@ async def restore_semi_sync_source(step: Step, env: Environment) -> None:
     enabled = before.semi_sync_master_enabled
     wrong = await apply_semi_sync_source(session, SemiSync.of(before), enabled=enabled, step=_label(step))
     if wrong and enabled:
-        raise StepFailedError(step, f"semi-sync is not as it was: {wrong}")
+        raise StepFailedError(step, f"semi-sync could not be restored: {wrong}")
 
 
 async def restore_semi_sync_replica(step: Step, env: Environment) -> None:
@@ -78,7 +78,7 @@ async def restore_threads(step: Step, env: Environment) -> None:
     held = await start_would_discard(session) if starts else ""
     if held and await why_not_retrieved_again(env, session):
         raise StepFailedError(
-            step, f"both its threads are stopped, and a start would throw away what it retrieved: {held}"
+            step, f"both its threads are stopped, and a start would discard its relay log: {held}"
         )
     try:
         if before.receiver_state is not ThreadState.STOPPED:

@@ -103,7 +103,7 @@ async def watch(session: ActingSession, wait_seconds: float, *, was_restarted: b
         if state == "Preparing" and connects_now:
             return Report(Found.ALIVE, f"{key} logged in")
         if state not in ("Connecting", "Preparing"):
-            return Report(Found.UNKNOWN, f"{key} gives no evidence: its receiver was stopped")
+            return Report(Found.UNKNOWN, f"{key} gives no evidence: its IO thread was stopped")
         connects_now = connects_now or state == "Connecting"
         if time.monotonic() > deadline:
             if state == "Preparing":

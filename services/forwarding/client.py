@@ -91,7 +91,7 @@ async def forward(
         challenge = await _request_challenge(session, target, CHALLENGE_SECONDS)
         if not challenge.acts:
             raise UnavailableError(
-                f"nothing was done: {target.node} does not act, though {change.front} takes it for the "
+                f"nothing was done: {target.node} is not the leader, though {change.front} takes it for the "
                 "acting node"
             )
         claims = Claims(
@@ -118,7 +118,7 @@ async def _reply(sending: asyncio.Future[Reply], target: Target, still_acts: Cal
         await asyncio.wait({sending}, timeout=_CHECK_SECONDS)
         succeeded = 0.0 if still_acts() else succeeded + _CHECK_SECONDS
     if not sending.done():
-        raise _unknown(target, "another node acts now")
+        raise _unknown(target, "another node is the leader now")
     return await sending
 
 
@@ -167,7 +167,7 @@ async def _request_challenge(session: aiohttp.ClientSession, target: Target, tim
         ) from None
     if node != name_digest(target.node):
         raise UnavailableError(
-            f"nothing was done: {target.uri} is not the acting node {target.node}, but another one; check "
+            f"nothing was done: {target.uri} is not the leader {target.node}, but another one; check "
             "HTTPAdvertise there: it must lead to the node itself"
         )
     return challenge
@@ -212,13 +212,13 @@ def _url(text: str) -> Any:
 
 def _unreachable(target: Target, error: BaseException) -> UnavailableError:
     return UnavailableError(
-        f"nothing was done: the acting node {target.node} cannot be reached at {target.uri} "
+        f"nothing was done: the leader {target.node} cannot be reached at {target.uri} "
         f"({str(error) or 'no reply in time'})"
     )
 
 
 def _unknown(target: Target, why: str) -> RequestUnconfirmedError:
     return RequestUnconfirmedError(
-        f"no answer from {target.node} ({target.uri}), to which the change was forwarded ({why}): it may "
+        f"no reply from {target.node} ({target.uri}), to which the change was forwarded ({why}): it may "
         "have been done. Check before you repeat it"
     )

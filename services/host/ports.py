@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 import random
 import socket
 from pathlib import Path
 
-__all__ = ["LOOPBACK", "NoFreePortError", "free_port", "is_free"]
+__all__ = ["LOOPBACK", "NoFreePortError", "bind_unix", "free_port", "is_free"]
 
 LOOPBACK = "127.0.0.1"
 
@@ -53,3 +54,18 @@ def _ephemeral() -> tuple[int, int]:
     if int(low) <= _FIRST and int(high) >= _LAST - 1000:
         return _DEFAULT_EPHEMERAL  # the range is everything: there is no better choice
     return int(low), int(high)
+
+
+def bind_unix(path: str) -> socket.socket:
+    """A bound socket. One that a dead process has left there is replaced. Raises OSError."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        probe.settimeout(1.0)
+        if Path(path).is_socket() and probe.connect_ex(path) == errno.ECONNREFUSED:
+            Path(path).unlink()
+    listening = socket.socket(socket.AF_UNIX)
+    try:
+        listening.bind(path)
+    except OSError:
+        listening.close()
+        raise
+    return listening

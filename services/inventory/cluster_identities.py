@@ -19,16 +19,19 @@ from services.inventory.empty_clusters import EmptyClusters
 from services.inventory.inventory import Inventory
 from services.store.clusters import ClusterRecord
 from services.store.errors import StoreError
+from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from services.store.times import utc_now
-from services.topology.aliases import REBUILDING
-from services.topology.external_changes import another_master, has_rejoined
+from services.store.times import shifted, utc_now
+from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
+from services.topology.external_changes import Origin, another_master, has_rejoined, is_replaced_by, origin_of
+from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import AuditEntry, DeposedMaster, ReportEvent
 from services.topology.tree import ClusterIdentity, Topology, roots_without_identity
 
 __all__ = ["ClusterIdentities", "StoredClusters"]
 
+_REDIAL_SECONDS = 3600.0
 _log = structlog.get_logger(__name__)
 
 
@@ -54,6 +57,7 @@ class ClusterIdentities:
         self._aliases = ClusterAliases(store, event)
         self._empty = EmptyClusters()
         self._promotions = 0
+        self._followed: set[InstanceKey] = set()  # once, so that `end-deposal` has an effect
         self._changing = asyncio.Lock()
 
     @property
@@ -127,22 +131,77 @@ class ClusterIdentities:
                 and topology.instances[root].seen_at
                 and root not in identified
                 and topology.instances[root].downtime_reason != REBUILDING
+                and origin_of(topology, topology.instances[root]) is not Origin.UNDECIDED
             ]
             if not new:
                 return
             for root in new:
-                record = ClusterRecord(id=secrets.token_hex(16), master_key=root)
                 try:
-                    self._records[record.id] = await self._store.clusters.create(record)
+                    await self._identify(topology, topology.instances[root])
                 except StoreError as error:
                     _log.warning("a cluster's identity was not stored", cluster=str(root), reason=str(error))
                     return
             self._publish()
 
+    async def _identify(self, topology: Topology, root: Instance) -> None:
+        former = topology.cluster_of(root.former_master_key)
+        if former is not None and origin_of(topology, root) is Origin.FAILOVER:
+            await self._follow_failover(former.id, topology.instances[former.master_key], root.key)
+        else:
+            record = ClusterRecord(id=secrets.token_hex(16), master_key=root.key)
+            self._records[record.id] = await self._store.clusters.create(record)
+
+    async def _follow_failover(self, cluster_id: str, old: Instance, master: InstanceKey) -> None:
+        """The identity and the alias go to the successor, and the old master is deposed."""
+        record, now = self._records.get(cluster_id), utc_now()
+        if record is None or record.master_key not in (old.key, master):
+            return
+        deposed = DeposedMaster(
+            cluster_id=cluster_id, key=old.key, deposed_at=now, until=shifted(now, _REDIAL_SECONDS), term=0,
+            recovery_uid="", executed_gtid_set=old.executed,
+        )  # fmt: skip
+        if not await self._store.clusters.follow_failover(deposed, master=master, expected=record.master_key):
+            return  # our own promotion came first
+        self._promotions += 1
+        self._records[cluster_id] = replace(record, master_key=master, promoted_at=now)
+        self._deposed = (*self._deposed, deposed)
+        self._publish()
+        message = f"{master} was promoted by another tool or by hand; the old master {old.key} is deposed"
+        await self._store.audit.add(AuditEntry(at=now, type="cluster", instance=master, message=message))
+        self._event("cluster", message, master, str(master))
+
+    async def _follow_imported(self, topology: Topology) -> None:
+        """An old master counts as replaced for as long as orchestrator's downtime of it lasts."""
+        for old in [topology.instances.get(key) for key in self._inventory.registered]:
+            if (
+                old is None
+                or old.downtime_reason != LOST_IN_RECOVERY
+                or old.is_replica
+                or old.key in self.deposed_keys
+            ):
+                continue
+            recoveries = await self._store.recoveries.page(RecoveryFilter(instance=old.key), now=utc_now())
+            cluster = topology.cluster_of(recoveries[0].successor_key) if recoveries else None
+            if (
+                cluster is None
+                or recoveries[0].term
+                or cluster.id not in self._records
+                or old.key in cluster.instance_keys
+            ):
+                continue
+            master = topology.instances.get(cluster.master_key)
+            if master is None or old.key in self._followed or not is_replaced_by(topology, old, master):
+                continue
+            self._followed.add(old.key)
+            own = next((one for one in self._records.values() if one.master_key == old.key), None)
+            if own is not None:
+                await self._forget(self._records[cluster.id], f"it is the successor of {old.key}")
+            await self._follow_failover(own.id if own else cluster.id, old, master.key)
+
     async def record_external_changes(self, topology: Topology) -> frozenset[InstanceKey]:
         """Store what others changed: a deposed master has rejoined, a cluster has another master.
 
-        Returns the servers that are not deposed any more.
+        Returns the servers whose deposal has begun or ended.
         """
         if not self.acts:
             return frozenset()
@@ -155,9 +214,10 @@ class ClusterIdentities:
                 _log.warning("external changes of clusters were not stored", reason=str(error))
             if self._deposed != before or has_new_aliases:
                 self._publish()
-            return frozenset(one.key for one in before if one not in self._deposed)
+            return frozenset(one.key for one in set(before) ^ set(self._deposed))
 
     async def _record_external_changes(self, topology: Topology) -> None:
+        await self._follow_imported(topology)
         for one in self._deposed:
             record = self._records.get(one.cluster_id)
             if record is None or not one.seen_again_at:  # first it is fenced, and its loss reported
@@ -191,7 +251,7 @@ class ClusterIdentities:
         return is_leaf and has_rejoined(topology, record.master_key, cluster.master_key)
 
     async def _end_deposal(self, deposed: DeposedMaster, master: InstanceKey) -> None:
-        message = f"{deposed.key} replicates from {master} and is read-only: it is not deposed any more"
+        message = f"{deposed.key} replicates from {master} and is read-only: it is no longer deposed"
         await self._store.clusters.rejoined(deposed.cluster_id, deposed.key)
         self._deposed = tuple(one for one in self._deposed if one != deposed)
         await self._store.audit.add(  # before the event, whose readers may look there

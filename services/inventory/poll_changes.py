@@ -79,7 +79,7 @@ def outcome_message(known: Instance, merged: Instance) -> str:
         return ""
     if merged.last_check_outcome.name != "OK":
         return f"{merged.key}: {merged.last_check_error}"
-    return f"{merged.key}: answers again" if known.seen_at else _introduction(merged)
+    return f"{merged.key}: reachable again" if known.seen_at else _introduction(merged)
 
 
 def partial_failure(instance: Instance) -> str:
@@ -93,4 +93,4 @@ def privileges_message(known: Instance, merged: Instance) -> str:
         return ""
     if not merged.lacking_privileges:
         return f"{merged.key}: the account has all privileges now"
-    return f"{merged.key}: a recovery can fail there: the account lacks {merged.lacking_privileges}"
+    return f"{merged.key}: failover may fail: the account lacks {merged.lacking_privileges}"

@@ -23,7 +23,7 @@ def refused_logins(inventory: Inventory, settings: Settings, _now: float) -> Ite
     names = ", ".join(map(str, refusing[:_NAMED_MAX])) + (", …" if len(refusing) > _NAMED_MAX else "")
     share = "all" if len(refusing) == len(answering) else f"{len(refusing)} of the {len(answering)}"
     yield (
-        f"{share} servers that answer refuse the login as {settings.MySQLTopologyUser!r} ({names}), so they "
+        f"{share} reachable servers refuse the login as {settings.MySQLTopologyUser!r} ({names}), so they "
         "are neither monitored nor recovered: check MySQLTopologyUser and MySQLTopologyPassword and reload; "
         "a changed environment variable needs a restart, or EnvironmentFile"
     )

@@ -51,7 +51,7 @@ _RECOVERIES = {
 }
 _BEGINNINGS = {
     State.IDENTIFYING: "its master was down at the first poll: the store gives the cluster an id",
-    State.CHECKING_BY_WITNESS: "its master does not answer: a replica's receiver is restarted to test it",
+    State.CHECKING_BY_WITNESS: "its master is unreachable: a replica's receiver is restarted to test it",
     State.RESTORING_WITNESS: "an interrupted check left a replica's receiver changed: it is put back",
     State.OPERATING: "an operator requests a change of the topology: a failover ends it early",
     State.REPAIRING: "a failure calls for a change without a promotion: a failover ends it early",

@@ -85,7 +85,7 @@ class Environments:
             except MasterChangedError as error:
                 # The cluster was given another master a moment ago, and the store has it only now. No newer
                 # term has acted, and the promoted server is writable: it stays the master.
-                await journal.note(f"{error}; {new} is open, and is its master now")
+                await journal.note(f"{error}; {new} is writable, and is now the master")
                 await promote(expected=error.found)
             self.observer.promoted(entry.cluster_id, old, new)
 

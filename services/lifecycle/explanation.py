@@ -10,7 +10,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
-from services import VERSION
 from services.execution.journalled_plan import steps_from_json, steps_to_json
 from services.execution.recovery_record import Decision, RecoveryRecord, StepRun
 from services.inventory.instance_json import instance_from_json, instance_to_json
@@ -22,6 +21,7 @@ from services.topology.durability import DurabilityPolicy
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import JournalEntry
+from services.version import VERSION
 
 __all__ = ["RECORD_KIND", "Explained", "RecordedDecision", "record_from", "record_to_json", "replay"]
 
@@ -71,7 +71,7 @@ def replay(recorded: RecordedDecision) -> tuple[Plan | Refusal, str]:
         then = recorded.refusal or f"{recorded.candidate} is promoted"
         return decided, f"then: {then}; now: {refusal or f'{candidate} is promoted'}"
     if _without_wording(steps) != _without_wording(recorded.steps):
-        return decided, "the steps are others than then"
+        return decided, "the steps differ"
     return decided, ""
 
 

@@ -12,7 +12,7 @@ from services.execution.store_journal import FACTS_KIND
 from services.topology.notes import NoteCode
 from services.topology.records import JournalEntry, Recovery, RecoveryStep
 
-__all__ = ["Fact", "facts_in"]
+__all__ = ["Fact", "facts_in", "noted_facts"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,8 +27,12 @@ class Fact:
 def facts_in(
     recovery: Recovery, journal: Sequence[JournalEntry], lines: Iterable[RecoveryStep]
 ) -> list[Fact]:
+    return noted_facts(journal) or list(_upgraded(recovery, lines))
+
+
+def noted_facts(journal: Sequence[JournalEntry]) -> list[Fact]:
     batches = (json.loads(entry.detail) for entry in journal if entry.kind == FACTS_KIND)
-    return [Fact(**values) for batch in batches for values in batch] or list(_upgraded(recovery, lines))
+    return [Fact(**values) for batch in batches for values in batch]
 
 
 # Releases 291b2ca and 77a7177 stored only sentences. These patterns describe that frozen format.

@@ -10,7 +10,17 @@ from services.topology.records import Recovery
 from services.topology.registration_records import RecoveriesOff
 from services.topology.tree import LOST_IN_RECOVERY, Cluster
 
-__all__ = ["DISABLED", "NOT_READ", "WhyNot", "blocked_by", "downtimed", "switched_off", "unmatched"]
+__all__ = [
+    "DISABLED",
+    "NOT_READ",
+    "OBSERVING",
+    "WhyNot",
+    "blocked_by",
+    "downtimed",
+    "only_observed",
+    "switched_off",
+    "unmatched",
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +42,13 @@ DISABLED = WhyNot(
     "recoveries are globally disabled",
     "enable them with `orchestray -c enable-global-recoveries`",
 )
+OBSERVING = WhyNot("observe", "ObserveOnly is set", "remove it and restart the node to allow changes")
 NOT_READ = WhyNot("disabled", "the global recovery switch has not been read yet", is_news=False)
+
+
+def only_observed(what: str) -> WhyNot:
+    """``what`` follows "would"."""
+    return WhyNot(OBSERVING.kind, f"{OBSERVING.text}; otherwise this node would now {what}")
 
 
 def switched_off(off: RecoveriesOff, cluster: Cluster) -> WhyNot:

@@ -36,7 +36,7 @@ from services.lifecycle.environments import Environments
 from services.lifecycle.errors import ChangeRefusedError
 from services.lifecycle.explanation import RECORD_KIND, record_to_json
 from services.lifecycle.hooks import RecoveryHooks
-from services.lifecycle.reasons import WhyNot, blocked_by
+from services.lifecycle.reasons import OBSERVING, WhyNot, blocked_by
 from services.mysql.session import Mandate, MandateOverError
 from services.policies.recovery import hook_policy
 from services.publish.hook_context import HookContext
@@ -100,6 +100,10 @@ class ChangeRunner:
         self._active: dict[str, ActiveChange] = {}
         self._settled_at = time.monotonic() + _SETTLE_SECONDS
 
+    @property
+    def observes_only(self) -> bool:
+        return self._settings().ObserveOnly
+
     def settings_of(self, view: ClusterView) -> EffectiveSettings:
         return settings_for(self._settings(), view.cluster.name, view.cluster.alias)
 
@@ -122,7 +126,9 @@ class ChangeRunner:
         return next((run for run in runs if run.recovery.uid == uid and run.is_cancellable), None)
 
     def start(self, change: Change, mandate: Mandate) -> ActiveChange:
-        """Returns at once, with the cluster locked. Raises ClusterHeldError."""
+        """Returns at once, with the cluster locked. Raises ClusterHeldError, or ChangeRefusedError."""
+        if self.observes_only:
+            raise ChangeRefusedError(f"nothing was done: {OBSERVING}")
         active = ActiveChange(change, self.locks.acquire(change.cluster_ids, change.title, change.state))
         return self._spawn(active, self._run(active, change, mandate))
 
@@ -186,7 +192,7 @@ class ChangeRunner:
         facts = next((HookContext.from_json(one.hook_facts) for one in plans if one.hook_facts), None)
         executed = next((one.executed for one in plans if one.executed), "")
         async with self._running(active, recovery, mandate, facts, lambda: executed) as run:
-            await run.journal.note(f"taken up by term {mandate.term}; it was begun by term {recovery.term}")
+            await run.journal.note(f"resumed in term {mandate.term}; it began in term {recovery.term}")
             return await self._conclude(run, await resume(run, entries))
 
     async def _register(self, change: Change, registration: Registration, mandate: Mandate) -> Recovery:
@@ -213,7 +219,7 @@ class ChangeRunner:
         except ClusterBusyError as error:
             why, within = WhyNot("busy", str(error)), math.inf
         except StoreTimeoutError as error:
-            why = WhyNot("store", f"the store did not answer, so the {noun} may have been started: {error}")
+            why = WhyNot("store", f"the store did not respond, so the {noun} may have been started: {error}")
         except StoreError as error:
             why = WhyNot("store", f"the {noun} was not started: {error}")
         raise ChangeRefusedError(str(why), why, retry_within=within)
@@ -235,6 +241,9 @@ class ChangeRunner:
         settings = settings_for(self._settings(), entry.cluster_name, entry.cluster_alias)
         journal = StoreJournal(self.store, recovery.uid, mandate.term, before_changes)
         journal.tag_logs()
+        if settings.Debug:
+            key = entry.analyzed_instance_key
+            journal.trace = lambda text: self.observer.event("debug", text, key, entry.cluster_name)
         env = self._environments.of(recovery, settings, mandate, journal, executed)
         if change is not None and change.sessions is not None:
             env = replace(env, sessions=change.sessions)

@@ -41,6 +41,7 @@ class Totals:
     poll_seconds: Histogram = field(default_factory=lambda: Histogram(_POLL_BOUNDS))
     recoveries: Counter[tuple[str, str]] = field(default_factory=Counter)
     recovery_seconds: Histogram = field(default_factory=lambda: Histogram(_RECOVERY_BOUNDS))
+    outage_seconds: Histogram = field(default_factory=lambda: Histogram(_RECOVERY_BOUNDS))
     stages: Counter[str] = field(default_factory=Counter)
     """How many recoveries had steps of this kind."""
     stage_seconds: dict[str, float] = field(default_factory=dict)

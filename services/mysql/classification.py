@@ -139,6 +139,7 @@ class Classifier:
         lifetime: float = 0.0,
     ) -> None:
         """``lifetime`` of the connection in seconds; 0: unlimited."""
+        self.has_run = False
         self._key = key
         self._login = login
         self._queries = queries
@@ -192,6 +193,7 @@ class Classifier:
                     self._complain("connection", error)
                     self._drop()
                     pause = min(2 * pause, _PAUSE_MAX_SECONDS)
+                self.has_run = True
                 await asyncio.sleep(pause)
         finally:
             self._drop()
@@ -203,7 +205,7 @@ class Classifier:
         except MySQLError as error:
             self._complain("connection", error)
         except asyncio.TimeoutError:
-            self._complain("connection", TimeoutError(f"not all answered within {self._timeout:g} s"))
+            self._complain("connection", TimeoutError(f"not all finished within {self._timeout:g} s"))
         finally:
             self._drop()
 

@@ -77,6 +77,8 @@ class Login:
     tls: TlsFiles | None = None
     tls_always: bool = False
     """False: use TLS only if the server requires it, for all accounts (3159) or for this one (1045)."""
+    observes_only: bool = False
+    """No acting session can be opened with it."""
 
 
 @lru_cache(maxsize=8)
@@ -228,7 +230,7 @@ class Connection:
             raise self._refused(refusal.errno, refusal.text) from None
         except NoReplyError:
             self.abort()
-            raise LostError(self.key, f"no answer within {timeout:g} s", timed_out=True) from None
+            raise LostError(self.key, f"no response within {timeout:g} s", timed_out=True) from None
         except OSError as error:
             self.abort()
             raise LostError(self.key, os_error_text(error), timed_out=False) from None
@@ -270,7 +272,7 @@ class Connection:
             raise
         if not done:
             self.abort()
-            raise LostError(self.key, f"no answer within {timeout:g} s", timed_out=True)
+            raise LostError(self.key, f"no response within {timeout:g} s", timed_out=True)
         try:
             return future.result()
         except pymysql.err.MySQLError as error:

@@ -79,7 +79,7 @@ async def why_not_same_server(server: InstanceKey, name: InstanceKey, login: Log
         return f"{name.hostname} does not resolve here"
     is_same = await is_same_server(name, server, login, timeout=timeout)
     if is_same is None:
-        return f"{name} or {server} did not answer, so they could not be compared"
+        return f"{name} or {server} is unreachable, so they could not be compared"
     return "" if is_same else f"{name} leads to another server than {server}"
 
 
@@ -141,7 +141,7 @@ class OwnName:
             self._candidate, self._compared_at = candidate, time.monotonic()
             self._is_own = await is_same_server(self._key, candidate, self._login, timeout=self._timeout)
             if not self._is_own:
-                why = "does not answer" if self._is_own is None else "leads to another server"
+                why = "is unreachable" if self._is_own is None else "leads to another server"
                 _log.warning(
                     "the server's own name cannot be used: it keeps the name under which it was found",
                     instance=str(self._key),

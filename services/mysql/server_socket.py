@@ -104,12 +104,12 @@ async def connected_socket(
                 round_trips.measure(key.hostname, raw)
                 return raw
             connecting.cancel()
-            text = f"the connect was not answered within {timeout:g} s"
+            text = f"connection timed out after {timeout:g} s"
             failure = ConnectError(key, CheckOutcome.UNREACHABLE, text)
         except ConnectionRefusedError:
-            failure = ConnectError(key, CheckOutcome.REFUSED, "connection refused: nothing listens there")
+            failure = ConnectError(key, CheckOutcome.REFUSED, "connection refused")
         except ConnectionResetError:  # the server is just stopping
-            failure = ConnectError(key, CheckOutcome.LOST, "the connection was reset while it was made")
+            failure = ConnectError(key, CheckOutcome.LOST, "connection reset during the handshake")
         except OSError as error:
             text = (
                 os.strerror(error.errno) if error.errno else os_error_text(error)

@@ -84,8 +84,14 @@ def _require(mandate: Mandate, key: InstanceKey) -> float:
     """The seconds that remain. Raises MandateOverError if there are none."""
     remaining = mandate.remaining_seconds()
     if remaining <= 0:
-        raise MandateOverError(f"{key}: the right to act has ended (term {mandate.term})")
+        raise MandateOverError(f"{key}: the leader's lease has ended (term {mandate.term})")
     return remaining
+
+
+def _refuse_observer(login: Login, key: InstanceKey) -> None:
+    """Without the locks, the guard stops every changing statement."""
+    if login.observes_only:
+        raise MandateOverError(f"{key} is not changed: ObserveOnly is set")
 
 
 def _lock_of(mandate: Mandate) -> str:
@@ -154,6 +160,7 @@ class ActingSession:
         """As ``open``, on a connection that is logged in. The session owns it from now on."""
         try:
             _require(mandate, connection.key)
+            _refuse_observer(login, connection.key)
             sql = f"{_FENCES}; {HELLO}; {_query_for_locks(mandate)}"
             rows = await connection.query(sql, timeout=timeout)
             session = cls(connection, PolledServer.on(connection, rows[1][0]), mandate, login)
@@ -219,7 +226,9 @@ class ActingSession:
         while time.monotonic() < deadline:
             if row["newer"] is not None:
                 self._mandate.superseded(self.key)
-                raise NewerTermError(f"{self.key}: a newer term than {self._mandate.term} acts there")
+                raise NewerTermError(
+                    f"{self.key}: a leader with a newer term than {self._mandate.term} is active there"
+                )
             if row["taken"] == 1:
                 self._set_clock(row)
                 await self._end(row["beside"], timeout)

@@ -49,6 +49,9 @@ _FULL_AFTER_SECONDS = 1.0
 
 _STUCK_REPORT_SECONDS = 1.0
 
+_REGRANT_SECONDS = 4.0
+"""The lifetime of a connection that lacks privileges: a global GRANT applies only to new connections."""
+
 _URGENT_FIELDS = (
     "receiver_state", "applier_state", "last_io_errno", "last_sql_errno", "master_key", "read_only",
 )  # fmt: skip
@@ -82,6 +85,8 @@ class Watcher:
         self._is_requested = False
         self._has_replicas = False
         self._has_answered = False
+        self._contact_at: float | None = None
+        self._lacks_rights = False
         self._reported: Instance | None = None
         self._read: Instance | None = None  # by the last poll on this connection
         self._speaks_http: bool | None = None
@@ -100,6 +105,11 @@ class Watcher:
             on_change=self.check_now,
             lifetime=policy.lifetime,
         )
+
+    @property
+    def is_classifying(self) -> bool:
+        """The server is up, and the queries of the configuration have not been run on it yet."""
+        return bool(self._policy.queries) and self._reported is not None and not self._classifier.has_run
 
     def start(self) -> None:
         self._tasks.add(asyncio.ensure_future(self._run()))
@@ -194,7 +204,7 @@ class Watcher:
         while not self._wake.rings and (left := until - time.monotonic()) > 0:
             server = self._server
             if server is not None:
-                server.connection.watch(self._event)
+                server.connection.watch(self._closed_by_server)
             if server is None or not self._has_replicas:
                 await self._wake.wait(left)
                 continue
@@ -218,7 +228,9 @@ class Watcher:
 
         late = ReplyTimeout(heartbeat * _LATE + round_trips.allowance(1, self.key.hostname), connect)
         try:
-            if await server.heartbeat(timeout=heartbeat):
+            has_changed = await server.heartbeat(timeout=heartbeat)
+            self._contact_at = time.monotonic()
+            if has_changed:
                 self.check_now()
         except (LostError, StatementError, ConnectError):
             self._event()
@@ -232,6 +244,10 @@ class Watcher:
             if connecting is not None:
                 connecting.add_done_callback(_close)
                 connecting.cancel()
+
+    def _closed_by_server(self) -> None:
+        self._contact_at = time.monotonic()  # its process ran until now
+        self._event()
 
     def _event(self) -> None:
         self._drop()
@@ -274,8 +290,11 @@ class Watcher:
             self._drop()
             return self._failed(CheckOutcome.FAILED, error.reason, began, errno=error.errno)
         except PartialPollError as error:
+            self._lacks_rights = True
             return self._failed(CheckOutcome.FAILED, str(error), began, partial=error.basics_read)
-        elapsed = time.monotonic() - began
+        self._contact_at = time.monotonic()
+        self._lacks_rights = bool(instance.lacking_privileges or (self._server and self._server.complaint))
+        elapsed = self._contact_at - began
         if self._server is not None and not self._burst:
             await self._commits.after_poll(
                 self._server.connection, self._server.dialect, instance, timeout=self._policy.connect_timeout
@@ -314,6 +333,7 @@ class Watcher:
             errno=errno,
             commit_wait=self._commits.found if outcome.is_answer else None,
             partial_success=partial,
+            silent_seconds=None if self._contact_at is None else time.monotonic() - self._contact_at,
             age_seconds=elapsed,
             latency_seconds=elapsed,
         )
@@ -330,7 +350,8 @@ class Watcher:
     async def _poll(self, *, light: bool) -> Instance:
         """A full poll; with ``light`` only what replication changes, if the rest is known."""
         policy = self._policy
-        if self._server is not None and not light and self._server.connection.is_older(policy.lifetime):
+        lifetime = _REGRANT_SECONDS if self._lacks_rights else policy.lifetime
+        if self._server is not None and not light and self._server.connection.is_older(lifetime):
             self._drop()
         if self._server is None:
             # A server that has answered before gets one heartbeat to answer again: its failure is being
@@ -389,7 +410,7 @@ class Watcher:
                 if time.monotonic() - reported_at > patience:
                     reported_at = time.monotonic()
                     elapsed = reported_at - started_at
-                    late = f"accepts connections, but has not answered a poll for {elapsed:.0f} s"
+                    late = f"accepts connections, but has not responded to a poll for {elapsed:.0f} s"
                     self._emit(self._failed(CheckOutcome.FAILED, late, reported_at))
             await asyncio.sleep(self._policy.heartbeat)
 

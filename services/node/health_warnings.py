@@ -28,12 +28,23 @@ def _any_proxy_believed(_inventory: Inventory, settings: Settings, _now: float) 
     is_open = not settings.AuthProxies and not is_loopback(settings.listen_endpoint[0])
     if settings.AuthenticationMethod == "proxy" and is_open:
         yield (
-            "AuthProxies: is empty, so whoever reaches this node can name any user in "
+            "AuthProxies: is empty, so any client can claim any user in "
             f"{settings.AuthUserHeader}; give the addresses of your proxies"
         )
 
 
-CHECKS: tuple[Check, ...] = (unpolled_servers, refused_logins, contested_aliases, _any_proxy_believed)
+def _observing(_inventory: Inventory, settings: Settings, _now: float) -> Iterable[str]:
+    if settings.ObserveOnly:
+        yield "ObserveOnly: is set, so this node recovers nothing"
+
+
+CHECKS: tuple[Check, ...] = (
+    _observing,
+    unpolled_servers,
+    refused_logins,
+    contested_aliases,
+    _any_proxy_believed,
+)
 
 
 def warnings_of(inventory: Inventory, settings: Settings, now: float) -> tuple[str, ...]:

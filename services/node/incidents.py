@@ -6,22 +6,34 @@ before it may have died with the message: receivers know it by its id.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import time
+from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import replace
 
+from services.lifecycle.cluster_view import ClusterView
 from services.planning.durability import DURABILITY_OPERATIONS, Transition
 from services.planning.request import TAKEOVERS
 from services.publish.webhook_messages import Incident, Stage
 from services.publish.webhooks import WebhookPolicy, Webhooks
+from services.requests.errors import NodeError, UnknownInstanceError
 from services.store.errors import StoreError
-from services.store.incidents import RecentFailures, recent_failures
+from services.store.incidents import (
+    FAILURE_ENDED,
+    FAILURE_RETURNED,
+    RecentFailures,
+    recent_failures,
+    unrecovered_failures,
+)
 from services.store.store import Store
 from services.store.times import shifted, utc_now
-from services.topology.records import AnalysisEntry, Recovery
+from services.topology.keys import InstanceKey
+from services.topology.records import AnalysisEntry, AuditEntry, Recovery
 
 __all__ = ["IncidentReporter", "incidents_of"]
 
 _PERIOD_SECONDS = 60.0
+_FOLLOW_SECONDS = 2.0
+_FOLLOWED_SECONDS = 7 * 86400.0
 
 
 class IncidentReporter:
@@ -35,7 +47,10 @@ class IncidentReporter:
         *,
         acts: Callable[[], bool],
         node: str,
+        view_of: Callable[[InstanceKey], Awaitable[ClusterView]] | None = None,
     ) -> None:
+        self._view_of = view_of
+        self._followed_at = 0.0
         self._store = store
         self._policy = policy
         self._acts = acts
@@ -51,17 +66,62 @@ class IncidentReporter:
         since = shifted(utc_now(), -_PERIOD_SECONDS)
         try:
             recent = await recent_failures(self._store.database, since)
+            changed = await self._follow_unrecovered(since)
         except StoreError:  # the next step reads the same again
             return
-        for incident in incidents_of(recent, self._node):
-            ids = _ids_of(incident)
+        for incident in (*incidents_of(recent, self._node), *changed):
+            ids = (incident.id,) if incident in changed else _ids_of(incident)
             if self._sent.keys().isdisjoint(ids):
                 self._webhooks.send(incident)
             self._sent[ids[0]] = self._sent[incident.id] = incident.at
         self._sent = {sent: at for sent, at in self._sent.items() if at >= since}
 
+    async def _follow_unrecovered(self, since: str) -> list[Incident]:
+        """Note the failures that have ended or returned. Returns the messages of those that did ``since``."""
+        now, changed = utc_now(), []
+        if self._view_of is None or time.monotonic() < self._followed_at + _FOLLOW_SECONDS:
+            return []
+        self._followed_at = time.monotonic()
+        for failure in await unrecovered_failures(
+            self._store.database, shifted(now, -_FOLLOWED_SECONDS), now
+        ):
+            found, change = failure.detected, failure.change
+            if change is not None and change.at >= since:
+                stage = Stage.ENDED if change.type == FAILURE_ENDED else Stage.DETECTED
+                changed.append(_incident(found.entry, f"audit-{change.id}", stage, change.at, self._node))
+            has_ended = change is not None and change.type == FAILURE_ENDED
+            if (has_ended and not failure.is_active) or found.at >= now:
+                continue
+            key = found.entry.analyzed_instance_key
+            if await _lasts(key, self._view_of) is has_ended:
+                kind, word = (
+                    (FAILURE_RETURNED, "is back")
+                    if has_ended
+                    else (FAILURE_ENDED, "ended without a recovery")
+                )
+                await self._store.audit.add(
+                    AuditEntry(
+                        at=now, type=kind, instance=key, message=f"{found.entry.analysis} of {key} {word}"
+                    )
+                )
+        return changed
+
     async def stop(self) -> None:
         await self._webhooks.stop()
+
+
+async def _lasts(key: InstanceKey, view_of: Callable[[InstanceKey], Awaitable[ClusterView]]) -> bool | None:
+    """Whether the server has a failure that calls for a recovery; None if that is not known."""
+    try:
+        view = await view_of(key)
+    except NodeError as error:
+        return False if isinstance(error, UnknownInstanceError) else None
+    if view.cluster.is_fragment:  # another tool has replaced it
+        return False
+    if any(one.analyzed_instance_key == key and one.actionable for one in view.findings):
+        return True
+    server = view.instance(key)
+    return False if server is not None and server.is_last_check_valid else None
 
 
 def _ids_of(incident: Incident) -> tuple[str, ...]:

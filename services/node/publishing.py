@@ -38,7 +38,9 @@ class Publishing:
         self._refused: dict[InstanceKey, str] = {}
         self._version = ""
         self.masters = CurrentMasters(self._takes_writes)
-        self.proxysql = ProxySQL(settings, self.masters, acts=acts, report=report)
+        self.proxysql = ProxySQL(
+            settings, self.masters, acts=lambda: acts() and not settings().ObserveOnly, report=report
+        )
         self.key_values = MasterPublisher(
             self.masters,
             lambda: key_value_stores(settings()),

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from services.execution.recovery_record import StepRun
-from services.lifecycle.explanation import record_from
+from services.lifecycle.explanation import Explained, record_from
+from services.lifecycle.facts import noted_facts
+from services.lifecycle.outage import outage_seconds
 from services.measuring.totals import FAILED, SUCCEEDED, Totals
 from services.store.ended_recoveries import EndedRecovery, ended_recoveries
 from services.store.errors import StoreError
@@ -55,9 +57,13 @@ class RecoveryTotals:
     async def _add(self, ended: EndedRecovery) -> None:
         entries = await self._store.journal.entries(ended.uid)
         try:
-            steps = record_from(entries).steps
+            explained = record_from(entries)
         except (ValueError, KeyError, TypeError):  # of another version
-            steps = ()
+            explained = Explained()
+        outage = outage_seconds(ended.started_at, explained, noted_facts(entries))
+        if outage is not None and ended.is_successful:
+            self._totals.outage_seconds.add(outage)
+        steps = explained.steps
         took = max((run.began + run.took for run in steps), default=0.0)
         self._totals.recovery(
             ended.kind,

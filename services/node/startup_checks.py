@@ -39,8 +39,8 @@ def refuse_unsupported(settings: Settings) -> None:
             'AuthenticationMethod: "oauth" is not supported; use "proxy", behind a proxy that logs users in',
         ),
         (
-            bool(settings.ListenSocket),
-            "ListenSocket: unix sockets are not supported yet; leave it empty and set ListenAddress",
+            bool(settings.ListenSocket) and settings.UseSSL,
+            "ListenSocket: a unix socket is served without TLS; remove UseSSL, or use ListenAddress",
         ),
     )
     problems = [text for applies, text in checks if applies]

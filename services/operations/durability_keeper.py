@@ -7,6 +7,7 @@ from dataclasses import replace
 from services.lifecycle.cluster_states import State
 from services.lifecycle.cluster_view import ClusterView
 from services.lifecycle.errors import ChangeRefusedError
+from services.lifecycle.reasons import only_observed
 from services.mysql.session import Mandate
 from services.operations.attempts import Attempts
 from services.operations.service import OperationService
@@ -32,16 +33,28 @@ class DurabilityKeeper:
     def __init__(self, coordinator: Coordinator, operations: OperationService, attempts: Attempts) -> None:
         self._coordinator, self._runner = coordinator, coordinator.runner
         self._operations, self._attempts = operations, attempts
+        self._observed: dict[str, str] = {}
 
     def consider(self, view: ClusterView, mandate: Mandate) -> NotRecovered:
         """Returns at once, with the reason why a restarted master stays read-only."""
-        if self._next_plan(view) is not None:
+        plan = self._next_plan(view)
+        if self._runner.observes_only:
+            self._report_observed(view, plan)
+        elif plan is not None:
             self._attempts.start(view.cluster.id, lambda: self._converge(view, mandate))
         master = view.instance(view.cluster.master_key)
         if master is None or not master.is_last_check_valid or not awaits_reopening(master):
             return ()
         why = why_not_reopen(master, view.instances)
         return ((master.key, f"it stays read-only: {why}"),) if why else ()
+
+    def _report_observed(self, view: ClusterView, plan: OperationPlan | None) -> None:
+        before = self._observed.pop(view.cluster.id, "")
+        if plan is not None:
+            self._observed[view.cluster.id] = plan.id
+            if plan.id != before:
+                message = f"DurabilityPolicy: {only_observed(plan.summary)}"
+                self._runner.observer.event("observe", message, plan.subject, view.cluster.name)
 
     async def make_available(self, master: InstanceKey, mandate: Mandate) -> None:
         """Before a server copies or reads a master whose commits may be waiting for it."""

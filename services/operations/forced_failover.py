@@ -52,14 +52,15 @@ def rehearsed(request: OperationRequest, view: ClusterView, policy: PromotionPol
     if master is None or view.cluster.is_fragment:
         raise ChangeRefusedError(f"cluster {view.cluster.name} is a fragment left by an earlier failover")
     policy = replace(policy, designated=request.other, forced=request.force)
-    found = rehearse(
+    rehearsal = rehearse(
         view.cluster.id,
         master,
         view.replicas_of(request.key),
         policy,
         view.instances,
         side_replicas=view.side_replicas,
-    ).decided
+    )
+    found = rehearsal.decided
     if isinstance(found, Refusal):
         raise ChangeRefusedError(str(found))
     stages = sorted({step.stage for step in found.steps})
@@ -67,12 +68,13 @@ def rehearsed(request: OperationRequest, view: ClusterView, policy: PromotionPol
         replace(step, number=number, stage=1 + stages.index(step.stage))
         for number, step in enumerate(found.steps, 1)
     )
-    left = (f"{key} is left behind: {why}" for key, why in found.lost.items())
+    left = (f"{key} is lost: {why}" for key, why in found.lost.items())
     plan = OperationPlan(
         name=request.name,
         subject=request.key,
         successor=found.candidate,
         steps=tuple(steps),
+        loss=rehearsal.loss.at_least,
         notes=(f"{request.key} takes no writes: it is recovered as a dead master", *left, *found.notes),
     )
     return OperationResult(plan=plan)

@@ -213,7 +213,7 @@ def conclusion_of(store: Store, run: ChangeRun, plan: OperationPlan, outcome: Op
     """It blocks no recovery: a new master that fails has to be replaced, however young it is."""
     errors: tuple[str, ...]
     if outcome.error:
-        errors = (outcome.error, *(f"could not put back {_failure_text(one)}" for one in outcome.failures))
+        errors = (outcome.error, *(f"could not roll back {_failure_text(one)}" for one in outcome.failures))
     else:
         outcome = replace(outcome, failures=(*plan.left_out, *outcome.failures))
         errors = tuple(map(_failure_text, outcome.failures))
@@ -250,7 +250,7 @@ def _summary_of(plan: OperationPlan, outcome: OperationOutcome, took: float) -> 
     if outcome.error:
         message = f"{plan.name} of {plan.subject} was not done: {outcome.error}"
     elif outcome.successor != NO_KEY:
-        message = f"{outcome.successor} took the place of {plan.subject} in {took:.3f} s"
+        message = f"{outcome.successor} replaced {plan.subject} in {took:.3f} s"
         failures = "; ".join(filter(None, (failures, plan.warning)))
     elif plan.name in DURABILITY_OPERATIONS:
         main = next((one for one in plan.steps if one.instance != plan.subject), plan.steps[-1])

@@ -12,6 +12,7 @@ from services.execution.deposed import fence_deposed
 from services.execution.fencing import is_fenced
 from services.lifecycle.cluster_view import ClusterView
 from services.lifecycle.errors import ChangeRefusedError
+from services.lifecycle.reasons import only_observed
 from services.lifecycle.runner import ChangeRunner
 from services.mysql.session import Mandate
 from services.operations.attempts import Attempts
@@ -64,6 +65,9 @@ class ReturningServers:
     async def answered(self, instance: Instance, mandate: Mandate) -> None:
         """Make a deposed master read-only, first of all (rule 12 of docs/recovery.md)."""
         key = instance.key
+        if self._runner.observes_only:
+            await self._observe(instance)
+            return
         if key in self._fencing:
             return
         self._fencing.add(key)
@@ -79,6 +83,13 @@ class ReturningServers:
             self._observer.changed((key,))
         elif is_fenced(instance) and not instance.is_replica and self._policies != {"none"}:
             self._attempts.start(key, partial(self._return, instance, mandate))
+
+    async def _observe(self, instance: Instance) -> None:
+        for one in await self._store.clusters.deposed_masters():
+            if one.key == instance.key and not one.seen_again_at:
+                await self._store.clusters.seen_again(one.cluster_id, one.key, utc_now())
+                what = only_observed("make sure that it is read-only, and apply RejoinPolicy")
+                self._observer.event("observe", f"the deposed master {one.key} is back: {what}", one.key, "")
 
     def consider(self, view: ClusterView, mandate: Mandate) -> None:
         """For replicas that missed a failover. Returns at once."""
@@ -109,6 +120,11 @@ class ReturningServers:
         if server is None or master is None or server.master_key != seen.master_key:
             return False
         policy = self._runner.settings_of(view).RejoinPolicy
+        if self._runner.observes_only:
+            await self._say(
+                f"{server.key}: {only_observed('apply RejoinPolicy')}", server.key, view.cluster.name
+            )
+            return False
         if policy in _AUTOMATIC and server.is_last_check_valid and master.may_await_acknowledgement:
             await self._rebuilds.donors.unblock(master.key, mandate)  # the next attempt can read it
         if policy == "none" or not server.is_last_check_valid or not master.is_last_check_valid:

@@ -14,6 +14,7 @@ from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.log_prefix import LogPrefix
 from services.topology.merging import has_lossless_settings
+from services.topology.plurals import many
 from services.topology.transactions import TransactionSet
 
 __all__ = ["Ahead", "seen_ahead"]
@@ -52,4 +53,4 @@ def seen_ahead(failed: Instance, replicas: Sequence[Instance]) -> tuple[Ahead, .
 def _in_words(more: TransactionSet) -> str:
     if isinstance(more, LogPrefix):
         return f"the master's binary log up to {more}"
-    return f"{more.count} transaction(s)"
+    return many(more.count, "transaction")

@@ -30,7 +30,7 @@ class Stall(Enum):
     """Why a replica does not apply its relay log."""
 
     STOPPED = "its SQL thread is stopped"
-    TRAPPED = "both its threads are stopped: a start would throw its relay log away (MariaDB)"
+    TRAPPED = "both its threads are stopped: a start would discard its relay log (MariaDB)"
     DELAYED = "it is delayed"
     BROKEN = "its SQL thread stopped with an error"
     STUCK = (
@@ -131,7 +131,7 @@ def assess(
             if holdings.unreadable:
                 bans.append(holdings.unreadable)
         if uuids.count(replica.server_uuid) > 1:
-            bans.append(f"another endpoint answers with the same server_uuid {replica.server_uuid}")
+            bans.append(f"another endpoint reports the same server_uuid {replica.server_uuid}")
         candidates.append(
             Candidate(
                 instance=replica,

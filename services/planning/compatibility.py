@@ -166,7 +166,7 @@ def _why_errant(replica: Instance, source: Instance, errant: TransactionSet) -> 
     if not errant:
         return ""
     return (
-        f"{source.key} has transactions of its own, which {replica.key} would get: {errant} "
+        f"{source.key} has errant transactions, which {replica.key} would get: {errant} "
         "(gtid-errant-inject-empty makes them harmless)"
     )
 

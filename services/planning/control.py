@@ -38,7 +38,7 @@ def plan_control(name: str, subject: Subject) -> OperationPlan | OperationRefusa
     if reason:
         return OperationRefusal(f"{instance.key}: {reason}")
     steps = in_sequence(control.steps(subject))
-    checks = (f"{instance.key} answers", *control.checks)
+    checks = (f"{instance.key} is reachable", *control.checks)
     notes = control.notes(subject)
     return OperationPlan(name=name, subject=instance.key, steps=steps, checks=checks, notes=notes)
 
@@ -47,7 +47,7 @@ def _why_no_answer(instance: Instance) -> str:
     if instance.is_last_check_valid:
         return ""
     words = instance.last_check_outcome.compared_words
-    return f"it does not answer{f' ({words})' if words else ''}: {instance.last_check_error}"
+    return f"it is unreachable{f' ({words})' if words else ''}: {instance.last_check_error}"
 
 
 def _anything(_subject: Subject) -> str:
@@ -56,10 +56,10 @@ def _anything(_subject: Subject) -> str:
 
 def _close(subject: Subject) -> tuple[Step, ...]:
     instance, all_accounts = subject.instance, subject.policy.use_super_read_only
-    what = "take no writes, not of privileged accounts either" if all_accounts else "take no writes"
+    what = "set read-only, for privileged accounts too" if all_accounts else "set read-only"
     steps = [step(instance, StepKind.CLOSE, what, argument="all" if all_accounts else "")]
     if instance.semi_sync_priority > 0 and instance.semi_sync_master_enabled:
-        what = "switch semi-sync off on the source side"
+        what = "disable source-side semi-sync"
         steps.append(step(instance, StepKind.SEMI_SYNC_SOURCE_OFF, what))
     return tuple(steps)
 
@@ -76,30 +76,30 @@ def _why_not_open(subject: Subject) -> str:
 
 def _open(subject: Subject) -> tuple[Step, ...]:
     instance = subject.instance
-    steps = [step(instance, StepKind.OPEN, "take writes")]
+    steps = [step(instance, StepKind.OPEN, "make writable")]
     if instance.semi_sync_priority > 0 and not instance.semi_sync_master_enabled:
-        what = "switch semi-sync on on the source side"
+        what = "enable source-side semi-sync"
         steps.insert(0, step(instance, StepKind.SEMI_SYNC_SOURCE_ON, what))
     return tuple(steps)
 
 
 def _why_no_query(subject: Subject) -> str:
-    return "" if subject.number else f"{subject.argument!r} is not the number of a session"
+    return "" if subject.number else f"{subject.argument!r} is not a connection id"
 
 
 def _kill_query(subject: Subject) -> tuple[Step, ...]:
-    what = f"end the statement that session {subject.number} runs"
+    what = f"kill the query of connection {subject.number}"
     return (step(subject.instance, StepKind.KILL_QUERY, what, argument=str(subject.number)),)
 
 
 _replica, _replication = control_replication.why_not_replica, control_replication
 _DETACH = Control(
-    "Give the source of a replica a name that leads nowhere",
+    "Detach a replica by making its source host invalid",
     _replication.why_not_detach,
     _replication.detach,
 )
 _REATTACH = Control(
-    "Give the source of a detached replica its name again",
+    "Restore the source host of a detached replica",
     _replication.why_not_reattach,
     _replication.reattach,
 )
@@ -107,12 +107,12 @@ _REATTACH = Control(
 CONTROLS: Mapping[str, Control] = {
     "start-replica": Control("Start replication", _replica, _replication.start),
     "stop-replica": Control("Stop replication", _replica, _replication.stop),
-    "restart-replica": Control("Stop replication and start it again", _replica, _replication.restart),
+    "restart-replica": Control("Restart replication", _replica, _replication.restart),
     "stop-replica-nice": Control(
-        "Stop replication once all that was received is executed", _replica, _replication.stop_nicely
+        "Stop replication after applying the relay log", _replica, _replication.stop_nicely
     ),
     "reset-replica": Control(
-        "Have an instance forget its source",
+        "Reset the replication settings of an instance",
         _anything,
         _replication.reset,
         notes=_replication.note_on_reset,
@@ -122,43 +122,43 @@ CONTROLS: Mapping[str, Control] = {
     "reattach-replica": _REATTACH,
     "reattach-replica-master-host": _REATTACH,
     "delay-replication": Control(
-        "Have a replica execute everything so many seconds late",
+        "Set the delay of a replica",
         _replication.why_not_delay,
         _replication.delay,
     ),
     "change-master-credentials": Control(
-        "Set the account again by which a replica reads from its source",
+        "Set the replication credentials of a replica again",
         _replica,
         _replication.change_credentials,
     ),
     "enable-semi-sync-master": Control(
-        "Switch semi-sync on on the source side", _anything, _replication.semi_sync_source_on
+        "Enable source-side semi-sync", _anything, _replication.semi_sync_source_on
     ),
     "disable-semi-sync-master": Control(
-        "Switch semi-sync off on the source side", _anything, _replication.semi_sync_source_off
+        "Disable source-side semi-sync", _anything, _replication.semi_sync_source_off
     ),
     "enable-semi-sync-replica": Control(
-        "Switch semi-sync on on the replica side", _anything, _replication.semi_sync_replica_on
+        "Enable replica-side semi-sync", _anything, _replication.semi_sync_replica_on
     ),
     "disable-semi-sync-replica": Control(
-        "Switch semi-sync off on the replica side",
+        "Disable replica-side semi-sync",
         _anything,
         _replication.semi_sync_replica_off,
     ),
     "enable-gtid": Control(
-        "Have a replica replicate by GTID",
+        "Switch a replica to GTID",
         control_gtid.why_not_enable,
         control_gtid.enable,
         ("its source still has every transaction that it lacks",),
     ),
     "disable-gtid": Control(
-        "Have a replica replicate by file and position", control_gtid.why_not_disable, control_gtid.disable
+        "Switch a replica to file and position", control_gtid.why_not_disable, control_gtid.disable
     ),
     "skip-query": Control(
         "Skip the transaction at which a replica stopped",
         control_gtid.why_not_skip,
         control_gtid.skip,
-        ("its applier stopped with an error",),
+        ("its SQL thread stopped with an error",),
     ),
     "gtid-errant-reset-master": Control(
         "Forget errant transactions: wipe the binary logs, and keep the other transactions",
@@ -174,15 +174,15 @@ CONTROLS: Mapping[str, Control] = {
         ("it has errant transactions", "its cluster has a master that takes writes"),
         notes=control_gtid.note_on_data,
     ),
-    "flush-binary-logs": Control("Begin a new binary log", control_logs.why_no_log, control_logs.flush),
+    "flush-binary-logs": Control("Rotate the binary log", control_logs.why_no_log, control_logs.flush),
     "purge-binary-logs": Control(
         "Delete the binary logs before a file",
         control_logs.why_not_purge,
         control_logs.purge,
         notes=control_logs.note_on_purge,
     ),
-    "kill-query": Control("End the statement that a session runs", _why_no_query, _kill_query),
-    "set-read-only": Control("Have an instance take no writes", _anything, _close),
-    "set-writeable": Control("Have an instance take writes", _why_not_open, _open),
+    "kill-query": Control("Kill the query of a connection", _why_no_query, _kill_query),
+    "set-read-only": Control("Set an instance read-only", _anything, _close),
+    "set-writeable": Control("Make an instance writable", _why_not_open, _open),
 }
 """By the name that the API has for it."""

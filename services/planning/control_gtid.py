@@ -114,7 +114,7 @@ def _why_nothing_errant(subject: Subject) -> str:
         return str(error)
     if successor is None:
         return "it has no errant transactions"
-    return f"it has nothing that {successor.key} has not: `orchestray -c rejoin -i {instance.key}`"
+    return f"it has no transaction that {successor.key} lacks: `orchestray -c rejoin -i {instance.key}`"
 
 
 def note_on_data(subject: Subject) -> tuple[str, ...]:
@@ -127,7 +127,16 @@ def note_on_data(subject: Subject) -> tuple[str, ...]:
     )
 
 
+def _will_not_operate(command: str, subject: Subject, reason: str) -> str:
+    """Scripts compare the words before the reason."""
+    return f"{command} will not operate on {subject.instance.key}: {reason}" if reason else ""
+
+
 def why_not_reset(subject: Subject) -> str:
+    return _will_not_operate("gtid-errant-reset-master", subject, _why_not_reset(subject))
+
+
+def _why_not_reset(subject: Subject) -> str:
     """Its binary logs are wiped: nobody may need them, and nothing else may execute meanwhile."""
     instance = subject.instance
     reason = _why_nothing_errant(subject)
@@ -148,7 +157,7 @@ def why_not_reset(subject: Subject) -> str:
 def reset(subject: Subject) -> _Steps:
     instance = subject.instance
     errant, threads = _errant(subject), running_threads(instance)
-    what = f"wipe the binary logs, and have executed all but {errant}"
+    what = f"reset the binary logs, and remove from the executed GTID set: {errant}"
     steps = [step(instance, StepKind.FORGET_ERRANT, what, gtid_set=errant, threads=threads)]
     if instance.is_replica:
         stop = step(instance, StepKind.STOP_REPLICATION, "stop replication", threads=threads)
@@ -172,6 +181,10 @@ def _writable_master(subject: Subject) -> Instance | None:
 
 
 def why_not_inject(subject: Subject) -> str:
+    return _will_not_operate("gtid-errant-inject-empty", subject, _why_not_inject(subject))
+
+
+def _why_not_inject(subject: Subject) -> str:
     reason = _why_nothing_errant(subject)
     if reason:
         return reason

@@ -18,7 +18,7 @@ def why_no_log(subject: Subject) -> str:
 
 
 def flush(subject: Subject) -> tuple[Step, ...]:
-    return (step(subject.instance, StepKind.FLUSH_LOGS, "begin a new binary log"),)
+    return (step(subject.instance, StepKind.FLUSH_LOGS, "rotate the binary log"),)
 
 
 def why_not_purge(subject: Subject) -> str:
@@ -46,8 +46,8 @@ def purge(subject: Subject) -> tuple[Step, ...]:
 
 def note_on_purge(subject: Subject) -> tuple[str, ...]:
     if subject.force:
-        return ("a replica that has not executed what is deleted cannot go on (force)",)
-    return ("all known replicas have executed what is deleted",)
+        return ("a replica that needs the purged logs will break (force)",)
+    return ("all known replicas have applied the purged logs",)
 
 
 def _first_kept(subject: Subject) -> BinlogCoordinates:

@@ -63,7 +63,7 @@ def start(subject: Subject) -> _Steps:
         if on != instance.semi_sync_replica_enabled:
             steps.insert(0, _semi_sync_replica(instance, on=on))
         if instance.semi_sync_master_enabled:
-            what = "switch semi-sync off on the source side"
+            what = "disable source-side semi-sync"
             steps.insert(0, step(instance, StepKind.SEMI_SYNC_SOURCE_OFF, what))
     return tuple(steps)
 
@@ -77,8 +77,8 @@ def restart(subject: Subject) -> _Steps:
     instance = subject.instance
     if instance.using_mariadb_gtid and instance.replication_running:
         return (
-            step(instance, StepKind.RESTART_RECEIVER, "stop the receiver and start it again"),
-            step(instance, StepKind.RESTART_APPLIER, "stop the applier and start it again"),
+            step(instance, StepKind.RESTART_RECEIVER, "restart the IO thread"),
+            step(instance, StepKind.RESTART_APPLIER, "restart the SQL thread"),
         )
     return (*stop(subject), *start(subject))
 
@@ -92,16 +92,16 @@ def stop_nicely(subject: Subject) -> _Steps:
 
 
 def _execute_retrieved(instance: Instance, argument: str = "") -> Step:
-    what = "stop the receiver, and execute all that it retrieved"
+    what = "stop the IO thread, and apply the relay log"
     threads = running_threads(instance)
-    undo = "start the receiver again" if "receiver" in threads else ""
+    undo = "start the IO thread again" if "receiver" in threads else ""
     kind = StepKind.EXECUTE_RETRIEVED
     return step(instance, kind, what, argument=argument, threads=threads, undo=undo)
 
 
 def reset(subject: Subject) -> _Steps:
     instance = subject.instance
-    forget = step(instance, StepKind.FORGET_SOURCE, "forget the source, with the account for it")
+    forget = step(instance, StepKind.FORGET_SOURCE, "reset its replication settings and credentials")
     if not instance.is_replica:
         return (forget,)
     return (_execute_retrieved(instance), forget)
@@ -158,7 +158,7 @@ def why_not_delay(subject: Subject) -> str:
 
 def delay(subject: Subject) -> _Steps:
     instance, seconds = subject.instance, subject.number
-    what = f"execute everything {seconds} s after the master" if seconds else "execute everything at once"
+    what = f"set a delay of {seconds} s" if seconds else "remove the delay"
     return (
         step(
             instance,
@@ -172,7 +172,7 @@ def delay(subject: Subject) -> _Steps:
 
 def change_credentials(subject: Subject) -> _Steps:
     instance = subject.instance
-    what = "set the account by which it reads from its source, as ReplicationCredentialsQuery gives it"
+    what = "set the replication credentials from ReplicationCredentialsQuery"
     return (step(instance, StepKind.SET_ACCOUNT, what, threads=running_threads(instance)),)
 
 
@@ -182,7 +182,7 @@ def semi_sync_source_on(subject: Subject) -> _Steps:
 
 
 def semi_sync_source_off(subject: Subject) -> _Steps:
-    what = "do not wait for acknowledgements of replicas"
+    what = "disable source-side semi-sync"
     return (step(subject.instance, StepKind.SEMI_SYNC_SOURCE_OFF, what),)
 
 
@@ -198,10 +198,10 @@ def _switch_replica_side(instance: Instance, *, on: bool) -> _Steps:
     switch = _semi_sync_replica(instance, on=on)
     if instance.receiver_state in (ThreadState.STOPPED, ThreadState.NO_THREAD):
         return (switch,)
-    what = "stop the receiver and start it again: it reads the setting when it connects"
+    what = "restart the IO thread: it reads the setting when it connects"
     return (switch, replace(switch, kind=StepKind.RESTART_RECEIVER, what=what))
 
 
 def _semi_sync_replica(instance: Instance, *, on: bool) -> Step:
-    what = f"switch semi-sync {'on' if on else 'off'} on the replica side"
+    what = f"turn replica-side semi-sync {'on' if on else 'off'}"
     return step(instance, StepKind.SEMI_SYNC_REPLICA, what, argument=str(int(on)))

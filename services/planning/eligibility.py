@@ -108,7 +108,7 @@ def bans_of(failed: Instance, replica: Instance, policy: PromotionPolicy, errant
     if replica.numbers_anonymous:
         bans.append("assigns GTIDs to anonymous transactions (ASSIGN_GTIDS_TO_ANONYMOUS_TRANSACTIONS)")
     if replica.has_several_sources:
-        bans.append("replicates from several sources: those would go on writing to it")
+        bans.append("has several sources, which would keep writing to it")
     return [*bans, *_takeover_bans(failed, replica, policy, errant)] if policy.is_takeover else bans
 
 
@@ -142,19 +142,19 @@ def _takeover_bans(
     if replica.is_downtimed:
         yield "is downtimed"
     if not replica.is_last_check_valid:
-        yield f"does not answer: {replica.last_check_error or 'not polled yet'}"
+        yield f"is unreachable: {replica.last_check_error or 'not polled yet'}"
     elif not replica.replication_running:
         why = replica.last_io_error or replica.last_sql_error or "start its replication first"
         yield f"does not replicate: {why}"
     elif lag is None:
-        yield "does not tell its replication lag"
+        yield "reports no replication lag"
     elif lag > most:
         yield f"lags by {lag} s, more than ReasonableMaintenanceReplicationLagSeconds ({most} s)"
     if not replica.read_only:
         yield "is writable: make it read-only first"
     if errant := replica.gtid_errant or (errant if replica.using_mariadb_gtid else ""):
         fix = "rebuild it" if replica.is_mariadb else "gtid-errant-inject-empty, or rebuild it"
-        yield f"has transactions of its own, which all others would get: {errant} ({fix})"
+        yield f"has errant transactions, which all replicas would receive: {errant} ({fix})"
 
 
 def replicates_by_gtid(replica: Instance) -> bool:

@@ -16,8 +16,8 @@ def closed_first(freeze: Plan) -> Plan:
         stage=1,
         kind=StepKind.CLOSE_MASTER,
         instance=freeze.failed,
-        what="close it, and see that a replica has all that it has",
-        undo="open it again",
+        what="set it read-only, and wait for a replica to catch up",
+        undo="make it writable again",
     )
     after = (replace(step, number=step.number + 1, stage=step.stage + 1) for step in freeze.steps)
     return replace(freeze, steps=(closing, *after))

@@ -54,7 +54,7 @@ def known_loss(failed: Instance, candidates: Sequence[Candidate]) -> str:
     if isinstance(missing, LogPrefix):
         return _loss_by_position(failed, missing)
     if not executed_by(failed, like=missing):
-        return f"what {failed.key} had executed is not known"
+        return f"the executed GTID set of {failed.key} is unknown"
     seen = f"was last seen to have ({failed.last_seen_timestamp or 'at an unknown time'})"
     if not missing:
         return f"all that {failed.key} {seen} is on reachable replicas; what it executed since is not known"

@@ -53,8 +53,8 @@ def plan_freeze(cluster_id: str, failed: Instance, replicas: Sequence[Instance])
             instance=replica.key,
             required=False,
             may_hang=failed.last_check_outcome.is_unanswered,
-            what="stop the receiver, so that nothing more can be acknowledged",
-            undo="start the receiver" if replica.receiver_state is not ThreadState.STOPPED else "",
+            what="stop the IO thread, so that nothing more can be acknowledged",
+            undo="start the IO thread" if replica.receiver_state is not ThreadState.STOPPED else "",
         )
         for number, replica in enumerate(sorted(replicas, key=lambda instance: instance.key), start=1)
     )

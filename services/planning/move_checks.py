@@ -64,7 +64,7 @@ class Servers:
         """It answers."""
         found = self.known(key)
         if not found.is_last_check_valid:
-            raise RefusedError(f"{key} does not answer: {found.last_check_error or 'not polled yet'}")
+            raise RefusedError(f"{key} is unreachable: {found.last_check_error or 'not polled yet'}")
         return found
 
     def source_of(self, replica: Instance) -> Instance:
@@ -109,7 +109,7 @@ class Servers:
         if not replica.is_replica:
             raise RefusedError(f"instance is not a replica: {replica.key}")
         if replica.key == source.key or self._is_below(source.key, replica.key):
-            raise RefusedError(f"{source.key} is below {replica.key}, or the same")
+            raise RefusedError(f"{source.key} is {replica.key} or one of its replicas")
         self.check_can_follow(replica, source)
         if by_gtid and not uses_gtid(replica):
             raise RefusedError(why_not_replicate_by_gtid(replica, source))
@@ -168,7 +168,7 @@ class Servers:
         except GtidSyntaxError as error:
             raise RefusedError(f"{replica.key} and {source.key} cannot be compared: {error}") from None
         if more:
-            of = f" of {replica.master_key}, which does not answer," if is_orphan else ""
+            of = f" of {replica.master_key}, which is unreachable," if is_orphan else ""
             raise RefusedError(f"{replica.key} has transactions{of} that {source.key} lacks: {more}")
 
     def _check_replicates(self, *replicas: Instance) -> None:
@@ -200,7 +200,7 @@ def _check_same_place(replica: Instance, sibling: Instance) -> None:
             raise RefusedError(f"instance is not replicating: {one.key}: {one.last_sql_error or 'stopped'}")
     if replica.read_coordinates != sibling.read_coordinates:
         raise RefusedError(
-            f"{replica.master_key} does not answer, and of its binary log {replica.key} has received up to "
+            f"{replica.master_key} is unreachable, and of its binary log {replica.key} has received up to "
             f"{replica.read_coordinates}, {sibling.key} up to {sibling.read_coordinates}"
         )
 

@@ -196,7 +196,7 @@ def _regroup(servers: Servers, request: MoveRequest, *, by_gtid: bool = False) -
     replicas = servers.replicas_of(request.key)
     answering = [one for one in replicas if one.is_last_check_valid]
     if not answering:
-        raise RefusedError(f"{request.key} has no replica that answers")
+        raise RefusedError(f"{request.key} has no reachable replica")
     if len(replicas) == 1:
         return _Moves(stages=(), successor=replicas[0].key)
     chosen = fullest(servers.known(request.key), answering, servers.ignores)
@@ -248,7 +248,7 @@ def plan_move(
     except RefusedError as error:
         return OperationRefusal(str(error))
     errant = [
-        f"{one.replica.key} has transactions of its own: {one.replica.gtid_errant}"
+        f"{one.replica.key} has errant transactions: {one.replica.gtid_errant}"
         for stage in moves.stages
         for one in stage
         if one.replica.gtid_errant

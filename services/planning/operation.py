@@ -13,6 +13,7 @@ from services.topology.records import Recovery
 __all__ = ["PLAN_CHANGED", "OperationPlan", "OperationRefusal", "OperationResult"]
 
 
+_SUMMARY_STEPS = 5
 PLAN_CHANGED = "the topology has changed since this was planned, and nothing was done: plan it again"
 """Why a plan that was confirmed is refused."""
 
@@ -34,6 +35,8 @@ class OperationPlan:
     """Of several servers those for which it cannot be done, with the reasons."""
     notes: tuple[str, ...] = ()
     """What a person should know before confirming it."""
+    loss: int | None = None
+    """Of a forced failover: at least so many transactions will be lost."""
     warning: str = ""
     """Why commits will wait afterwards. It is among the notes, and also in the reply to the request."""
 
@@ -49,6 +52,12 @@ class OperationPlan:
         left_out = sorted(str(key) for key, _ in self.left_out)
         what = (self.name, str(self.subject), str(self.successor), *steps, *left_out)
         return hashlib.sha256(repr(what).encode()).hexdigest()[:32]
+
+    @property
+    def summary(self) -> str:
+        """Its first steps, in one line."""
+        steps = "; ".join(f"{step.instance}: {step.what}" for step in self.steps[:_SUMMARY_STEPS])
+        return f"run these steps: {steps}{'; …' if len(self.steps) > _SUMMARY_STEPS else ''}"
 
     @property
     def servers(self) -> tuple[InstanceKey, ...]:

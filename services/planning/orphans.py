@@ -144,7 +144,7 @@ def _plan(failed: Instance, servers: Servers, targets: _Targets, before: Rounds)
     reasons: dict[InstanceKey, str] = {}
     for orphan in _orphans(failed, servers):
         if not orphan.is_last_check_valid:
-            reasons[orphan.key] = f"it does not answer: {orphan.last_check_error or 'not polled yet'}"
+            reasons[orphan.key] = f"it is unreachable: {orphan.last_check_error or 'not polled yet'}"
         elif orphan.last_sql_errno:
             reasons[orphan.key] = f"its SQL thread stopped with error {orphan.last_sql_errno}"
         elif orphan.receiver_state is ThreadState.STOPPED and not orphan.last_io_errno:

@@ -17,6 +17,7 @@ from services.planning.scheduled_events import events_warning, moving_events
 from services.topology.durability_record import NO_RECORD, Protection
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
+from services.topology.merging import LOSSLESS_TIMEOUT_MS
 
 __all__ = ["promotion_of"]
 
@@ -37,16 +38,16 @@ def promotion_of(
     if followers.record != NO_RECORD:
         steps.add_stage([replace(recording(chosen.instance, followers.record), source=failed)])
     stage = next(steps.stages)
-    dialled: dict[str, object] = {"gtid_set": str(option.has), "undo": "open it again"}
+    dialled: dict[str, object] = {"gtid_set": str(option.has), "undo": "make it writable again"}
     if chosen.by_position:
         dialled |= {"gtid_set": "", "by_position": True}
-    what = "dial it once more, fence it if it answers"
+    what = "recheck it, and fence it if it is reachable"
     steps.add(stage, StepKind.DIAL_OLD_MASTER, failed, what, **dialled)
     _enable_semi_sync(steps, stage, key, followers, required=not policy.forced)
     _run_fences(steps, key, failed, dialled, policy)
     place = str(chosen.instance.self_coordinates) if chosen.by_position else ""
     if place:
-        what = f"see that its binary log still ends at {place}, where the others will begin"
+        what = f"verify that its binary log still ends at {place}, where the others will begin"
         steps.add(next(steps.stages), StepKind.VERIFY, key, what, place=place)
     _repoint(steps, _turn(steps, key, failed, policy), option, followers, place)
     _finish(steps, key, failed, policy)
@@ -81,7 +82,7 @@ def _run_fences(
     steps.add(
         next(steps.stages), StepKind.FENCE, failed, what, source=key, required=policy.fence_required
     )  # fmt: skip
-    what = "dial it again: fencing may have taken long, or done nothing"
+    what = "recheck it after fencing"
     steps.add(next(steps.stages), StepKind.DIAL_OLD_MASTER, failed, what, **dialled)
 
 
@@ -89,9 +90,9 @@ def _turn(steps: StepList, key: InstanceKey, failed: InstanceKey, policy: Promot
     """From here on the recovery is completed. Returns the stage in which others may follow (rule 9)."""
     stage = next(steps.stages)
     if policy.apply_promotion:
-        steps.add(stage, StepKind.OPEN, key, "open for writes")
+        steps.add(stage, StepKind.OPEN, key, "make writable")
         stage = next(steps.stages)
-    steps.add(stage, StepKind.DEPOSE, failed, "remember it as deposed", source=key)
+    steps.add(stage, StepKind.DEPOSE, failed, "record it as deposed", source=key)
     # If nothing is opened, the deposal is what makes the other one the master.
     return stage if policy.apply_promotion else next(steps.stages)
 
@@ -100,8 +101,8 @@ def _finish(steps: StepList, key: InstanceKey, failed: InstanceKey, policy: Prom
     stages = steps.stages
     if policy.apply_promotion:
         # Last, because it writes a lot, and only a restart of the server would read what is forgotten here.
-        steps.add(next(stages), StepKind.FORGET_SOURCE, key, "forget the failed master", required=False)
-        what = "see that it is writable and the others receive from it"
+        steps.add(next(stages), StepKind.FORGET_SOURCE, key, "reset its replication settings", required=False)
+        what = "verify that it is writable and its replicas are connected"
         steps.add(next(stages), StepKind.VERIFY, key, what)
     elif policy.detach_promoted:
         what = "detach it from the failed master"
@@ -115,15 +116,15 @@ def _catch_up(steps: StepList, option: Option, failed: InstanceKey) -> None:
         what = f"stop its SQL thread; {chosen.undrained} in its relay log will not be applied"
         steps.add(stage, StepKind.ABORT_APPLIER, key, what, undo="start it, if it was running")
     elif chosen.undrained or (is_held_back and option.holders):
-        what = f"execute the {chosen.undrained.count} transactions that it retrieved"
+        what = f"apply the {chosen.undrained.count} transactions in its relay log"
         argument = START_APPLIER if is_held_back else ""
         steps.add(stage, StepKind.DRAIN, key, what, gtid_set=str(chosen.retrieved), argument=argument)
     for holder in option.holders:
         if holder.undrained and holder.drainable:
-            what = "execute all that it retrieved, so that the candidate can have it"
+            what = "apply its relay log, so that the candidate can fetch it"
             steps.add(stage, StepKind.DRAIN, holder.key, what, gtid_set=str(holder.retrieved))
     for holder in option.holders:
-        what = f"replicate from {holder.key} until it has all that this one holds"
+        what = f"replicate from {holder.key} until it has caught up"
         steps.add(
             next(steps.stages), StepKind.COVER, key, what, source=holder.key, gtid_set=str(holder.gives),
             undo=f"point back to {failed}", source_name=holder.instance.unresolved_hostname,
@@ -139,9 +140,11 @@ def _enable_semi_sync(
         steps.add(stage, StepKind.SEMI_SYNC_REPLICA, one.key, what, argument="0", required=False)
     if semi_sync is None:
         return
+    timeout = (
+        f"timeout {semi_sync.timeout_ms} ms" if semi_sync.timeout_ms < LOSSLESS_TIMEOUT_MS else "no timeout"
+    )
     what = (
-        f"semi-sync as on the failed master: {semi_sync.wait_point}, wait count {semi_sync.wait_count}, "
-        f"time-out {semi_sync.timeout_ms} ms"
+        f"enable source-side semi-sync: {semi_sync.wait_point}, wait count {semi_sync.wait_count}, {timeout}"
     )
     steps.add(
         stage,
@@ -189,7 +192,7 @@ def _repoint(steps: StepList, stage: int, option: Option, followers: Followers, 
 def _notes(failed: Instance, option: Option, followers: Followers, policy: PromotionPolicy) -> Iterator[str]:
     chosen, semi_sync = option.candidate, followers.semi_sync
     if chosen.by_position:
-        yield "without GTID, transactions that a replica has of its own cannot be recognised"
+        yield "without GTID, errant transactions cannot be detected"
     if option.abandoned:
         is_safe = is_guaranteed(failed, policy)
         effect = "never acknowledged to a client" if is_safe else "lost, and possibly acknowledged to clients"
@@ -211,7 +214,7 @@ def _notes(failed: Instance, option: Option, followers: Followers, policy: Promo
         )
     if not policy.apply_promotion and failed.semi_sync_master_enabled:
         yield (
-            f"{failed.key} ran semi-sync, and it is not switched on on {chosen.key}: "
+            f"{failed.key} ran semi-sync, and it is not enabled on {chosen.key}: "
             "ApplyMySQLPromotionAfterMasterFailover is false"
         )
     if was_never_seen(failed) and semi_sync is None and acknowledges(chosen.instance):

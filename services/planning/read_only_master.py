@@ -22,7 +22,7 @@ def plan_opening(master: InstanceKey, servers: Servers, policy: ControlPolicy) -
     plan = plan_control("set-writeable", Subject(instance=known, cluster=tuple(servers), policy=policy))
     if known.master_key.is_detached:
         plan = OperationRefusal(
-            f"it is detached from {known.master_key}: it was promoted and left read-only on purpose, and a "
+            f"it is detached from {known.master_key}: it was promoted and deliberately left read-only, and a "
             f"person or a program opens it (`orchestray -c set-writeable -i {master}`)"
         )
     if isinstance(plan, OperationRefusal):

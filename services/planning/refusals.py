@@ -41,7 +41,7 @@ def refusal_of_any(frozen: Frozen) -> Refusal | None:
         return Refusal(cause=Cause(RefusalCode.NOT_COMPARABLE, reason))
     for replica in frozen.reachable:
         if replica.master_key != frozen.failed.key:
-            now = f"replicates from {replica.master_key}" if replica.is_replica else "is no replica any more"
+            now = f"replicates from {replica.master_key}" if replica.is_replica else "is no longer a replica"
             reason = f"{replica.key} {now}: the cluster was changed meanwhile; poll it again"
             return Refusal(cause=Cause(RefusalCode.TOPOLOGY_CHANGED, reason))
     mariadb = [replica for replica in frozen.reachable if replica.is_mariadb]
@@ -62,7 +62,7 @@ def acknowledged_and_gone(frozen: Frozen, option: Option) -> Cause | None:
     left = executed_by(failed, like=option.has) - option.has
     if not left:
         return None
-    where = "can hand it over" if left & option.abandoned else "has it any more"
+    where = "can hand it over" if left & option.abandoned else "still has it"
     text = f"a replica had acknowledged {left} to {failed.key}, and no reachable replica {where}"
     return Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text)
 

@@ -164,7 +164,7 @@ def _model(old: Instance, new: Instance, servers: Servers, *, queries_account: b
     if replicas and not by_gtid:
         raise RefusedError(f"the replicas of {new.key} do not replicate by GTID: make {old.key} one by hand")
     if not queries_account and (old.is_mariadb or not by_gtid):
-        why = "MariaDB keeps it in no table" if old.is_mariadb else f"{new.key} has no replica that answers"
+        why = "MariaDB keeps it in no table" if old.is_mariadb else f"{new.key} has no reachable replica"
         raise RefusedError(
             f"the account by which {old.key} would replicate is not known, because {why}: set "
             "ReplicationCredentialsQuery"

@@ -169,7 +169,7 @@ _CHECKS: Mapping[Planner, tuple[str, ...]] = {
         "the new master replicates without errors, lag, delay or filters, and wrote nothing itself",
         "the other replicas that are not downtimed can follow it",
     ),
-    _control: ("the server answers, and is in the state that this needs",),
+    _control: ("the server is reachable and in the required state",),
     _move: (
         "each replica can replicate from its new source: its binary log, version, format, filters, server id "
         "and delay allow it, and the place in it is known",

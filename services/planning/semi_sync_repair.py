@@ -58,8 +58,8 @@ def _in_stages(
     waiting: Sequence[Instance], on: Sequence[Instance], off: Sequence[Instance], master: Instance
 ) -> Iterable[Step]:
     """First those that are to acknowledge, so that there are never too few."""
-    what = "do not wait for acknowledgements of replicas"
-    release = "have writes go on that wait for an acknowledgement"
+    what = "disable source-side semi-sync"
+    release = "release commits that wait for an acknowledgement"
     stages = [
         [step(one, StepKind.SEMI_SYNC_SOURCE_OFF, what) for one in waiting],
         *_switched([semi_sync_replica_on(Subject(instance=one)) for one in on]),

@@ -89,15 +89,22 @@ def _why_no_choice(
     if not keys:
         return f"{master.key} has no replica that could take its place"
     if designated != NO_KEY:
-        return "" if designated in keys else f"{designated} is not a direct replica of {master.key}"
+        return (
+            ""
+            if designated in keys
+            else f"{designated} must be directly replicating from the master {master.key}"
+        )
     if len(keys) > 1 and not policy.may_choose:
-        return f"{master.key} has {len(keys)} replicas: name the one to promote ({', '.join(map(str, keys))})"
+        return (
+            f"GracefulMasterTakeover: target instance not indicated; {master.key} has {len(keys)} replicas: "
+            f"name the one to promote ({', '.join(map(str, keys))})"
+        )
     return ""
 
 
 def _why_not_master(master: Instance, policy: TakeoverPolicy) -> str:
     if not master.is_last_check_valid:
-        return f"{master.key} does not answer: a dead master is replaced by recover"
+        return f"{master.key} is unreachable: use recover to replace a dead master"
     if master.is_mariadb and not master.is_replica and not policy.queries_account:
         return (
             f"{master.key} could not replicate from its successor, because MariaDB keeps the account for "
@@ -133,7 +140,7 @@ def _plan_for(
     downtimed = (
         f"{one.key} is downtimed, and stays a replica of {master.key}" for one in siblings if one.is_downtimed
     )
-    unchecked = [f"without GTID it is unknown whether {chosen.key} has transactions of its own"]
+    unchecked = [f"without GTID it is unknown whether {chosen.key} has errant transactions"]
     return OperationPlan(
         name="",
         subject=master.key,
@@ -151,7 +158,7 @@ def _plan_for(
 
 def _why_not_sibling(sibling: Instance, chosen: Instance, policy: TakeoverPolicy) -> str:
     if not sibling.is_last_check_valid:
-        return f"it does not answer: {sibling.last_check_error}"
+        return f"it is unreachable: {sibling.last_check_error}"
     if not _moves_by_gtid(sibling, chosen) and (not sibling.replication_running or sibling.sql_delay_seconds):
         return "it is stopped or delayed, and without GTID both must reach the same position"
     return why_not_follow(sibling, chosen, policy.replication)

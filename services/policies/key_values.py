@@ -2,31 +2,42 @@
 
 from __future__ import annotations
 
+import os
+
 from services.config import Settings
 from services.publish.consul import Consul, OtherDataCenters
 from services.publish.etcd import Etcd
-from services.publish.key_values import KeyValueStore
+from services.publish.key_values import KeyValueStore, StoreTls
 from services.publish.zookeeper import ZooKeeper
 
 __all__ = ["key_value_stores", "publishes_masters"]
 
 
 def publishes_masters(settings: Settings) -> bool:
-    return bool(settings.ConsulAddress or settings.EtcdAddress or settings.ZkAddress)
+    return (
+        bool(settings.ConsulAddress or settings.EtcdAddress or settings.ZkAddress)
+        and not settings.ObserveOnly
+    )
 
 
 def key_value_stores(settings: Settings) -> list[KeyValueStore]:
     """Nothing is connected yet."""
     found: list[KeyValueStore] = []
+    if settings.ObserveOnly:
+        return found
     if settings.ConsulAddress:
         url = _with_scheme(settings.ConsulAddress, settings.ConsulScheme)
-        token = settings.ConsulAclToken.reveal()
-        found.append(Consul(url, token))
+        token, tls = (
+            settings.ConsulAclToken.reveal() or os.environ.get("CONSUL_HTTP_TOKEN", ""),
+            _tls(settings, "Consul"),
+        )
+        found.append(Consul(url, token, tls=tls))
         if settings.ConsulCrossDataCenterDistribution:
-            found.append(OtherDataCenters(url, token))
+            found.append(OtherDataCenters(url, token, tls))
     if settings.EtcdAddress:
-        urls = [_with_scheme(one.strip(), "http") for one in settings.EtcdAddress.split(",") if one.strip()]
-        found.append(Etcd(urls, settings.EtcdUser, settings.EtcdPassword.reveal()))
+        scheme = "https" if settings.EtcdSSLCAFile or settings.EtcdSSLCertFile else "http"
+        urls = [_with_scheme(one.strip(), scheme) for one in settings.EtcdAddress.split(",") if one.strip()]
+        found.append(Etcd(urls, settings.EtcdUser, settings.EtcdPassword.reveal(), _tls(settings, "Etcd")))
     if settings.ZkAddress:
         found.append(ZooKeeper(settings.ZkAddress))
     return found
@@ -34,3 +45,8 @@ def key_value_stores(settings: Settings) -> list[KeyValueStore]:
 
 def _with_scheme(address: str, scheme: str) -> str:
     return address if "://" in address else f"{scheme}://{address}"
+
+
+def _tls(settings: Settings, store: str) -> StoreTls:
+    keys = [f"{store}SSL{file}File" for file in ("CA", "Cert", "PrivateKey")]
+    return StoreTls(", ".join(keys), *(getattr(settings, key) for key in keys))

@@ -33,6 +33,7 @@ def login(settings: Settings) -> Login:
         password=settings.MySQLTopologyPassword.reveal(),
         tls=files,
         tls_always=settings.MySQLTopologyUseMutualTLS,
+        observes_only=settings.ObserveOnly,
     )
 
 

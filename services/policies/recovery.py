@@ -38,7 +38,7 @@ def promotion_policy(settings: EffectiveSettings) -> PromotionPolicy:
 def hook_policy(settings: EffectiveSettings) -> HookPolicy:
     values = (getattr(settings, name).reveal() for name in _SECRETS)
     return HookPolicy(
-        commands={kind: getattr(settings, kind.value) for kind in HookKind},
+        commands={kind: () if settings.ObserveOnly else getattr(settings, kind.value) for kind in HookKind},
         fence_required=settings.FenceProcessesRequired,
         fails_recovery=settings.FailRecoveryOnFailedPostFailoverProcesses,
         interpreter=settings.ProcessesShellCommand,

@@ -9,6 +9,8 @@ __all__ = ["webhook_policy"]
 
 
 def webhook_policy(settings: Settings) -> WebhookPolicy:
+    if settings.ObserveOnly:
+        return WebhookPolicy()
     return WebhookPolicy(
         addresses={
             "WebhookURL": settings.WebhookURL.reveal(),

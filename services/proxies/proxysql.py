@@ -18,7 +18,7 @@ from services.config import Settings, settings_for
 from services.proxies.hostgroups import Hostgroups
 from services.proxies.proxysql_admin import ProxySQLAdmin
 from services.proxies.proxysql_keeper import Claims, Keeper, Surroundings, Writers
-from services.proxies.proxysql_settings import hostgroups_of, proxies_of
+from services.proxies.proxysql_settings import all_proxies, hostgroups_of, proxies_of
 from services.publish.current_masters import CurrentMasters
 from services.publish.host_addresses import HostAddresses
 from services.publish.masters import PublishedMaster
@@ -46,7 +46,12 @@ class ProxySQL:
     ) -> None:
         self._settings, self._masters = settings, masters
         self._around = Surroundings(
-            masters=masters, addresses=HostAddresses(), writers=self._writers, acts=acts, report=report
+            masters=masters,
+            addresses=HostAddresses(),
+            writers=self._writers,
+            named=lambda: all_proxies(settings()),
+            acts=acts,
+            report=report,
         )
         self._keepers: dict[InstanceKey, Keeper] = {}
         self._claims: dict[InstanceKey, dict[Hostgroups, list[str]]] = {}
@@ -56,7 +61,7 @@ class ProxySQL:
 
     @property
     def problems(self) -> tuple[str, ...]:
-        return tuple(text for keeper in self._keepers.values() for text in keeper.problems)
+        return tuple(text for keeper in self._keepers.values() for text in (*keeper.problems, *keeper.advice))
 
     async def run(self) -> None:
         """For ever: has a keeper for each proxy that the settings of a cluster name."""
@@ -117,7 +122,7 @@ class ProxySQL:
         answered = await self._within(_ANSWER_SECONDS, {one: one.arrange() for one in keepers})
         for one in keepers:
             if one not in answered:
-                await note(f"clients are not held: {one.name} does not answer")
+                await note(f"clients are not held: {one.name} is unreachable")
             elif one.problems and not one.serves(cluster_id):
                 await note(f"clients are not held: {'; '.join(one.problems)}")
         return [one for one in answered if one.serves(cluster_id)]

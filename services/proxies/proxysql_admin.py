@@ -5,18 +5,18 @@ Changes are made in ``mysql_servers``, and take effect all at once when that is 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 
 from services.config import Settings
 from services.mysql.connection import Connection, Login, Row, TlsFiles
 from services.mysql.errors import ConnectError, LostError, MySQLError, StatementError
 from services.mysql.server_socket import Threads
-from services.proxies.hostgroups import ONLINE, ServerRow
+from services.proxies.hostgroups import Hostgroups, ServerRow, as_configured
 from services.topology.instance import CheckOutcome
 from services.topology.keys import InstanceKey
 
-__all__ = ["ProxySQLAdmin", "ProxySQLError"]
+__all__ = ["Monitored", "ProxySQLAdmin", "ProxySQLError"]
 
 _CALL_SECONDS = 2.0
 _MONITORS = ("replication", "group_replication", "galera", "aws_aurora")
@@ -25,6 +25,16 @@ _NAMED = ("hostgroup_id", "hostname", "port", "status", "weight", "comment")
 
 class ProxySQLError(Exception):
     """The text says what failed, and follows the proxy's name."""
+
+
+@dataclass(frozen=True, slots=True)
+class Monitored:
+    """Hostgroups between which ProxySQL moves servers itself."""
+
+    tables: Mapping[int, str]
+    """Each with the table that says so."""
+    pairs: Mapping[int, Hostgroups]
+    """Those that follow ``read_only``, by their writer."""
 
 
 class _ProxyConnection(Connection):
@@ -39,38 +49,46 @@ class ProxySQLAdmin:
         self._address, self._settings = address, settings
         self._connection: Connection | None = None
 
-    async def servers(self) -> list[ServerRow]:
+    async def servers(self, table: str = "runtime_mysql_servers") -> list[ServerRow]:
         """What is in force."""
-        rows = await self._run("SELECT * FROM runtime_mysql_servers")
+        rows = await self._run(f"SELECT * FROM {table}")
         try:
             return [_server_of(row) for row in rows]
         except (KeyError, TypeError, ValueError):
-            raise ProxySQLError("has unknown columns in runtime_mysql_servers: is this ProxySQL?") from None
+            raise ProxySQLError(f"has unknown columns in {table}: is this ProxySQL?") from None
 
     async def configured(self) -> list[ServerRow]:
-        """The same as somebody has set it: shunning is the proxy's own, and deleted rows linger."""
-        kept = (row for row in await self.servers() if row.status != "OFFLINE_HARD")
-        return [replace(row, status=ONLINE) if row.status.startswith("SHUNNED") else row for row in kept]
+        return as_configured(await self.servers(), await self.servers("mysql_servers"))
 
-    async def monitored(self) -> dict[int, str]:
-        """Hostgroups between which ProxySQL moves servers itself, each with the table that says so."""
-        found: dict[int, str] = {}
+    async def monitored(self) -> Monitored:
+        tables: dict[int, str] = {}
+        pairs: dict[int, Hostgroups] = {}
         for table in (f"mysql_{kind}_hostgroups" for kind in _MONITORS):
             for row in await self._run(f"SELECT * FROM runtime_{table}", may_be_missing=True):
                 if str(row.get("active", 1)) != "0":
-                    found |= {int(value): table for name, value in row.items() if name.endswith("_hostgroup")}
-        return found
+                    tables |= {
+                        int(value): table for name, value in row.items() if name.endswith("_hostgroup")
+                    }
+                if table == "mysql_replication_hostgroups":
+                    writer = int(row["writer_hostgroup"])
+                    pairs[writer] = Hostgroups(writer, int(row["reader_hostgroup"]), is_monitored=True)
+        return Monitored(tables, pairs)
+
+    async def variable(self, name: str) -> str:
+        """Empty if there is no such variable."""
+        sql = f"SELECT variable_value FROM runtime_global_variables WHERE variable_name IN {_quoted(name)}"
+        return next((str(row["variable_value"]) for row in await self._run(sql, may_be_missing=True)), "")
+
+    async def cluster_members(self) -> list[InstanceKey]:
+        rows = await self._run("SELECT hostname, port FROM runtime_proxysql_servers", may_be_missing=True)
+        return [InstanceKey(str(row["hostname"]), int(row["port"])) for row in rows]
 
     async def connections_in_use(self, hostgroups: Collection[int]) -> int:
         rows = await self._run("SELECT hostgroup, ConnUsed FROM stats_mysql_connection_pool")
         return sum(int(row["ConnUsed"]) for row in rows if int(row["hostgroup"]) in hostgroups)
 
-    async def prepare(
-        self, rows: Sequence[ServerRow], hostgroups: Collection[int], *, monitors: bool
-    ) -> None:
+    async def prepare(self, rows: Sequence[ServerRow], hostgroups: Collection[int]) -> None:
         """Have these hostgroups as in ``rows``, whatever an earlier attempt has left; not in force yet."""
-        if monitors:  # loading would undo what its monitor has moved in other hostgroups
-            await self._run("SAVE MYSQL SERVERS FROM RUNTIME")
         for statement in _replacing(rows, hostgroups):
             await self._run(statement)
 
@@ -85,6 +103,8 @@ class ProxySQLAdmin:
             self._connection.abort()
 
     async def _run(self, sql: str, *, may_be_missing: bool = False) -> list[Row]:
+        if self._settings().ObserveOnly and not sql.startswith("SELECT"):
+            raise ProxySQLError("is not changed: ObserveOnly is set")
         is_kept = True
         try:
             if self._connection is None or self._connection.closed:
@@ -102,7 +122,7 @@ class ProxySQLAdmin:
                 return await self._run(sql, may_be_missing=may_be_missing)  # it was restarted
             raise ProxySQLError(_why_not_reached(error)) from None
         except OSError as error:
-            raise ProxySQLError(f"is not reached: {error} (ProxySQLAdminSSLCAFile)") from None
+            raise ProxySQLError(f"is unreachable: {error} (ProxySQLAdminSSLCAFile)") from None
 
     def _login(self) -> Login:
         settings = self._settings()
@@ -118,7 +138,7 @@ def _why_not_reached(error: MySQLError) -> str:
             f"refuses the login: {error.text}; check ProxySQLAdminUser and ProxySQLAdminPassword "
             "(the user admin may log in from the proxy's own host only)"
         )
-    return f"is not reached: {error.text}"
+    return f"is unreachable: {error.text}"
 
 
 def _server_of(row: Row) -> ServerRow:
@@ -137,19 +157,21 @@ def _server_of(row: Row) -> ServerRow:
 def _replacing(rows: Sequence[ServerRow], hostgroups: Collection[int]) -> Iterator[str]:
     """In this order, so that an interruption leaves no hostgroup empty for whoever loads next."""
     kept = [row for row in rows if row.hostgroup in hostgroups]
-    columns = ", ".join((*_NAMED, *kept[0].others))
-    yield f"REPLACE INTO mysql_servers ({columns}) VALUES {', '.join(map(_values, kept))}"
-    # Rows that are OFFLINE_HARD may be missing in the runtime, and are somebody's.
+    others = tuple(kept[0].others)
+    values = ", ".join(_values(row, others) for row in kept)
+    yield f"REPLACE INTO mysql_servers ({', '.join((*_NAMED, *others))}) VALUES {values}"
+    # An administrator may have set these statuses since the rows were read.
     yield (
         f"DELETE FROM mysql_servers WHERE hostgroup_id IN ({', '.join(map(str, sorted(hostgroups)))}) "
-        "AND UPPER(status) <> 'OFFLINE_HARD' AND hostgroup_id || ':' || hostname || ':' || port NOT IN "
-        + _quoted(*(f"{row.hostgroup}:{row.key}" for row in kept))
+        "AND UPPER(status) NOT IN ('OFFLINE_HARD', 'SHUNNED') "
+        "AND hostgroup_id || ':' || hostname || ':' || port NOT IN "
+        + _quoted(*(f"{row.hostgroup}:{row.key.hostname}:{row.key.port}" for row in kept))
     )
 
 
-def _values(row: ServerRow) -> str:
+def _values(row: ServerRow, others: Sequence[str]) -> str:
     named = (row.hostgroup, row.key.hostname, row.key.port, row.status, row.weight, row.comment)
-    return _quoted(*named, *row.others.values())
+    return _quoted(*named, *(row.others[name] for name in others))
 
 
 def _quoted(*values: object) -> str:

@@ -4,12 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterable, Mapping, Sequence
+import time
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from services.proxies.hostgroups import Hostgroups, Names, Rows, held, led_to, owner_of, released
-from services.proxies.proxysql_admin import ProxySQLAdmin, ProxySQLError
+from services.proxies.hostgroups import (
+    OFFLINE_HARD,
+    SHUNNED,
+    Hostgroups,
+    Names,
+    Rows,
+    held,
+    led_to,
+    owner_of,
+    released,
+)
+from services.proxies.proxysql_admin import Monitored, ProxySQLAdmin, ProxySQLError
+from services.proxies.proxysql_advice import advice_for
 from services.publish.current_masters import CurrentMasters, next_change
 from services.publish.host_addresses import HostAddresses
 from services.publish.masters import PublishedMaster
@@ -19,6 +31,7 @@ __all__ = ["Claims", "Keeper", "Surroundings", "Writers"]
 
 _CHECK_SECONDS = 5.0
 _AGAIN_SECONDS = 1.0
+_ADVICE_SECONDS = 30.0
 _DRAIN_POLL_SECONDS = 0.005
 
 Claims = Mapping[Hostgroups, Sequence[PublishedMaster]]
@@ -45,6 +58,7 @@ class Surroundings:
     masters: CurrentMasters
     addresses: HostAddresses
     writers: Callable[[str], Writers]
+    named: Callable[[], Collection[InstanceKey]]
     acts: Callable[[], bool]
     report: Callable[[str], None]
 
@@ -55,6 +69,8 @@ class Keeper:
     def __init__(self, admin: ProxySQLAdmin, claims: Callable[[], Claims], around: Surroundings) -> None:
         self.name = admin.name
         self.problems: tuple[str, ...] = ()
+        self.advice: tuple[str, ...] = ()
+        self._advice_due = 0.0
         self._admin, self._claims, self._around = admin, claims, around
         self._turn = asyncio.Lock()
         self._owners: dict[Hostgroups, str] = {}
@@ -71,6 +87,7 @@ class Keeper:
             while True:
                 changed.clear()
                 await self.arrange()
+                await self._advise()
                 seconds = _AGAIN_SECONDS if self.problems or self._awaits_master else _CHECK_SECONDS
                 await next_change(changed, seconds)
 
@@ -78,18 +95,34 @@ class Keeper:
         """Have it as it should be now; what keeps it from that is in ``problems``, and is reported once."""
         async with self._turn:
             if not self._around.acts():
-                self.problems, self._owners = (), {}
+                self.problems, self.advice, self._owners = (), (), {}
                 return
             try:
                 found = await self._arrange()
             except ProxySQLError as error:
-                found, self._owners = [f"{error}; its clients are not led to a new master"], {}
+                found, self._owners = [f"{error}; its clients will not follow a failover"], {}
             before, self.problems = self.problems, tuple(f"{self.name} {text}" for text in found)
         for text in self.problems:
             if text not in before:
                 self._around.report(text)
         if before and not self.problems:
             self._around.report(f"{self.name} follows the masters again")
+
+    async def _advise(self) -> None:
+        if (
+            not self._owners
+            or time.monotonic() < self._advice_due
+            or any(map(self._is_held, self._owners.values()))
+        ):
+            return
+        self._advice_due = time.monotonic() + _ADVICE_SECONDS
+        with contextlib.suppress(ProxySQLError):  # `arrange` reports it
+            async with self._turn:
+                found = await advice_for(self._admin, self._around.named(), self._around.addresses)
+            before, self.advice = self.advice, tuple(f"{self.name} {text}" for text in found)
+            for text in self.advice:
+                if text not in before:
+                    self._around.report(text)
 
     async def drain(self, cluster_id: str) -> bool:
         """Returns when no client uses a writer of this cluster any more; False if that cannot be known."""
@@ -108,7 +141,7 @@ class Keeper:
 
     async def _arrange(self) -> list[str]:
         found, monitored = await self._admin.configured(), await self._admin.monitored()
-        claims = self._claims()
+        claims = {_as_monitored(groups, monitored): claiming for groups, claiming in self._claims().items()}
         names = await self._names(found, claims)
         problems, owners = [], {}
         for groups, claiming in claims.items():
@@ -119,15 +152,17 @@ class Keeper:
                 owners[groups] = owner
         self._owners = {groups: owner.cluster_id for groups, owner in owners.items()}
         wanted = await self._wanted(found, names, owners)
-        if differing := _differing(found, wanted):
+        problems += _out_of_service(wanted, names, owners)
+        if _differing(found, wanted):
             # All that are ours: loading also puts in force what an interrupted change has left in them.
             ours = {one for groups in owners for one in (groups.writer, groups.reader) if one is not None}
-            await self._admin.prepare(wanted, ours, monitors=bool(monitored))
+            # The monitor changes only the runtime, and loading must not undo that.
+            await self._admin.prepare(wanted, ours | monitored.tables.keys())
             if not self._around.acts():
                 return problems
             self._is_saved = False
             await self._admin.load()
-            if differing & _differing(await self._admin.configured(), wanted):
+            if not _is_loaded(found, wanted, await self._admin.configured(), monitored):
                 raise ProxySQLError("has other servers than were loaded: does another program change them?")
             self._report_moves(found, wanted, owners)
         # Not while clients wait: the disk would make their pause longer, and a restart should end it.
@@ -155,9 +190,9 @@ class Keeper:
             # Both may have changed while servers were asked.
             master, wish = masters.get(owner.cluster_id) or owner, writers(owner.cluster_id)
             if self._is_held(master.cluster_id):
-                rows = held(rows, groups, by_weight=wish is Writers.WAIT_BY_WEIGHT)
+                rows = held(rows, groups, names, master.key, by_weight=wish is Writers.WAIT_BY_WEIGHT)
             elif wish is Writers.GO_BACK:
-                rows = released(rows, groups)
+                rows = released(rows, groups, names, master.key)
             elif wish is Writers.GO_ON or master.key in confirmed:
                 rows = led_to(rows, groups, names, master)
         return rows
@@ -182,7 +217,11 @@ class Keeper:
     def _report_moves(self, before: Rows, after: Rows, hostgroups: Iterable[Hostgroups]) -> None:
         for groups in hostgroups:
             old, new = (
-                ", ".join(str(row.key) for row in rows if row.hostgroup == groups.writer)
+                ", ".join(
+                    str(row.key)
+                    for row in rows
+                    if row.hostgroup == groups.writer and row.status != OFFLINE_HARD
+                )
                 for rows in (before, after)
             )
             if old != new:
@@ -190,23 +229,45 @@ class Keeper:
                 self._around.report(f"{self.name}: {moved}")
 
 
-def _why_not_ours(groups: Hostgroups, monitored: Mapping[int, str]) -> str:
-    """Two that move the writer would undo each other's work."""
-    for number in (groups.writer, groups.reader):
-        if number is not None and number in monitored:
+def _as_monitored(groups: Hostgroups, monitored: Monitored) -> Hostgroups:
+    pair = monitored.pairs.get(groups.writer)
+    return pair if pair is not None and groups.reader in (None, pair.reader) else groups
+
+
+def _why_not_ours(groups: Hostgroups, monitored: Monitored) -> str:
+    """Two that move the writer by different rules would undo each other's work."""
+    for number in () if groups.is_monitored else (groups.writer, groups.reader):
+        if number is not None and number in monitored.tables:
             return (
-                f"moves the servers of hostgroup {number} itself, so orchestray does not: remove it from "
-                f"{monitored[number]} there, or from the configuration here"
+                f"moves the servers of hostgroup {number} itself ({monitored.tables[number]}), so orchestray "
+                "does not: configure the same pair of hostgroups as in mysql_replication_hostgroups, or none"
             )
     return ""
 
 
+def _out_of_service(rows: Rows, names: Names, owners: Mapping[Hostgroups, PublishedMaster]) -> list[str]:
+    return [
+        f"has the master {row.key} as {row.status} in hostgroup {row.hostgroup}, as an administrator set it: "
+        "set it ONLINE in mysql_servers and load them"
+        for groups, master in owners.items()
+        for row in rows
+        if (row.hostgroup, names.get(row.key)) == (groups.writer, master.key)
+        and row.status in (OFFLINE_HARD, SHUNNED)
+    ]
+
+
+def _is_loaded(before: Rows, wanted: Rows, after: Rows, monitored: Monitored) -> bool:
+    """The monitor may have added the next writer already."""
+    if not _facts(wanted) - _facts(before) <= _facts(after):
+        return False
+    return not (_differing(before, wanted) & _differing(after, wanted)) - monitored.tables.keys()
+
+
 def _differing(one: Rows, other: Rows) -> set[int]:
-    """The hostgroups in which they differ. ProxySQL joins runs of blanks in statements, also in a comment."""
+    """The hostgroups in which they differ."""
+    return {hostgroup for hostgroup, *_ in _facts(one) ^ _facts(other)}
 
-    def facts(rows: Rows) -> set[tuple[int, InstanceKey, str, int, str]]:
-        return {
-            (row.hostgroup, row.key, row.status, row.weight, " ".join(row.comment.split())) for row in rows
-        }
 
-    return {hostgroup for hostgroup, *_ in facts(one) ^ facts(other)}
+def _facts(rows: Rows) -> set[tuple[int, InstanceKey, str, int, str]]:
+    """ProxySQL joins runs of blanks in statements, also in a comment."""
+    return {(row.hostgroup, row.key, row.status, row.weight, " ".join(row.comment.split())) for row in rows}

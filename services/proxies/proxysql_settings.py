@@ -25,7 +25,8 @@ def proxies_of(settings: Settings) -> list[InstanceKey]:
 def hostgroups_of(settings: Settings) -> tuple[Hostgroups, ...]:
     """``settings`` are those of a cluster."""
     if settings.ProxySQLHostgroups:
-        return tuple(Hostgroups(*map(int, pair.split("/"))) for pair in settings.ProxySQLHostgroups)
+        pairs = (pair.partition("/") for pair in settings.ProxySQLHostgroups)
+        return tuple(Hostgroups(int(writer), int(reader) if reader else None) for writer, _, reader in pairs)
     writer, reader = settings.ProxySQLWriterHostgroup, settings.ProxySQLReaderHostgroup
     return (Hostgroups(writer, None if reader in (0, writer) else reader),) if writer else ()
 

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 from urllib.parse import quote
 
-from services.publish.key_values import KeyValueError, call_json
+from services.publish.key_values import NO_TLS_FILES, KeyValueError, StoreTls, call_json
 
 __all__ = ["Consul", "OtherDataCenters"]
 
@@ -16,7 +16,8 @@ __all__ = ["Consul", "OtherDataCenters"]
 class Consul:
     """``url`` is ``scheme://host:port``. Belongs to one event loop. Without ``data_center`` its own."""
 
-    def __init__(self, url: str, token: str, data_center: str = "") -> None:
+    def __init__(self, url: str, token: str, data_center: str = "", tls: StoreTls = NO_TLS_FILES) -> None:
+        self._tls = tls
         self.name = f"Consul ({data_center})" if data_center else "Consul"
         self._url, self._token = url.rstrip("/"), token
         self._where = {"dc": data_center} if data_center else {}
@@ -29,7 +30,9 @@ class Consul:
 
         if self._session is None:
             headers = {"X-Consul-Token": self._token} if self._token else {}
-            self._session = aiohttp.ClientSession(connector=http_connector("consul"), headers=headers)
+            self._session = aiohttp.ClientSession(
+                connector=http_connector("consul", ssl=self._tls.context()), headers=headers
+            )
         params = {**self._where, **more.pop("params", {})}
         return await call_json(
             self._session, method, f"{self._url}/v1/{path}", missing=missing, params=params, **more
@@ -50,11 +53,9 @@ class Consul:
         ]
         await self._call("PUT", "txn", json=sets)
 
-    async def other_data_centers(self) -> tuple[str, ...]:
-        """All that this one knows but its own."""
-        known = await self._call("GET", "catalog/datacenters")
-        own = (await self._call("GET", "agent/self")).get("Config", {}).get("Datacenter", "")
-        return tuple(str(one) for one in known if one != own)
+    async def data_centers(self) -> tuple[str, ...]:
+        """With its own: to find out which that is would need rights on the agent."""
+        return tuple(map(str, await self._call("GET", "catalog/datacenters")))
 
     async def close(self) -> None:
         if self._session is not None:
@@ -62,13 +63,13 @@ class Consul:
 
 
 class OtherDataCenters:
-    """The key-value stores of all data centres that a Consul knows, but its own."""
+    """The key-value stores of all data centres that a Consul knows, if there are several."""
 
     name = "Consul of other data centres"
 
-    def __init__(self, url: str, token: str) -> None:
-        self._own = Consul(url, token)
-        self._url, self._token = url, token
+    def __init__(self, url: str, token: str, tls: StoreTls = NO_TLS_FILES) -> None:
+        self._own = Consul(url, token, tls=tls)
+        self._url, self._token, self._tls = url, token, tls
         self._others: dict[str, Consul] = {}
         self._written: dict[str, str] = {}
 
@@ -100,9 +101,10 @@ class OtherDataCenters:
             raise KeyValueError("; ".join(failures))
 
     async def _look_up(self) -> None:
-        names = await self._own.other_data_centers()
+        names = await self._own.data_centers()
+        names = names if len(names) > 1 else ()
         self._others = {
-            name: self._others.get(name) or Consul(self._url, self._token, name) for name in names
+            name: self._others.get(name) or Consul(self._url, self._token, name, self._tls) for name in names
         }
 
     async def close(self) -> None:

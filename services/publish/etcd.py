@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Any
 
-from services.publish.key_values import KeyValueError, call_json
+from services.publish.key_values import CALL_SECONDS, NO_TLS_FILES, KeyValueError, StoreTls, call_json
 
 __all__ = ["Etcd"]
+
+_MEMBER_SECONDS = 1.5
+"""The time limit while another member is left to try."""
+_answered_last: dict[tuple[str, ...], str] = {}
 
 
 def _encoded(text: str) -> str:
@@ -20,12 +25,14 @@ def _decoded(text: str) -> str:
 
 
 class Etcd:
-    """``urls`` are of members; the first that answers is used. Belongs to one event loop."""
+    """``urls`` are of members; the one that answered last is tried first. Belongs to one event loop."""
 
     name = "etcd"
 
-    def __init__(self, urls: Sequence[str], user: str = "", password: str = "") -> None:
-        self._urls = [url.rstrip("/") for url in urls]
+    def __init__(
+        self, urls: Sequence[str], user: str = "", password: str = "", tls: StoreTls = NO_TLS_FILES
+    ) -> None:
+        self._urls, self._tls = tuple(url.rstrip("/") for url in urls), tls
         self._login = {"name": user, "password": password} if user else None
         self._session: Any = None
 
@@ -35,19 +42,25 @@ class Etcd:
         from services.host.http_connector import http_connector
 
         if self._session is None:
-            self._session = aiohttp.ClientSession(connector=http_connector("etcd"))
-        failures = []
-        for url in self._urls:
+            self._session = aiohttp.ClientSession(connector=http_connector("etcd", ssl=self._tls.context()))
+        failures: list[str] = []
+        for url in sorted(self._urls, key=lambda url: url != _answered_last.get(self._urls)):
+            is_last = len(failures) == len(self._urls) - 1
+            post = partial(
+                call_json, self._session, "POST", seconds=CALL_SECONDS if is_last else _MEMBER_SECONDS
+            )
             try:
                 headers = {}
                 if self._login is not None:
-                    granted = await call_json(
-                        self._session, "POST", f"{url}/v3/auth/authenticate", json=self._login
+                    headers["Authorization"] = str(
+                        (await post(f"{url}/v3/auth/authenticate", json=self._login))["token"]
                     )
-                    headers["Authorization"] = str(granted["token"])
-                return await call_json(self._session, "POST", f"{url}/v3/{path}", json=body, headers=headers)
+                reply = await post(f"{url}/v3/{path}", json=body, headers=headers)
             except KeyValueError as error:
                 failures.append(f"{url} {error}")
+            else:
+                _answered_last[self._urls] = url
+                return reply
         raise KeyValueError("; ".join(failures))
 
     async def read(self, prefix: str) -> Mapping[str, str]:

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
+import ssl
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:
     import aiohttp
 
-__all__ = ["CALL_SECONDS", "KeyValueError", "KeyValueStore", "call_json"]
+__all__ = ["CALL_SECONDS", "NO_TLS_FILES", "KeyValueError", "KeyValueStore", "StoreTls", "call_json"]
 
 CALL_SECONDS = 5.0
 _BYTES_MAX = 16 * 1024 * 1024
@@ -18,6 +20,33 @@ _BYTES_MAX = 16 * 1024 * 1024
 
 class KeyValueError(Exception):
     """``str(error)`` says what failed, without any secret."""
+
+
+@dataclass(frozen=True, slots=True)
+class StoreTls:
+    """Paths; empty for the host's own CAs, and for no client certificate. ``keys`` is for errors."""
+
+    keys: str = ""
+    ca: str = ""
+    certificate: str = ""
+    private_key: str = ""
+
+    def context(self) -> ssl.SSLContext | bool:
+        """For aiohttp. Raises KeyValueError."""
+        if not self.ca and not self.certificate:
+            return True
+        try:
+            context = ssl.create_default_context(cafile=self.ca or None)
+            if self.certificate:
+                context.load_cert_chain(self.certificate, self.private_key or None, password="")
+        except OSError as error:
+            raise KeyValueError(
+                f"cannot use its TLS files: {error.strerror or error} ({self.keys})"
+            ) from None
+        return context
+
+
+NO_TLS_FILES = StoreTls()
 
 
 class KeyValueStore(Protocol):
@@ -37,12 +66,18 @@ class KeyValueStore(Protocol):
 
 
 async def call_json(
-    session: aiohttp.ClientSession, method: str, url: str, *, missing: Any = None, **more: Any
+    session: aiohttp.ClientSession,
+    method: str,
+    url: str,
+    *,
+    missing: Any = None,
+    seconds: float = CALL_SECONDS,
+    **more: Any,
 ) -> Any:
     """The parsed reply; ``missing`` for 404. Raises KeyValueError."""
     import aiohttp
 
-    limit = aiohttp.ClientTimeout(total=CALL_SECONDS)
+    limit = aiohttp.ClientTimeout(total=seconds)
     try:
         async with session.request(method, url, timeout=limit, allow_redirects=False, **more) as response:
             if response.status == 404 and missing is not None:
@@ -57,9 +92,9 @@ async def call_json(
                 raise KeyValueError(f"answered {response.status}: {said}")
             return json.loads(body)
     except asyncio.TimeoutError:
-        raise KeyValueError(f"did not answer within {CALL_SECONDS:g} s") from None
+        raise KeyValueError(f"did not respond within {seconds:g} s") from None
     except aiohttp.ClientConnectorCertificateError as error:
-        text = f"its certificate is not accepted ({error.certificate_error}): have the host trust its CA"
+        text = f"its certificate is not accepted ({error.certificate_error}): name its CA (…SSLCAFile)"
         raise KeyValueError(text) from None
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        raise KeyValueError(f"is not reached: {str(error) or type(error).__name__}") from None
+        raise KeyValueError(f"is unreachable: {str(error) or type(error).__name__}") from None

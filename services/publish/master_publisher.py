@@ -100,7 +100,8 @@ class MasterPublisher:
 
     async def _write_differing(self, store: KeyValueStore) -> bool:
         """Returns whether all that differed could be written."""
-        prefix, written, is_done = self._prefix().strip("/"), dict[str, str](), True
+        # With its slash, because rights are often granted on just that prefix.
+        prefix, written, is_done = f"{self._prefix().strip('/')}/".lstrip("/"), dict[str, str](), True
         found = await store.read(prefix)
         masters = [one for one in self._masters.by_cluster().values() if one.is_verified]
         await self._addresses.look_up(*(one.key.hostname for one in masters))

@@ -24,6 +24,7 @@ class PublishedMaster:
     names: Mapping[InstanceKey, InstanceKey] = field(default_factory=dict)
     """The servers of its cluster, former masters too, under each name that they have."""
     replicating: frozenset[InstanceKey] = frozenset()
+    writable: frozenset[InstanceKey] = frozenset()
 
     @property
     def name(self) -> str:
@@ -32,7 +33,7 @@ class PublishedMaster:
 
 
 def masters_of(topology: Topology, *, with_servers: bool = False) -> tuple[PublishedMaster, ...]:
-    """Of all clusters that have an id. ``names`` and ``replicating`` are empty without ``with_servers``."""
+    """Of all clusters that have an id. The fields about servers are empty without ``with_servers``."""
     names: dict[str, dict[InstanceKey, InstanceKey]] = {}
     for cluster in topology.clusters if with_servers else ():
         known = names.setdefault(cluster.id, {})
@@ -58,6 +59,7 @@ def _master_of(
         replicating=frozenset(
             one.key for one in servers if one.is_last_check_valid and one.replication_running
         ),
+        writable=frozenset(one.key for one in servers if not one.read_only),
     )
 
 

@@ -38,6 +38,7 @@ class Stage(str, Enum):
     RECOVERED = "recovered"
     NOT_RECOVERED = "not-recovered"
     ACKNOWLEDGED = "acknowledged"
+    ENDED = "ended"  # without a recovery
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,6 +77,8 @@ class Incident:
             return what
         if self.stage is Stage.ACKNOWLEDGED:
             return f"{what}: acknowledged by {self.by}{f': {self.comment}' if self.comment else ''}"
+        if self.stage is Stage.ENDED:
+            return f"{what}: ended without a recovery"
         if self.stage is Stage.NOT_RECOVERED:
             return f"{what}: not recovered: {'; '.join(self.errors) or 'see the audit'}"
         promoted = f"{self.successor} took over" if self.successor else "recovered"
@@ -115,6 +118,7 @@ _MARKS = {
     Stage.RECOVERED: ":large_green_circle:",
     Stage.NOT_RECOVERED: ":rotating_light:",
     Stage.ACKNOWLEDGED: ":white_check_mark:",
+    Stage.ENDED: ":white_check_mark:",
 }
 
 
@@ -125,7 +129,7 @@ def as_slack(incident: Incident, _key: str = "") -> Mapping[str, Any]:
 
 def as_teams(incident: Incident, _key: str = "") -> Mapping[str, Any]:
     """For a workflow that posts what a webhook receives."""
-    colour = "Good" if incident.stage in (Stage.RECOVERED, Stage.ACKNOWLEDGED) else "Attention"
+    colour = "Good" if incident.stage in (Stage.RECOVERED, Stage.ACKNOWLEDGED, Stage.ENDED) else "Attention"
     card = {
         "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
         "type": "AdaptiveCard",
@@ -137,14 +141,14 @@ def as_teams(incident: Incident, _key: str = "") -> Mapping[str, Any]:
 
 
 def as_pagerduty(incident: Incident, key: str = "") -> Mapping[str, Any] | None:
-    """Opened at the detection, closed at the acknowledgement; what happens between is added.
+    """Opened at the detection, and resolved at the acknowledgement or when the failure ends by itself.
 
     Only for failures that call for a recovery: nobody would acknowledge the others here.
     """
     if not incident.actionable:
         return None
     common = {"routing_key": key, "dedup_key": incident.key}
-    if incident.stage is Stage.ACKNOWLEDGED:
+    if incident.stage in (Stage.ACKNOWLEDGED, Stage.ENDED):
         return {**common, "event_action": "resolve"}
     payload = {
         "summary": incident.text[:1024],

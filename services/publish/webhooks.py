@@ -7,10 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import time
+import urllib.request
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
@@ -87,12 +90,12 @@ class Webhooks:
             message = FORMS[name](incident, policy.pagerduty_key)
             if message is None or not policy.address_of(name):
                 return
-            failure, may_succeed = await _post(policy.address_of(name), incident.id, body_of(message), policy)
+            failure, retry_after = await _post(policy.address_of(name), incident.id, body_of(message), policy)
             if not failure:
                 return
-            pause = _PAUSES[min(tries, len(_PAUSES) - 1)]
+            pause = max(retry_after, _PAUSES[min(tries, len(_PAUSES) - 1)])
             tries += 1
-            if not may_succeed or time.monotonic() + pause - began > policy.retry_seconds:
+            if time.monotonic() + pause - began > policy.retry_seconds:
                 times = f"{tries} tries" if tries > 1 else "one try"
                 self._report(f"{name}: not delivered after {times}: {failure}: {incident.text}")
                 return
@@ -107,34 +110,60 @@ class Webhooks:
             await asyncio.wait(tasks, timeout=2.0)
 
 
-async def _post(address: str, message_id: str, body: bytes, policy: WebhookPolicy) -> tuple[str, bool]:
-    """Why it failed, "" if it did not; and whether another try may succeed."""
+async def _post(address: str, message_id: str, body: bytes, policy: WebhookPolicy) -> tuple[str, float]:
+    """Why it failed, "" if it did not; and the seconds until another try, infinite if none can succeed."""
     import aiohttp
 
     from services.host.http_connector import http_connector
 
     host = _host_of(address)
     if not host:
-        return "the address is no http:// or https:// URL", False
+        return "the address is no http:// or https:// URL", math.inf
     headers = {"content-type": "application/json", "user-agent": "orchestray"}
     headers |= signed_headers(message_id, int(time.time()), body, policy.secret)
     limit = aiohttp.ClientTimeout(total=_TRY_SECONDS)
     try:
         async with (
             aiohttp.ClientSession(connector=http_connector("webhooks"), timeout=limit) as session,
-            session.post(address, data=body, headers=headers, allow_redirects=False) as response,
+            session.post(
+                address, data=body, headers=headers, allow_redirects=False, proxy=_proxy_for(address)
+            ) as response,
         ):
             if 200 <= response.status < 300:
-                return "", True
+                return "", 0.0
             said = await _said(response)
             may_succeed = response.status >= 500 or response.status in _AGAIN
-            return f"{host} answered {response.status}{f' ({said})' if said else ''}", may_succeed
+            pause = _retry_after(response.headers.get("Retry-After", "")) if may_succeed else math.inf
+            return f"{host} answered {response.status}{f' ({said})' if said else ''}", pause
     except asyncio.TimeoutError:
-        return f"{host} did not answer within {_TRY_SECONDS:g} s", True
+        return f"{host} did not respond within {_TRY_SECONDS:g} s", 0.0
     except aiohttp.ClientConnectorError as error:
-        return f"{host} is not reached: {error.os_error.strerror or type(error).__name__}", True
+        return f"{host} is unreachable: {error.os_error.strerror or type(error).__name__}", 0.0
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        return f"{host}: {type(error).__name__}", True  # its text may have the address
+        return f"{host}: {type(error).__name__}", 0.0  # its text may have the address
+
+
+def _proxy_for(address: str) -> str | None:
+    """By ``HTTPS_PROXY`` and ``NO_PROXY``, for an https address."""
+    parts, proxies = urlsplit(address), urllib.request.getproxies_environment()
+    if (
+        parts.scheme != "https"
+        or "https" not in proxies
+        or urllib.request.proxy_bypass(parts.netloc.rpartition("@")[2])
+    ):
+        return None
+    return proxies["https"] if "://" in proxies["https"] else f"http://{proxies['https']}"
+
+
+def _retry_after(header: str) -> float:
+    """It has seconds, or a date."""
+    with contextlib.suppress(ValueError, OverflowError):
+        return (
+            float(header)
+            if header.strip().isdigit()
+            else parsedate_to_datetime(header).timestamp() - time.time()
+        )
+    return 0.0
 
 
 def _host_of(address: str) -> str:

@@ -46,7 +46,7 @@ class ZooKeeper:
             self._running = running
             with contextlib.suppress(asyncio.TimeoutError):
                 return await asyncio.wait_for(asyncio.wrap_future(running), seconds)
-        raise KeyValueError("did not answer in time")
+        raise KeyValueError("did not respond in time")
 
     def _with_client(self, work: Callable[[Any, Wait], T], deadline: float) -> T:
         try:
@@ -68,7 +68,7 @@ class ZooKeeper:
         except (KazooException, KazooTimeoutError, OSError) as error:
             with contextlib.suppress(KazooException):
                 self._discard_client()
-            raise KeyValueError(f"is not reached: {str(error) or type(error).__name__}") from None
+            raise KeyValueError(f"is unreachable: {str(error) or type(error).__name__}") from None
 
     def _discard_client(self) -> None:
         """A client whose thread does not stop is kept, so that there is never a second one."""

@@ -65,8 +65,8 @@ class RaftConfig:
             )
         if not self.is_protected and not is_loopback(self.bind.host):
             raise RaftConfigurationError(
-                f"raft does not listen at {self.bind} without TLS files or a secret: anybody who reaches it "
-                "could decide which node leads. Configure one of them, or bind to 127.0.0.1"
+                f"raft does not listen at {self.bind} without TLS files or a secret: any client "
+                "could influence the election. Configure one of them, or bind to 127.0.0.1"
             )
 
     @property

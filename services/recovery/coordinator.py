@@ -16,7 +16,7 @@ from services.execution.clients import WITHOUT_PROXY, Clients
 from services.lifecycle.change import ChangeObserver
 from services.lifecycle.cluster_view import ClusterView
 from services.lifecycle.errors import ChangeRefusedError
-from services.lifecycle.reasons import WhyNot
+from services.lifecycle.reasons import WhyNot, only_observed
 from services.lifecycle.runner import ChangeRunner
 from services.mysql.session import Mandate
 from services.recovery.cancellation import cancel
@@ -124,6 +124,9 @@ class Coordinator:
         """Start what is due for this cluster. Returns at once, with the reasons for what is not started."""
         mandate, not_recovered = self._mandate(), []
         may_prepare = mandate is not None and not self._preconditions.why_not_prepare(view)
+        if may_prepare and self.runner.observes_only:
+            may_prepare = False
+            self._report_silence(view)
         self._silent.consider(view, may_test=may_prepare)
         for finding in view.findings:
             why = self._act(view, finding) if finding.actionable else None
@@ -141,10 +144,24 @@ class Coordinator:
         failing = {finding.analyzed_instance_key for finding in view.findings if finding.actionable}
         healthy = {instance.key for instance in view.instances} - failing
         self._preconditions.healthy(healthy)
-        self._reason_events.healthy(healthy)
+        silent = {one.key for one in view.instances if one.last_check_outcome.is_unanswered}
+        self._reason_events.healthy(healthy - silent if self.runner.observes_only else healthy)
         self._member_views.healthy(healthy, view.findings)
         self._repairs.healthy(healthy)
         return tuple(not_recovered)
+
+    def _report_silence(self, view: ClusterView) -> None:
+        """A witness test changes a replica, so an observer cannot tell whether a silent master is dead."""
+        key, master = view.cluster.master_key, view.instance(view.cluster.master_key)
+        finding = next((one for one in view.findings if one.analyzed_instance_key == key), None)
+        if (
+            master is not None
+            and master.last_check_outcome.is_unanswered
+            and finding
+            and not finding.actionable
+        ):
+            what = "test it through its replicas, and fail over if none reaches it"
+            self._reason_events.report(view, finding, only_observed(what))
 
     def _act(self, view: ClusterView, finding: ReplicationAnalysis) -> WhyNot | None:
         """Start the recovery, or return the reason why not. None also while one is running."""
@@ -200,7 +217,11 @@ class Coordinator:
 
     async def stand_by(self, keys: Collection[InstanceKey]) -> None:
         """Keep connections to these replicas, while this node may recover their masters."""
-        may_recover = self._mandate() is not None and self._preconditions.recoveries_enabled
+        may_recover = (
+            self._mandate() is not None
+            and self._preconditions.recoveries_enabled
+            and not self.runner.observes_only
+        )
         await self._ready.stand_by(keys if may_recover else ())
 
     async def synchronise(self) -> None:
@@ -211,6 +232,9 @@ class Coordinator:
         """Complete or void what an earlier term, or an interruption, left open. Called again and again."""
         mandate = self._mandate()
         if mandate is None:
+            return
+        if self.runner.observes_only:
+            await self.synchronise()
             return
         await self.runner.hooks.catch_up(mandate.term)
         left = await self._store.unfinished(utc_now())

@@ -26,10 +26,11 @@ from services.recovery.ready_sessions import ReadySessions
 from services.recovery.recovery_change import RecoveryChange, RecoveryContext, RecoveryRequest, outcome_of
 from services.recovery.silent_masters import SilentMasters
 from services.recovery.start_queue import Urgency, urgency_of
-from services.store.times import utc_now
+from services.store.times import seconds_until, utc_now
 from services.topology.aliases import LOST_IN_RECOVERY
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
+from services.topology.notes import Note, NoteCode
 from services.topology.records import MASTER_RECOVERY, JournalEntry
 
 __all__ = ["Failover", "FailoverContext", "resume_failover"]
@@ -89,6 +90,10 @@ class Failover(RecoveryChange):
 
     async def begin(self, run: ChangeRun) -> None:
         await super().begin(run)
+        if (failed := self.view.instance(self.subject)) is not None:
+            seconds = round(_out_of_service_seconds(failed), 3)
+            text = f"last good contact with {self.subject}: {seconds:.3f} s ago"
+            await run.journal.note(Note.of(NoteCode.LAST_CONTACT, text, seconds=seconds))
         with run.env.waits.for_(
             "sessions on the replicas (a previous leader may still hold its locks there)"
         ):
@@ -120,6 +125,17 @@ class Failover(RecoveryChange):
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
         return replace(_conclusion(self._shared, run, RecoveryResult(errors=(why,))), for_hooks=None)
+
+
+def _out_of_service_seconds(master: Instance) -> float:
+    if master.commit_wait is not None:
+        return float(master.commit_wait.seconds)
+    if master.is_last_check_valid:
+        return 0.0
+    if contact := max(master.contact_at, master.seen_at):
+        return time.monotonic() - contact
+    seen = master.last_seen_timestamp  # before this node started
+    return max(0.0, -seconds_until(seen)) if seen else 0.0
 
 
 async def resume_failover(
@@ -165,7 +181,7 @@ def _conclusion(
     return Conclusion(
         outcome=outcome_of(result, is_successful=result.succeeded and result.verified and not result.warning),
         summary=_summary_of(result, run.subject, run.seconds),
-        refusal="" if result.succeeded else errors or "nobody was promoted",
+        refusal="" if result.succeeded else errors or "no replica was promoted",
         for_hooks=result,
         afterwards=afterwards,
         blocks=result.verified,  # a successor that was not seen to be writable may be dead too
@@ -175,9 +191,9 @@ def _conclusion(
 def _summary_of(result: RecoveryResult, key: InstanceKey, took: float) -> str:
     """The result in one line, for the audit and the events."""
     if not result.succeeded:
-        return f"nobody was promoted in place of {key}: {'; '.join(result.errors)}"
+        return f"no replica was promoted in place of {key}: {'; '.join(result.errors)}"
     message = f"promoted {result.successor} in place of {key} in {took:.3f} s"
-    message += "" if result.opened else ", without opening it"
+    message += "" if result.opened else ", and left it read-only"
     if result.warning:
         message += f"; {result.warning}"
     if result.abandoned:

@@ -5,14 +5,18 @@ from __future__ import annotations
 from services.analysis import ReplicationAnalysis
 from services.lifecycle.cluster_view import ClusterView
 from services.lifecycle.errors import ChangeRefusedError, TryAgainError
-from services.lifecycle.reasons import WhyNot
+from services.lifecycle.reasons import WhyNot, only_observed
 from services.lifecycle.runner import ActiveChange
 from services.mysql.session import Mandate
+from services.planning.plan import Refusal
+from services.planning.rehearsal import rehearse
+from services.policies.recovery import promotion_policy
 from services.recovery.cluster_ids import ClusterIds, NoClusterIdError
 from services.recovery.failover_change import Failover, FailoverContext
 from services.recovery.recovery_change import RecoveryRequest
 from services.recovery.resumption import Resumption
-from services.topology.keys import NO_KEY
+from services.topology.instance import Instance
+from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import MASTER_RECOVERY, Recovery
 
 __all__ = ["Failovers"]
@@ -41,6 +45,7 @@ class Failovers:
             preconditions.why_not(view, finding)
             or context.member_views.why_not(finding)
             or self._cluster_ids.why_not(view)
+            or self._observed(view, key)
             or context.silent.why_not(view, key)
             or locks.preempt(view.cluster.id, key)
         )
@@ -48,6 +53,20 @@ class Failovers:
             preconditions.begun(finding)
             Failover(context, view, finding, RecoveryRequest(automatic=True), mandate).start(mandate)
         return why
+
+    def _observed(self, view: ClusterView, key: InstanceKey) -> WhyNot | None:
+        if not self._runner.observes_only:
+            return None
+        master, policy = (
+            view.instance(key) or Instance(key=key),
+            promotion_policy(self._runner.settings_of(view)),
+        )
+        decided = rehearse(view.cluster.id, master, view.replicas_of(key), policy, view.instances).decided
+        return only_observed(
+            f"refuse the failover: {decided}"
+            if isinstance(decided, Refusal)
+            else f"promote {decided.candidate}"
+        )
 
     async def request(
         self, view: ClusterView, finding: ReplicationAnalysis, request: RecoveryRequest, mandate: Mandate

@@ -22,15 +22,15 @@ def why_not_replace(
     if seconds is None:
         return WhyNot(
             "switch",
-            "the master lives, and its failure is only reported",
-            f'to have it closed and replaced, add "{code}" to {_KEY} and reload the configuration',
+            "the master is up, and this failure is only reported",
+            f'to have it set read-only and replaced, add "{code}" to {_KEY} and reload the configuration',
         )
     if lasted < seconds:
         return WhyNot("hold-down", f"the failure has not lasted {seconds} s yet ({_KEY})")
     if was_tried:
         return WhyNot(
             "tried",
-            "it was closed once for this failure, and had to be opened again",
+            "it was already set read-only once for this failure, and had to be made writable again",
             f"repeat it with `orchestray -c recover -i {key}`",
         )
     master = view.instance(key)

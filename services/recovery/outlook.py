@@ -12,7 +12,7 @@ from enum import Enum
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.analysis.supposed_death import finding_if_dead
 from services.config import Settings, hold_down_milliseconds, settings_for
-from services.lifecycle.reasons import WhyNot, blocked_by, switched_off
+from services.lifecycle.reasons import OBSERVING, WhyNot, blocked_by, switched_off
 from services.planning.ahead_replicas import seen_ahead
 from services.planning.plan import Plan
 from services.planning.rehearsal import Rehearsal, rehearse
@@ -169,7 +169,7 @@ def hindrances(supposed: Supposed, settings: Settings, holding: Holding) -> Outl
 def _of_the_node(holding: Holding) -> Iterator[Hindrance]:
     if not holding.acting:
         fix = "see `Error` and `Warnings` of /api/health on each node"
-        yield Hindrance(Effect.PREVENTS, WhyNot("no-acting-node", "no node acts at the moment", fix))
+        yield Hindrance(Effect.PREVENTS, WhyNot("no-acting-node", "there is no leader", fix))
     if holding.store_error:
         text = f"the store cannot be read, and a recovery is registered there first: {holding.store_error}"
         yield Hindrance(Effect.PREVENTS, WhyNot("store", text))
@@ -177,6 +177,8 @@ def _of_the_node(holding: Holding) -> Iterator[Hindrance]:
 
 def _of_the_cluster(supposed: Supposed, settings: Settings, holding: Holding) -> Iterator[Hindrance]:
     cluster, finding = supposed.cluster, supposed.finding
+    if settings.ObserveOnly:
+        yield Hindrance(Effect.PREVENTS, OBSERVING)
     if finding is not None:
         enabled, off = holding.enabled, holding.off
         for why in exclusions(cluster, finding, supposed.master, settings, enabled=enabled, off=off):
@@ -216,7 +218,7 @@ def _lasting(
     yield from _delays(cluster, master, replicas, settings)
     for server in replicas:
         if server.lacking_privileges:
-            text = f"it can fail at {server.key}: the account lacks {server.lacking_privileges}"
+            text = f"failover may fail on {server.key}: the account lacks {server.lacking_privileges}"
             yield Hindrance(Effect.ENDANGERS, WhyNot("privileges", text))
 
 
@@ -235,5 +237,5 @@ def _delays(
     seconds = settings.AheadReplicaWaitSeconds
     if seconds and (ahead := seen_ahead(master, replicas)):
         names = ", ".join(f"{one.key} ({one.what})" for one in ahead)
-        text = f"up to {seconds} s for replicas that do not answer and have more than all others: {names}"
+        text = f"up to {seconds} s for replicas that are unreachable and have more than all others: {names}"
         yield Hindrance(Effect.DELAYS, WhyNot("ahead", text, "start them, or set AheadReplicaWaitSeconds"))

@@ -35,7 +35,7 @@ class ReasonEvents:
             return
         self._logged[key] = reason
         message = f"{finding.analysis} of {key} is not recovered: {why}"
-        kind = "blocked" if why.kind in ("blocked", "busy") else "recovery"
+        kind = {"blocked": "blocked", "busy": "blocked", "observe": "observe"}.get(why.kind, "recovery")
         self._event(kind, message, key, view.cluster.name)
 
     def healthy(self, keys: Collection[InstanceKey]) -> None:

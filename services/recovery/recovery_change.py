@@ -119,7 +119,7 @@ class RecoveryChange(Change):
         except MySQLError as error:
             is_back = isinstance(error, ConnectError) and error.outcome.is_answer
         if is_back:
-            raise ChangeRefusedError(f"{self.subject} answers again")
+            raise ChangeRefusedError(f"{self.subject} is reachable again")
 
 
 def outcome_of(result: RecoveryResult, *, is_successful: bool) -> RecoveryOutcome:

@@ -19,10 +19,12 @@ from services.planning.operation import OperationPlan
 from services.planning.orphans import Rounds
 from services.planning.plan import StepKind
 from services.recovery.detections import entry_of
+from services.recovery.downtimes import begin_downtime
 from services.recovery.preconditions import repair_name
 from services.recovery.recovery_change import RecoveryChange, RecoveryContext, RecoveryRequest, outcome_of
 from services.recovery.repair_kinds import REPAIR_TYPES, REPAIRS, Repair, plan_repair, replaces_master
 from services.recovery.start_queue import Urgency
+from services.topology.aliases import LOST_IN_RECOVERY
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import NOT_MASTER_RECOVERY, JournalEntry
 
@@ -172,6 +174,12 @@ def _conclusion(context: RecoveryContext, run: ChangeRun, result: RecoveryResult
     name = repair_name(run.recovery.analysis_entry.cluster_id, run.subject)
 
     async def afterwards() -> None:
+        runner = context.runner
+        if result.succeeded and repair is REPAIRS[RecoveryKind.DEAD_CO_MASTER]:
+            minutes = run.settings.MasterFailoverLostInstancesDowntimeMinutes
+            await begin_downtime(
+                runner.store.registrations, run.subject, runner.hostname, LOST_IN_RECOVERY, minutes
+            )
         if result.succeeded and repair.blocks:
             context.preconditions.succeeded(name)
         else:
@@ -189,7 +197,7 @@ def _conclusion(context: RecoveryContext, run: ChangeRun, result: RecoveryResult
 
 def left_behind(left: Iterable[tuple[InstanceKey, str]]) -> str:
     """In words, the same for the same replicas and reasons."""
-    return "; ".join(f"{key} is left behind: {why}" for key, why in sorted(left))
+    return "; ".join(f"{key} is lost: {why}" for key, why in sorted(left))
 
 
 def _summary_of(repair: Repair, result: RecoveryResult, key: InstanceKey, took: float) -> str:

@@ -13,7 +13,7 @@ from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.config import EffectiveSettings
 from services.lifecycle.cluster_view import ClusterView
 from services.lifecycle.errors import ChangeRefusedError
-from services.lifecycle.reasons import WhyNot
+from services.lifecycle.reasons import WhyNot, only_observed
 from services.lifecycle.runner import ActiveChange
 from services.mysql.session import Mandate
 from services.recovery.recovery_change import RecoveryContext, RecoveryRequest
@@ -80,8 +80,8 @@ class Repairs:
         key = finding.analyzed_instance_key
         plan = plan_repair(finding, self._runner.settings_of(view), frozenset(), view)
         if plan.steps:
-            return None
-        if not plan.left_out:
+            return only_observed(plan.summary) if self._runner.observes_only else None
+        if not plan.left_out or self._runner.observes_only:
             return WhyNot("done", "no replica is left to be moved", is_news=False)
         left = left_behind(plan.left_out)
         return WhyNot("left", left) if self._left.get(key) == left else None

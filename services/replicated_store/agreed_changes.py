@@ -36,7 +36,16 @@ PARTS: dict[str, tuple[type[Any], tuple[str, ...]]] = {
     "instances": (InstanceStore, ("add", "forget")),
     "clusters": (
         ClusterStore,
-        ("create", "set_alias", "forget", "promote", "change_master", "seen_again", "rejoined"),
+        (
+            "create",
+            "set_alias",
+            "forget",
+            "promote",
+            "change_master",
+            "follow_failover",
+            "seen_again",
+            "rejoined",
+        ),
     ),
     "registrations": (
         RegistrationStore,

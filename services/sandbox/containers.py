@@ -227,7 +227,7 @@ def connected_engine(timeout_seconds: float) -> Any:
         _dial(os.environ.get("DOCKER_HOST") or _USUAL_SOCKET, timeout_seconds)
         return docker.from_env(timeout=timeout_seconds)
     except (docker.errors.DockerException, OSError) as error:
-        text = f"no Docker engine answers ({error}); start one, or set DOCKER_HOST to its address"
+        text = f"no Docker engine is reachable ({error}); start one, or set DOCKER_HOST to its address"
         raise BinaryNotFoundError(text) from error
 
 

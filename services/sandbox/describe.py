@@ -60,7 +60,7 @@ def _role(view: ServerView) -> str:
     if view.pid is None:
         return "does not run"
     if not view.answers:
-        return "runs and does not answer"
+        return "running, but unreachable"
     if view.source is None:
         return "master" if view.writable else "not a replica, read-only"
     state = "" if view.replicating else ", not replicating"

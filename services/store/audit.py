@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from sqlalchemy import ColumnElement, Connection, Table, delete, insert
+from sqlalchemy import ColumnElement, Connection, Table, delete, insert, select
 
 from services.store.database import Database
 from services.store.history import HistoryFilter, HistoryRow, history_in
@@ -19,6 +19,7 @@ from services.topology.records import AuditEntry
 __all__ = ["AuditStore", "note_in", "upserting"]
 
 _DAY_SECONDS = 86_400
+_AT_ONCE = 500
 
 
 class AuditStore:
@@ -34,12 +35,12 @@ class AuditStore:
         statement = paged(table, page)
         if instance is not None:
             statement = statement.where(is_server(table, instance))
-        return await self._database.read(
-            lambda connection: tuple(
-                AuditEntry(id=row.id, at=row.at, type=row.type, instance=key_of(row), message=row.message)
-                for row in connection.execute(statement)
-            )
-        )
+        return await self._database.read(lambda connection: tuple(map(_entry, connection.execute(statement))))
+
+    async def after(self, last: int) -> tuple[AuditEntry, ...]:
+        """The next entries after this id, oldest first."""
+        statement = select(AUDIT_LOG).where(AUDIT_LOG.c.id > last).order_by(AUDIT_LOG.c.id).limit(_AT_ONCE)
+        return await self._database.read(lambda connection: tuple(map(_entry, connection.execute(statement))))
 
     async def history(self, which: HistoryFilter) -> tuple[HistoryRow, ...]:
         """Audit entries, detections and recoveries in one order, the newest first."""
@@ -71,6 +72,10 @@ class AuditStore:
             return removed + delete_recoveries(connection, *recoveries)
 
         return await self._database.write(work)
+
+
+def _entry(row: Any) -> AuditEntry:
+    return AuditEntry(id=row.id, at=row.at, type=row.type, instance=key_of(row), message=row.message)
 
 
 def note_in(connection: Connection, entries: Iterable[AuditEntry | None]) -> None:

@@ -128,6 +128,21 @@ class ClusterStore:
 
         return await self._database.write(work)
 
+    async def follow_failover(
+        self, deposed: DeposedMaster, *, master: InstanceKey, expected: InstanceKey
+    ) -> bool:
+        """Record a failover that another tool made. False if ``expected`` is not the stored master."""
+
+        def work(connection: Connection) -> bool:
+            found = _found(connection, deposed.cluster_id)
+            if found is None or found.master_key != expected:
+                return False
+            _with_master(connection, found, master, deposed.deposed_at)
+            upsert(connection, DEPOSED_MASTERS, [_deposed_columns(deposed)])
+            return True
+
+        return await self._database.write(work)
+
     async def seen_again(self, cluster_id: str, key: InstanceKey, at: str) -> bool:
         """A deposed master answered. True the first time, when its lost transactions are to be reported."""
         table = DEPOSED_MASTERS

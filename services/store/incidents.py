@@ -12,12 +12,26 @@ from services.planning.durability import Transition
 from services.planning.request import TAKEOVERS
 from services.store.database import Database
 from services.store.recovery_rows import entry_of, recovery_of
-from services.store.schema import FAILURE_DETECTIONS, RECOVERIES
-from services.topology.records import OPERATION, AnalysisEntry, Recovery
+from services.store.rows import key_of
+from services.store.schema import AUDIT_LOG, FAILURE_DETECTIONS, RECOVERIES
+from services.store.times import shifted
+from services.topology.records import OPERATION, AnalysisEntry, AuditEntry, Recovery
 
-__all__ = ["DetectedFailure", "RecentFailures", "recent_failures"]
+__all__ = [
+    "FAILURE_ENDED",
+    "FAILURE_RETURNED",
+    "DetectedFailure",
+    "RecentFailures",
+    "UnrecoveredFailure",
+    "recent_failures",
+    "unrecovered_failures",
+]
 
+FAILURE_ENDED, FAILURE_RETURNED = "failure-ended", "failure-returned"
+"""Types of audit entries. A failure that returns while its detection is active is not detected again."""
 _AT_ONCE = 500
+_RECOVERY_FIRST_SECONDS = 5.0
+"""A detection may be stored after its recovery."""
 _REPORTED_OPERATIONS = sorted({*TAKEOVERS, Transition.SUSPEND.value, Transition.RESTORE.value})
 
 # Made once: to make a statement takes longer than to run it.
@@ -68,6 +82,53 @@ async def recent_failures(database: Database, since: str) -> RecentFailures:
             ),
             tuple(recovery_of(row, since) for row in read(_ENDED)),
             tuple(recovery_of(row, since) for row in read(_ACKNOWLEDGED)),
+        )
+
+    return await database.read(work)
+
+
+@dataclass(frozen=True, slots=True)
+class UnrecoveredFailure:
+    """The latest detection of a server that called for a recovery, of which none has succeeded."""
+
+    detected: DetectedFailure
+    is_active: bool
+    change: AuditEntry | None
+    """When it last ended or returned."""
+
+
+async def unrecovered_failures(database: Database, since: str, now: str) -> tuple[UnrecoveredFailure, ...]:
+    """Raises StoreError."""
+    found, audit = FAILURE_DETECTIONS, AUDIT_LOG
+    detections = (
+        select(found).where(found.c.detected_at >= since, found.c.is_actionable).order_by(found.c.id.desc())
+    )
+
+    def work(connection: Connection) -> tuple[UnrecoveredFailure, ...]:
+        rows = connection.execute(detections.limit(_AT_ONCE)).all()
+        latest = {key_of(row): row for row in reversed(rows)}
+        if not latest:
+            return ()
+        ended = select(RECOVERIES).where(RECOVERIES.c.ended_at >= since, RECOVERIES.c.is_successful)
+        recovered = {
+            key_of(row): row.ended_at
+            for row in connection.execute(
+                ended.where(RECOVERIES.c.recovery_type != OPERATION).order_by(RECOVERIES.c.id)
+            )
+        }
+        noted = select(audit).where(audit.c.at >= since, audit.c.type.in_((FAILURE_ENDED, FAILURE_RETURNED)))
+        changes = {
+            key_of(row): AuditEntry(id=row.id, at=row.at, type=row.type)
+            for row in connection.execute(noted.order_by(audit.c.id))
+        }
+        return tuple(
+            UnrecoveredFailure(
+                DetectedFailure(row.id, row.detected_at, entry_of(row), True),
+                row.active_slot is not None and row.active_until > now,
+                change if (change := changes.get(key)) and change.at > row.detected_at else None,
+            )
+            for key, row in latest.items()
+            if recovered.get(key, "") < shifted(row.detected_at, -_RECOVERY_FIRST_SECONDS)
         )
 
     return await database.read(work)

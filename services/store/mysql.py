@@ -112,7 +112,7 @@ class MySQLDatabase(PooledDatabase["_Pool"]):
             if isinstance(error, StoreError) and not call.given_up:
                 pool.last_error = str(error)
                 raise
-            late = StoreTimeoutError(f"the store {self.path} did not answer within {limit_seconds:g} s")
+            late = StoreTimeoutError(f"the store {self.path} did not respond within {limit_seconds:g} s")
             pool.last_error = str(late)
             raise late from None
         pool.last_error = ""

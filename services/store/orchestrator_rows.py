@@ -117,13 +117,22 @@ def _pool_member(row: Theirs, settings: Settings, now: str) -> Ours:
     return {**key_columns(_key(row)), "pool": pool, "registered_at": now, "expires_at": until}
 
 
+def _unresolve(row: Theirs, settings: Settings, now: str) -> Ours:
+    host, name = (
+        _checked(InstanceKey(row[one].strip(), 1)).hostname for one in ("hostname", "unresolved_hostname")
+    )
+    until = shifted(now, 60.0 * max(1, settings.ExpiryHostnameResolvesMinutes))
+    return {"host": host, "unresolved_host": name, "registered_at": now, "expires_at": until}
+
+
 def _recovery(row: Theirs, settings: Settings, _now: str) -> Ours:
     """It has ended here in any case, and blocks the next one for as long as it would have there."""
     failed, began, analysis = _key(row), _time(row["start_active_period"]), row.get("analysis", "")[:64]
     digest = hashlib.sha256(f"{failed} {began}".encode()).hexdigest()
     successor = _key(row, "successor_") if row.get("successor_hostname") else NO_KEY
     is_successful = row.get("is_successful") == "1"
-    blocks = is_successful and row.get("in_active_period") == "1"
+    is_acknowledged = row.get("acknowledged") == "1"
+    blocks = is_successful and row.get("in_active_period") == "1" and not is_acknowledged
     replicas = _keys(row.get("slave_hosts", ""))
     promotes = analysis.startswith(("DeadMaster", "DeadCoMaster"))
     recovery = Recovery(
@@ -145,6 +154,8 @@ def _recovery(row: Theirs, settings: Settings, _now: str) -> Ours:
         recovery_end_timestamp=_time(row.get("end_recovery") or began),
         is_successful=is_successful,
         successor_key=successor,
+        acknowledged=is_acknowledged,
+        acknowledged_at=began if is_acknowledged else "",
         lost_replicas=_keys(row.get("lost_slaves", "")),
         all_errors=tuple(row.get("all_errors", "")[:LONGEST_TEXT].splitlines()),
         blocked_until=shifted(began, settings.RecoveryPeriodBlockSeconds) if blocks else "",
@@ -195,6 +206,13 @@ KINDS = {
     ),
     "database_instance_pool": _Kind(
         "members of pools", schema.POOL_MEMBERS, "host port pool", "hostname port pool", _pool_member
+    ),
+    "hostname_unresolve": _Kind(
+        "registered host names",
+        schema.HOSTNAME_UNRESOLVES,
+        "host",
+        "hostname unresolved_hostname",
+        _unresolve,
     ),
     "cluster_alias_override": _Kind(
         "cluster aliases", schema.CLUSTERS, "master_host master_port", "cluster_name alias", _alias

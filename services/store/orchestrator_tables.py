@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass
 
-from sqlalchemy import Connection, NullPool, column, create_engine, inspect, literal, select, table
+from sqlalchemy import Connection, NullPool, column, create_engine, inspect, literal, select, table, text
 from sqlalchemy.exc import DBAPIError
 
 from services.store.backend import Backend, SQLiteBackend
@@ -16,6 +16,7 @@ from services.store.errors import StoreUnusableError
 from services.store.mysql import MySQLDatabase
 from services.store.orchestrator_rows import KINDS, Tables
 from services.store.sqlite import sqlite_url
+from services.topology.aliases import LOST_IN_RECOVERY
 
 __all__ = ["LIMIT_SECONDS", "Found", "read_backend", "read_tables"]
 
@@ -26,7 +27,6 @@ _LEFT = {
     "topology_failure_detection": "detections",
     "topology_recovery_steps": "steps of recoveries",
     "host_attributes": "host attributes",
-    "hostname_unresolve": "registered hostnames",
     "kv_store": "key-value pairs",
     "access_token": "access tokens",
 }
@@ -64,15 +64,16 @@ def _read_file(path: str) -> Found | None:
 
 def read_tables(connection: Connection) -> Found | None:
     """None if this is no backend of orchestrator."""
-    inspector = inspect(connection)
-    names = set(inspector.get_table_names())
+    names = set(inspect(connection).get_table_names())
     if _SERVERS not in names:
         return None
     if connection.dialect.name != "sqlite":  # timestamps come in the zone of the session
         connection.exec_driver_sql("SET time_zone = '+00:00'")
     tables: Tables = {}
     for name in (name for name in KINDS if name in names):
-        there = {one["name"].lower() for one in inspector.get_columns(name)}
+        # Not by reflection, which warns of column types that it does not know.
+        with connection.execute(select(text("*")).select_from(table(name)).limit(0)) as empty:
+            there = set(map(str.lower, empty.keys()))
         columns = sorted(there.intersection(KINDS[name].columns.split()) or there)
         tables[name] = [
             {key: "" if value is None else str(value) for key, value in zip(columns, row, strict=True)}
@@ -89,14 +90,21 @@ def read_tables(connection: Connection) -> Found | None:
 def _drop_past(tables: Tables) -> list[str]:
     """Returns what it was."""
     clusters = {row["cluster_name"] for row in tables[_SERVERS] if "cluster_name" in row}
+    downtimes = tables.get("database_instance_downtime", ())
+    # The recovery of a master that is still lost tells which server replaced it.
+    lost = {_server_of(row) for row in downtimes if row.get("reason") == LOST_IN_RECOVERY}
     dropped = []
     for name, field, present, what in (
         ("topology_recovery", "acknowledged", {"0"}, "acknowledged recoveries"),
         ("cluster_alias_override", "cluster_name", clusters, "aliases of former clusters"),
     ):
         rows = tables.get(name, [])
-        kept = [row for row in rows if not present or row.get(field) in present]
+        kept = [row for row in rows if not present or row.get(field) in present or _server_of(row) in lost]
         if len(kept) < len(rows):
             tables[name] = kept
             dropped.append(f"{len(rows) - len(kept)} {what}")
     return dropped
+
+
+def _server_of(row: dict[str, str]) -> tuple[str, str]:
+    return row.get("hostname", ""), row.get("port", "")

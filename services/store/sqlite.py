@@ -88,7 +88,7 @@ class SQLiteDatabase(PooledDatabase["_Pool"]):
         try:
             result = task.result()
         except (TooLateError, asyncio.InvalidStateError):  # the latter: it has no result yet
-            text = f"the store {self.path} did not answer within {limit_seconds:g} s"
+            text = f"the store {self.path} did not respond within {limit_seconds:g} s"
             raise pool.failed(StoreTimeoutError(text)) from None
         except StoreRefusedError:
             pool.last_error = ""

@@ -2,16 +2,59 @@
 
 A deposed master has *rejoined* when it replicates, directly or not, from the cluster's master, and is
 read-only. A cluster has *another master* when the one that it had was made a replica below it, or when
-co-masters have swapped roles.
+co-masters have swapped roles. It has *failed over* when a former replica is writable, while the master takes
+no writes and no replica receives from it.
 """
 
 from __future__ import annotations
+
+from enum import Enum, auto
 
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.tree import Cluster, Topology
 
-__all__ = ["another_master", "has_rejoined"]
+__all__ = ["Origin", "another_master", "has_rejoined", "is_replaced_by", "origin_of"]
+
+_UNDECIDED_SECONDS = 30.0
+"""Another tool has that long between detaching a replica and completing its promotion."""
+
+
+class Origin(Enum):
+    """Of a tree without an identity."""
+
+    OWN = auto()
+    FAILOVER = auto()
+    UNDECIDED = auto()
+
+
+def origin_of(topology: Topology, root: Instance) -> Origin:
+    """Whether its root has replaced the master of the cluster in which it was a replica."""
+    cluster = topology.cluster_of(root.former_master_key)
+    if cluster is None or not cluster.id or cluster.is_fragment or cluster.master_key == root.key:
+        return Origin.OWN
+    master = topology.instances.get(cluster.master_key)
+    if master is None or (_takes_writes(master) and master.checked_at > root.detached_at):
+        return Origin.OWN
+    if is_replaced_by(topology, master, root):
+        return Origin.FAILOVER
+    is_recent = topology.now - root.detached_at < _UNDECIDED_SECONDS
+    may_be_promoted = root.read_only and master.last_check_outcome.is_silence
+    return Origin.UNDECIDED if is_recent or may_be_promoted else Origin.OWN
+
+
+def is_replaced_by(topology: Topology, master: Instance, successor: Instance) -> bool:
+    """A master whose poll fails for another reason, such as a refused login, may still take writes."""
+    is_out = master.last_check_outcome.is_silence or (master.is_last_check_valid and master.read_only)
+    is_followed = any(
+        one.is_last_check_valid and one.receiver_state is ThreadState.RUNNING
+        for one in topology.replicas_of(master.key)
+    )
+    return _takes_writes(successor) and is_out and not is_followed
+
+
+def _takes_writes(server: Instance) -> bool:
+    return server.is_last_check_valid and not server.read_only
 
 
 def has_rejoined(topology: Topology, key: InstanceKey, master: InstanceKey) -> bool:

@@ -205,8 +205,14 @@ class Instance:
     """Start of the last finished check, in seconds of the snapshot's monotonic clock; 0: never."""
     seen_at: float = 0.0
     """Start of the last successful check, same clock."""
+    contact_at: float = 0.0
+    """While checks fail: its last sign of life, which is usually later than ``seen_at``; same clock."""
     last_seen_timestamp: str = ""  # UTC, 2026-11-22T20:46:24Z
     last_discovery_latency_ns: int = 0
+    former_master_key: InstanceKey = NO_KEY
+    """The source that it had last, while it has none."""
+    detached_at: float = 0.0
+    """When it was first seen without that source; same clock as ``checked_at``."""
     is_distant: bool = False
     """Its network round trip from this node is long enough to matter in a failover."""
     binlog_coordinates_stale_seconds: float = 0.0
@@ -366,5 +372,7 @@ class Observation:
     """Commits that were stuck when the server was last looked at."""
     detected_fields: frozenset[str] = frozenset()
     """Fields that queries of the configuration returned in this poll; the others stay as they were."""
+    silent_seconds: float | None = None
+    """Of a failed check: the time since the last sign of life, if there was one."""
     is_awaited: bool = False
     """The check was requested, and its result may be waited for."""

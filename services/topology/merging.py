@@ -86,6 +86,8 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
                 "last_check_partial_success": seen.partial_success,
                 "commit_wait": seen.commit_wait,
                 "checked_at": max(began, known.checked_at),
+                "contact_at": known.contact_at
+                or (0.0 if seen.silent_seconds is None else now - seen.silent_seconds),
             },
         )
     fresh = seen.instance
@@ -109,8 +111,17 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
             and (_new_run(known, fresh) or _unbroken_since(known, fresh)),
             "semi_sync_lapse_end": NO_POSITION if has_lapsed else known.semi_sync_lapse_end,
             "departures": known.departures,
+            **_detachment(known, fresh, began),
         },
     )
+
+
+def _detachment(known: Instance, fresh: Instance, began: float) -> dict[str, Any]:
+    if fresh.master_key.names_a_server:
+        return {}
+    if known.master_key.names_a_server:
+        return {"former_master_key": known.master_key, "detached_at": began}
+    return {"former_master_key": known.former_master_key, "detached_at": known.detached_at}
 
 
 def merge_difference(known: Instance, seen: Difference, *, now: float, utc: str) -> Instance:

@@ -9,6 +9,8 @@ __all__ = ["Note", "NoteCode"]
 
 class NoteCode(str, Enum):
     EVIDENCE = "evidence"  # text
+    LAST_CONTACT = "last-contact"  # seconds since the master last worked
+    PAUSE = "pause"  # seconds without a writable master, in a takeover
     RANKED = "ranked"
     HOOK_ENDED = "hook-ended"  # name, exit_code, seconds, failure, output
 

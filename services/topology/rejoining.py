@@ -64,9 +64,9 @@ def way_back(deposed: Instance, master: Instance) -> str:
         return f"{why}: compare their data, or clone {key} from {new}"
     if not own:
         command = f"`orchestray -c rejoin -i {key}`"
-        return f"{key} has nothing that {new} has not: {command} makes it a replica of {new}"
+        return f"{key} has no transaction that {new} lacks: {command} makes it a replica of {new}"
     choices = _choices(key, new, deposed)
-    return f"{key} has {own.count} transactions that {new} has not: {_shown(own)}; {choices}"
+    return f"{key} has {own.count} transactions that {new} lacks: {_shown(own)}; {choices}"
 
 
 def _shown(own: TransactionSet) -> str:

@@ -1,26 +1,32 @@
-"""The state of a cluster: one of eight words, and the sentence that one needs at night."""
+"""The state of a cluster: a word, and a sentence that says what is wrong."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from services.analysis import RecoveryKind, ReplicationAnalysis
+from services.analysis import AnalysisCode, RecoveryKind, ReplicationAnalysis
 from services.analysis.severity import Severity
 from services.planning.request import TAKEOVERS
 from services.store.times import shifted
-from services.topology.instance import Instance
+from services.topology.commit_wait import lacks_acknowledgement
+from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import InstanceKey
 from services.topology.records import NOT_MASTER_RECOVERY, OPERATION, Recovery
 from services.topology.tree import Cluster
 from services.views.refusals import in_short
 from services.views.servers import Context, ServerStatus, lag_of
 from services.views.succession import Succession
-from services.views.words import Names, clock, many
+from services.views.words import Names, capital, clock, many
 
 __all__ = ["ClusterFacts", "State", "state_of", "worst_lag"]
 
 _GATHERING_SECONDS = 5.0
+_BLOCKING = (
+    AnalysisCode.LOCKED_SEMI_SYNC_MASTER,
+    AnalysisCode.MASTER_WITH_STUCK_COMMITS,
+    AnalysisCode.MASTER_CUT_OFF_FROM_REPLICAS,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,9 +69,10 @@ def state_of(facts: ClusterFacts) -> State:
 def _states(facts: ClusterFacts) -> Iterator[State]:
     yield from _running(facts)
     yield from _without_master(facts)
-    yield from _in_downtime(facts)
-    if not facts.succession.is_able:
-        text = f"If its master died, nobody could take over: {facts.succession.reason}."
+    yield from _unusable_master(facts)
+    downtime = list(_in_downtime(facts))
+    if not facts.succession.is_able and not downtime:
+        text = f"If the master died, no replica could be promoted: {facts.succession.reason}."
         yield State("No successor", "warn", 2, text)
     wrong = [one for one in _worst_first(facts) if one.tone in ("warn", "down")]
     if wrong and wrong[0].stops:
@@ -74,6 +81,25 @@ def _states(facts: ClusterFacts) -> Iterator[State]:
     if wrong:
         is_late = facts.succession.is_able and wrong[0].is_lag
         yield State("Lagging" if is_late else "Degraded", "warn", 5 if is_late else 3, _with_rest(wrong))
+    yield from downtime
+    if facts.succession.outcome == "none":
+        yield State("No failover", "warn", 5, f"No automatic failover: {facts.succession.reason}.")
+
+
+def _unusable_master(facts: ClusterFacts) -> Iterator[State]:
+    """Also in a downtime or maintenance, if commits are blocked."""
+    master, finding = facts.master, facts.finding
+    if master is None:
+        return
+    advice = dict(finding.advice if finding is not None else ())
+    if AnalysisCode.COMMITS_BLOCKED in advice:
+        text = capital(in_short(advice[AnalysisCode.COMMITS_BLOCKED], facts.name))
+        yield State("Writes blocked", "down", 2, f"{text}.")
+    elif finding is not None and (finding.analysis in _BLOCKING or lacks_acknowledgement(master.commit_wait)):
+        yield State("Writes blocked", "down", 2, f"{facts.name(master.key)}: {finding.description}.")
+    elif master.last_check_outcome is not CheckOutcome.OK and not master.is_downtimed:
+        status = facts.statuses.get(master.key)
+        yield State("Unknown", "warn", 2, status.sentence if status is not None else "")
 
 
 def _worst_first(facts: ClusterFacts) -> list[ServerStatus]:
@@ -95,7 +121,7 @@ def _running(facts: ClusterFacts) -> Iterator[State]:
         failed, at = facts.name(one.analysis_entry.analyzed_instance_key), one.recovery_start_timestamp
         when = clock(at, facts.about.now, seconds=True)
         if one.recovery_type == NOT_MASTER_RECOVERY:
-            text = f"{failed} failed at {when}. What depends on it is being repaired."
+            text = f"{failed} failed at {when}. Its replicas are being repaired."
         else:
             text = f"{failed} died at {when}. A replica is taking over."
         yield State("Recovering", "run", 1, text, one.uid)
@@ -113,7 +139,7 @@ def _without_master(facts: ClusterFacts) -> Iterator[State]:
     if tried is not None and tried.analysis_entry.analyzed_instance_key == finding.analyzed_instance_key:
         error = in_short(next(filter(None, tried.all_errors), ""), facts.name)
         reason = error if facts.succession.is_able else facts.succession.reason
-        why = f"Nobody was promoted: {reason}." if reason else "Nobody was promoted."
+        why = f"No replica was promoted: {reason}." if reason else "No replica was promoted."
         yield State("No master", "down", 0, why, tried.uid)
         return
     dead = facts.statuses.get(finding.analyzed_instance_key)
@@ -124,7 +150,7 @@ def _without_master(facts: ClusterFacts) -> Iterator[State]:
     text = dead.sentence if dead is not None else f"{facts.name(finding.analyzed_instance_key)} is dead."
     why = next(iter(finding.obstacles), facts.succession.reason)
     if why:
-        text += f" Nobody takes over: {in_short(why, facts.name)}."
+        text += f" No failover: {in_short(why, facts.name)}."
     yield State("No master", "down", 0, text)
 
 
@@ -143,7 +169,8 @@ def _in_downtime(facts: ClusterFacts) -> Iterator[State]:
     if master is None or not (master.is_downtimed or master.maintenance):
         return
     status = facts.statuses.get(master.key)
-    yield State("Downtime", "pause", 6, status.sentence if status is not None else "")
+    text = f"{status.sentence if status is not None else ''} Automatic failover is paused."
+    yield State("Downtime", "pause", 6, text.strip())
 
 
 def _recovered(facts: ClusterFacts) -> Iterator[State]:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from urllib.parse import parse_qsl, unquote
 
 from services.analysis import LIVING_MASTER_PROBLEMS, PROBLEMS
 from services.store.history import HISTORY_PAGE, HistoryFilter, HistoryRow
@@ -32,6 +34,8 @@ _SENTENCES = {
     "enable-recoveries": "Automatic recovery was switched on: {message}",
     "set-cluster-alias": "A cluster has another alias: {message}",
 }
+_REQUEST = re.compile(r"[A-Z]+ \S*?/api/(?P<path>[^?\s]+?)(?:\?(?P<query>\S*))?(?:, by (?P<by>.+))?")
+_SERVER = re.compile(r"([^/]+)/(\d{1,5})(?=/|$)")
 _DESCRIPTIONS = {one.code.value: one.description for one in reversed((*PROBLEMS, *LIVING_MASTER_PROBLEMS))}
 
 
@@ -123,11 +127,25 @@ def _audited(entry: AuditEntry, name: Names) -> str:
     if found:
         why = f": {found.reason}" if found.reason else ""
         return f"{server} is in downtime until {clock(found.ends_at, entry.at)}{why} ({found.owner})."
+    if entry.type == "request" and (request := _REQUEST.fullmatch(message)):
+        return _requested(request, name)
     if entry.type in _SENTENCES:
         return _SENTENCES[entry.type].format(name=server, message=message) + "."
     if entry.type in _NODES:
+        message = message.replace(" acts with term ", " is the leader in term ")  # the stored form is parsed
         return f"{message}."
     if entry.type in _FINDINGS or entry.type in message:
         return capital(message) + "."
     about = f" of {server}" if server else ""
     return f"{capital(entry.type.replace('-', ' '))}{about}: {message}."
+
+
+def _requested(request: re.Match[str], name: Names) -> str:
+    """Who asked for what, from the address of the request."""
+    command, *words = request["path"].split("/")
+    arguments = [
+        name.within(unquote(word)) for word in _SERVER.sub(r"\1:\2", "/".join(words)).split("/") if word
+    ]
+    arguments += (f"{key}: {value}" for key, value in parse_qsl(request["query"] or "") if key != "plan")
+    details = f" ({', '.join(arguments)})" if arguments else ""
+    return f"{request['by'] or 'An unknown user'} requested {command}{details}."

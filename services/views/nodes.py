@@ -103,7 +103,7 @@ def nodes_of(node: Node, terms: Sequence[Term]) -> Nodes:
     tone, detail = _outlook(status, found)
     names = _members_names(status.raft.peers) if status.raft is not None else {}
     _, acting_name = shown_names(status, acting)
-    sentence = f"{acting_name} acts." if acting.node else "No node acts: a dead master would not be replaced."
+    sentence = f"Leader: {acting_name}" if acting.node else "No leader: a dead master would not be replaced."
     return Nodes(
         tone=tone if acting.node else "down",
         sentence=sentence,
@@ -133,7 +133,7 @@ def _members(status: NodeStatus, acting: ActingNode, node: Node) -> Iterator[Nod
             is_this=is_this,
             acts=name == acting.node,
             tone="ok" if is_reached else "down",
-            sentence="" if is_reached else f"{names[name]} is not reached from here.",
+            sentence="" if is_reached else f"{names[name]} is unreachable from this node.",
             minutes=_minutes(node.past.polls.ended) if is_this else None,
         )
 
@@ -163,10 +163,10 @@ def _outlook(status: NodeStatus, nodes: Sequence[NodeState]) -> tuple[str, str]:
                 "warn" if gone else "ok",
                 f"{lost}{many(spare, 'node')} can be lost.",
             )
-        return "warn", f"{lost}If one more is lost, nobody acts."
+        return "warn", f"{lost}If one more is lost, there is no leader."
     if len(nodes) > 1:
-        return "ok", "If it died, another would act within a few seconds."
-    return "warn", "If it died, nobody would act: there is no second node."
+        return "ok", "Another node would take over within seconds."
+    return "warn", "There is no second node to take over."
 
 
 def _minutes(ended: Sequence[PollMinute]) -> tuple[Minute, ...]:

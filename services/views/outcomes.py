@@ -6,9 +6,18 @@ from dataclasses import dataclass
 
 from services.planning.request import TAKEOVERS
 from services.topology.records import NOT_MASTER_RECOVERY, OPERATION, Recovery
+from services.topology.tree import Topology
 from services.views.words import Names, capital
 
-__all__ = ["Acknowledgement", "acknowledgement_of", "is_planned", "sentence_of", "state_of"]
+__all__ = [
+    "Acknowledgement",
+    "acknowledgement_of",
+    "is_over",
+    "is_planned",
+    "sentence_of",
+    "sequel_of",
+    "state_of",
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,12 +32,46 @@ def is_planned(recovery: Recovery) -> bool:
     return recovery.type in TAKEOVERS or recovery.recovery_type == OPERATION
 
 
-def state_of(recovery: Recovery) -> tuple[str, str]:
+def sequel_of(recovery: Recovery, topology: Topology, name: Names) -> str:
+    """How the outage of a failover that promoted no replica ended; "" for others, and while it lasts."""
+    entry = recovery.analysis_entry
+    if recovery.is_running or recovery.successor_key.names_a_server or not _is_failover(recovery):
+        return ""
+    failed = entry.analyzed_instance_key
+    same = (one for one in topology.clusters if one.id and one.id == entry.cluster_id and not one.is_fragment)
+    cluster = next(same, None) or topology.cluster_of(failed)
+    if cluster is None:
+        return f"{name(failed)} is no longer monitored."
+    if cluster.master_key != failed:
+        return f"The master is now {name(cluster.master_key)}."
+    master = topology.instances.get(failed)
+    if master is None:
+        return ""
+    is_up = master.is_last_check_valid and not master.read_only and master.commit_wait is None
+    was_up = not master.is_last_check_valid and master.last_seen_timestamp > recovery.recovery_end_timestamp
+    return f"{name(failed)} came back." if is_up or was_up else ""
+
+
+def is_over(recovery: Recovery, sequel: str) -> bool:
+    """No outage of this recovery continues."""
+    return not recovery.is_running and (
+        recovery.is_successful
+        or bool(sequel)
+        or not _is_failover(recovery)
+        or recovery.successor_key.names_a_server
+    )
+
+
+def _is_failover(recovery: Recovery) -> bool:
+    return not is_planned(recovery) and recovery.recovery_type != NOT_MASTER_RECOVERY
+
+
+def state_of(recovery: Recovery, sequel: str = "") -> tuple[str, str]:
     """Its state and tone."""
     if recovery.is_running:
         return "running", "run"
     if not recovery.is_successful:
-        return "refused", "ok" if recovery.acknowledged else "down"
+        return "refused", "ok" if recovery.acknowledged or sequel else "down"
     return "done", "ok" if recovery.acknowledged or is_planned(recovery) else "done"
 
 
@@ -49,7 +92,7 @@ def sentence_of(recovery: Recovery, name: Names) -> str:
     elif recovery.recovery_type == NOT_MASTER_RECOVERY:
         repaired = f"Its replicas replicate from {new}." if has_new else "That is repaired."
         texts = {
-            "running": f"{failed} failed. What depends on it is being repaired.",
+            "running": f"{failed} failed. Its replicas are being repaired.",
             "done": f"{failed} failed. {repaired}",
             "refused": f"{failed} failed, and could not be repaired.",
         }
@@ -59,7 +102,7 @@ def sentence_of(recovery: Recovery, name: Names) -> str:
             "done": f"{failed} died. {new} took over.",
             "refused": f"{failed} died. {new} was promoted, but needs attention."
             if has_new
-            else f"{failed} died. Nobody took over.",
+            else f"{failed} died. No replica was promoted.",
         }
     return texts[state]
 

@@ -263,7 +263,9 @@ def _line(
     )
     state = state_of(facts)
     if state.rank == 0:
-        succession = Succession(outcome="none", name="You decide", reason="bring it back, or force a replica")
+        succession = Succession(
+            outcome="none", name="Needs action", reason="restore the master, or force a failover"
+        )
     elif state.rank == 1:
         succession = Succession(outcome="safe", name="A replica", reason="is taking over")
     return ClusterLine(

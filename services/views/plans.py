@@ -34,30 +34,30 @@ class _Words:
 
     title: str
     verb: str
-    cost: str = "Writes go on."
+    cost: str = "Writes continue."
     destroys: bool = False
 
 
-_MOVE = "Writes go on. The replica answers reads meanwhile, a little behind."
-_MOVES = "Writes go on. The replicas move side by side, and answer reads meanwhile."
+_MOVE = "Writes continue. The replica keeps serving reads, with a brief lag."
+_MOVES = "Writes continue. The replicas move in parallel and keep serving reads."
 _WORDS: Mapping[str, _Words] = {
-    "relocate": _Words("Move {one} below {other}", "Move", _MOVE),
-    "repoint": _Words("Have {one} connect to {other} again", "Connect again", _MOVE),
+    "relocate": _Words("Move {one} to replicate from {other}", "Move", _MOVE),
+    "repoint": _Words("Reconnect {one} to {other}", "Reconnect", _MOVE),
     "move-up": _Words("Move {one} up by one level", "Move", _MOVE),
-    "move-below": _Words("Move {one} below {other}", "Move", _MOVE),
-    "relocate-replicas": _Words("Move {many} of {one} below {other}", "Move", _MOVES),
+    "move-below": _Words("Move {one} to replicate from {other}", "Move", _MOVE),
+    "relocate-replicas": _Words("Move {many} of {one} to replicate from {other}", "Move", _MOVES),
     "move-up-replicas": _Words("Move {many} of {one} up by one level", "Move", _MOVES),
-    "repoint-replicas": _Words("Have {many} of {one} connect again", "Connect again", _MOVES),
-    "regroup-replicas": _Words("Have {new} become the source of the others", "Regroup", _MOVES),
-    "take-siblings": _Words("Have {one} become the source of its siblings", "Move", _MOVES),
-    "take-master": _Words("Have {one} and its source change places", "Change places", _MOVE),
-    "make-local-master": _Words("Have {one} take the place of its source", "Move", _MOVES),
-    "make-co-master": _Words("Have the master replicate from {one}, too", "Make co-masters", "Writes go on."),
-    "rejoin": _Words("Have the old master {one} replicate again", "Rejoin", "Writes go on."),
+    "repoint-replicas": _Words("Reconnect {many} of {one}", "Reconnect", _MOVES),
+    "regroup-replicas": _Words("Make {new} the source of the other replicas", "Regroup", _MOVES),
+    "take-siblings": _Words("Make {one} the source of its siblings", "Move", _MOVES),
+    "take-master": _Words("Swap {one} with its source", "Swap", _MOVE),
+    "make-local-master": _Words("Replace the source of {one} with {one}", "Move", _MOVES),
+    "make-co-master": _Words("Make {one} a co-master", "Make co-masters", "Writes continue."),
+    "rejoin": _Words("Rejoin the old master {one} as a replica", "Rejoin", "Writes continue."),
     "rebuild": _Words(
         "Rebuild {one} from {new}",
         "Delete its data and rebuild",
-        "Writes go on. {one} is unavailable until the copy is complete.",
+        "Writes continue. {one} is unavailable until the copy is complete.",
         True,
     ),
     "start-replica": _Words("Start replication on {one}", "Start", "{queued}"),
@@ -65,12 +65,12 @@ _WORDS: Mapping[str, _Words] = {
         "Stop replication on {one}", "Stop", "It falls behind from now on. It keeps what it has received."
     ),
     "stop-replica-nice": _Words(
-        "Stop replication on {one} when it has executed all", "Stop", "It falls behind from now on."
+        "Stop replication on {one} after applying its relay log", "Stop", "It falls behind from now on."
     ),
     "restart-replica": _Words("Restart replication on {one}", "Restart"),
     "reset-replica": _Words(
-        "Have {one} forget its source",
-        "Forget its source",
+        "Reset replication on {one}",
+        "Reset",
         "It leaves the cluster and keeps its data.",
         True,
     ),
@@ -78,29 +78,29 @@ _WORDS: Mapping[str, _Words] = {
         "Detach {one} from its source", "Detach", "It falls behind until it is attached."
     ),
     "reattach-replica": _Words("Attach {one} to its source again", "Attach"),
-    "delay-replication": _Words("Delay replication on {one}", "Delay", "It stays behind, on purpose."),
+    "delay-replication": _Words("Delay replication on {one}", "Delay", "It becomes a delayed replica."),
     "skip-query": _Words(
         "Skip one transaction on {one}",
         "Skip it",
-        "The replica goes on without this transaction. Its data then differs from the master's.",
+        "The replica continues without this transaction. Its data then differs from the master's.",
         True,
     ),
     "gtid-errant-reset-master": _Words(
-        "Have {one} forget its errant transactions",
-        "Forget them",
+        "Remove the errant GTIDs of {one}",
+        "Remove them",
         "Its binary logs are deleted. What these transactions changed stays in its data.",
         True,
     ),
     "gtid-errant-inject-empty": _Words(
-        "Make the errant transactions of {one} known everywhere",
+        "Inject empty transactions for the errant GTIDs of {one}",
         "Inject them",
         "Empty transactions are written to the master. What they changed stays there.",
     ),
     "purge-binary-logs": _Words(
-        "Delete old binary logs of {one}", "Delete them", "Replicas that still need them cannot go on.", True
+        "Delete old binary logs of {one}", "Delete them", "Replicas that still need them will break.", True
     ),
-    "flush-binary-logs": _Words("Begin a new binary log on {one}", "Begin it"),
-    "kill-query": _Words("End a statement on {one}", "End it", "Its client gets an error.", True),
+    "flush-binary-logs": _Words("Rotate the binary log on {one}", "Rotate"),
+    "kill-query": _Words("Kill a query on {one}", "Kill it", "Its client gets an error.", True),
     "set-read-only": _Words("Make {one} read-only", "Make it read-only", "{closing}"),
     "set-writeable": _Words(
         "Make {one} writable",
@@ -124,7 +124,7 @@ def in_words(
     one, new = name(plan.subject), name(plan.successor)
     moved = many(len({step.instance for step in plan.steps}), "replica")
     if words is None:
-        words = _Words(plan.name.replace("-", " ").capitalize() + " of {one}", "Do it")
+        words = _Words(plan.name.replace("-", " ").capitalize() + " of {one}", "Run")
     texts = {
         "one": one,
         "other": name(request.other),
@@ -151,8 +151,12 @@ def in_words(
 def _cost_of_takeover(
     plan: OperationPlan, servers: Mapping[InstanceKey, Instance], old: str, force: bool
 ) -> tuple[str, bool]:
+    if plan.loss:
+        return f"At least {many(plan.loss, 'transaction')} of {old} will be lost, possibly more.", True
+    if plan.loss is not None:
+        return f"Transactions held only by {old} or other unreachable servers will be lost.", True
     if force or plan.name in FORCED_TAKEOVERS:
-        return f"Writes that only {old} has can be lost. Sessions of clients end.", True
+        return f"{old} is set read-only, and client connections that block this are killed.", True
     new = servers.get(plan.successor)
     lag = (new.replication_lag_seconds or 0) if new is not None else 0
     first = f"It has to catch up first: {span(lag)}. " if lag > 1 else ""
@@ -166,8 +170,8 @@ def _queued(server: Instance | None) -> str:
 
 def _closing(server: Instance | None, one: str) -> str:
     if server is not None and not server.is_replica and not server.read_only:
-        return f"{one} is the master: nobody can write from then on."
-    return "Clients cannot write to it any more."
+        return f"{one} is the master: all writes will fail."
+    return "Clients can no longer write to it."
 
 
 def _opening(server: Instance | None, one: str) -> str:
@@ -181,7 +185,9 @@ def _opening(server: Instance | None, one: str) -> str:
 
 def _undo(plan: OperationPlan, one: str) -> str:
     if plan.switch is not None:
-        return f"If it fails before writes are switched, {one} goes on. From then on it is completed."
+        return (
+            f"If it fails before the switch, {one} stays the master. After the switch it is always completed."
+        )
     if plan.name == REBUILD:
         return f"Once the copy has begun, the data of {one} cannot be restored."
     undone = [step for step in plan.steps if step.undo]
@@ -189,7 +195,7 @@ def _undo(plan: OperationPlan, one: str) -> str:
         return ""
     if len(plan.steps) == 1:
         return f"If it fails: {undone[0].undo}."
-    return "A server for which it fails is put back; the others stay where they are."
+    return "If a server fails to move, only that server is rolled back."
 
 
 def _command(request: OperationRequest, plan: OperationPlan) -> str:
@@ -197,4 +203,7 @@ def _command(request: OperationRequest, plan: OperationPlan) -> str:
     if plan.name in TAKEOVERS:
         other = plan.successor
     to = f" -d {other}" if other.names_a_server else ""
-    return f"orchestray -c {plan.name} -i {request.key}{to}{' --confirm' if plan.name == REBUILD else ''}"
+    flag = " --confirm" if plan.name == REBUILD else ""
+    if request.force:
+        flag += {True: " --accept-loss", False: " --force"}[plan.name in FORCED_TAKEOVERS]
+    return f"orchestray -c {plan.name} -i {request.key}{to}{flag}"

@@ -7,7 +7,16 @@ from dataclasses import dataclass
 from services.lifecycle.explanation import Explained, record_from
 from services.node.store_reads import StoreReads
 from services.topology.records import Recovery
-from services.views.outcomes import Acknowledgement, acknowledgement_of, is_planned, sentence_of, state_of
+from services.topology.tree import Topology
+from services.views.outcomes import (
+    Acknowledgement,
+    acknowledgement_of,
+    is_over,
+    is_planned,
+    sentence_of,
+    sequel_of,
+    state_of,
+)
 from services.views.timeline import Timeline, timeline_of
 from services.views.words import Names
 
@@ -29,6 +38,8 @@ class RecoveryLine:
     is_planned: bool
     no_writes_ms: int | None
     lost: str
+    failed_at: str
+    is_over: bool
     acknowledgement: Acknowledgement | None
 
 
@@ -46,19 +57,22 @@ class RecoveryLines:
     """Remembers what cannot change any more: the times and losses of recoveries that have ended."""
 
     def __init__(self) -> None:
-        self._ended: dict[str, tuple[int | None, str]] = {}
+        self._ended: dict[str, tuple[int | None, str, str]] = {}
 
-    async def of(self, store: StoreReads, recovery: Recovery, name: Names) -> RecoveryLine:
+    async def of(
+        self, store: StoreReads, recovery: Recovery, topology: Topology, name: Names
+    ) -> RecoveryLine:
         """Raises StoreError."""
         known = self._ended.get(recovery.uid)
         if known is None:
             timeline = await timeline_from(store, recovery, name)
-            known = timeline.no_writes_ms, timeline.lost
+            known = timeline.no_writes_ms, timeline.lost, timeline.failed_at
             if not recovery.is_running:
                 self._ended[recovery.uid] = known
                 if len(self._ended) > _KEPT:
                     del self._ended[next(iter(self._ended))]
-        state, tone = state_of(recovery)
+        sequel = sequel_of(recovery, topology, name)
+        state, tone = state_of(recovery, sequel)
         entry = recovery.analysis_entry
         return RecoveryLine(
             uid=recovery.uid,
@@ -68,9 +82,11 @@ class RecoveryLines:
             cluster_id=entry.cluster_id,
             state=state,
             tone=tone,
-            sentence=sentence_of(recovery, name),
+            sentence=f"{sentence_of(recovery, name)} {sequel}".strip(),
             is_planned=is_planned(recovery),
             no_writes_ms=known[0],
             lost=known[1],
+            failed_at=known[2],
+            is_over=is_over(recovery, sequel),
             acknowledgement=acknowledgement_of(recovery),
         )

@@ -10,17 +10,16 @@ from services.views.words import Names
 __all__ = ["in_short", "refusal_in_words"]
 
 
-def in_short(text: str, name: Names, most: int = 240) -> str:
-    """With short server names, and without a full stop."""
-    text = name.within(text).strip().removesuffix(".")
-    return text if len(text) <= most else text[: most - 1] + "…"
+def in_short(text: str, name: Names) -> str:
+    """With short server names, and without a full stop. Never cut off: the remedy comes last."""
+    return name.within(text).strip().removesuffix(".")
 
 
 def refusal_in_words(cause: Cause, ranking: Sequence[Ranked], name: Names) -> str:
     text = cause.text
     if cause.unreachable:
         servers = ", ".join(map(name, cause.unreachable))
-        text = f"{servers} cannot be reached and may hold writes that clients were told are safe"
+        text = f"{servers} cannot be reached and may hold acknowledged writes"
     elif cause.code is RefusalCode.NO_ELIGIBLE_REPLICA and ranking:
         text = f"{name(ranking[0].key)} may not be promoted: {ranking[0].reasons[0]}"
     return in_short(text, name)

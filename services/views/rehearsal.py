@@ -40,7 +40,7 @@ def without(topology: Topology, dead: Iterable[InstanceKey]) -> Topology:
 
 def verdict(found: Succession) -> str:
     if found.outcome == "none":
-        return "Nobody would take over."
+        return "No replica would be promoted."
     return f"{found.name} would take over." if found.key.names_a_server else "The group would choose another."
 
 
@@ -52,14 +52,11 @@ def losing(outlook: Outlook, found: Succession) -> str:
     if found.outcome == "safe":
         return "Nothing that was acknowledged would be lost."
     if rehearsal is not None and rehearsal.loss.at_least:
-        return f"{found.loss[:1].upper()}{found.loss[1:]}: no replica that answers has them."
+        return f"{found.loss[:1].upper()}{found.loss[1:]}: no reachable replica has them."
     if master is not None and master.semi_sync_master_enabled and rehearsal is not None:
         why = rehearsal.loss.unprotected
-        return f"Probably nothing would be lost, but nobody can promise it: {why}."
-    return (
-        "Writes of the last moments would be lost: clients are told that they are committed before any "
-        "replica has them."
-    )
+        return f"Acknowledged writes could be lost: {why}."
+    return "The latest writes could be lost: commits are acknowledged before any replica has them."
 
 
 def improvements(outlook: Outlook, found: Succession, topology: Topology, name: Names) -> Iterator[Better]:
@@ -67,7 +64,7 @@ def improvements(outlook: Outlook, found: Succession, topology: Topology, name: 
     if master is None or master.is_group_member:
         return
     if rehearsal is None:
-        yield Better("A replica", "Without one, nobody has its data.")
+        yield Better("A replica", "No other server has its data.")
         return
     if not master.semi_sync_master_enabled:
         yield Better("Lossless semi-sync", "Commits are confirmed only when a replica has them.")
@@ -78,12 +75,13 @@ def improvements(outlook: Outlook, found: Succession, topology: Topology, name: 
     lag = successor.replication_lag_seconds if successor is not None else None
     if successor is not None and lag and lag >= _SLOW_SECONDS:
         yield Better(
-            f"{name(successor.key)} executes faster", f"It would need {span(lag)} before it can be opened."
+            f"{name(successor.key)} with less lag",
+            f"It would need {span(lag)} to catch up before its promotion.",
         )
     if isinstance(rehearsal.decided, Refusal) and not any(
         one.promotable for one in rehearsal.decided.ranking
     ):
-        yield Better("A replica that may be promoted", "One that answers, is not delayed, and not must_not.")
+        yield Better("A replica that may be promoted", "It must be reachable, not delayed, and not must_not.")
     acknowledging = [one for one in topology.replicas_of(master.key) if one.semi_sync_replica_status]
     if master.awaited_acknowledgements == 1 and len(acknowledging) > 1:
         yield Better("Wait for 2 acknowledgements", "Then a replica could die together with the master.")

@@ -50,10 +50,10 @@ _SERIOUS = tuple(
         AnalysisCode.UNPROTECTED_MASTER: "Is unprotected: automatic failover is off",
         AnalysisCode.APPLIER_BLOCKED: "Cannot apply: source-side semi-sync is on",
         AnalysisCode.DURABILITY_POLICY_NOT_MET: "Does not meet its durability policy",
-        AnalysisCode.EVENTS_ON_REPLICA: "Runs scheduled events, and is not the master",
-        AnalysisCode.WRITABLE_REPLICA: "Takes writes, and is a replica",
-        AnalysisCode.MISSING_PRIVILEGES: "A recovery can fail here: a grant is missing",
-        AnalysisCode.NO_WRITEABLE_MASTER: "Is the master, and read-only",
+        AnalysisCode.EVENTS_ON_REPLICA: "Runs scheduled events, but is not the master",
+        AnalysisCode.WRITABLE_REPLICA: "Is a writable replica",
+        AnalysisCode.MISSING_PRIVILEGES: "Lacks a privilege that failover needs",
+        AnalysisCode.NO_WRITEABLE_MASTER: "Is a read-only master",
     }.items()
 )
 """The structure findings with the severity of a warning."""
@@ -83,8 +83,8 @@ def _left_alone(server: Instance, found: ServerStatus, about: Context) -> Server
 def _old_master(server: Instance, about: Context) -> ServerStatus:
     name = about.name(server.key)
     if not server.last_check_outcome.is_answer:
-        text = f"{name} is the old master. It is made read-only as soon as it answers."
-        return ServerStatus("left", "Left behind, read-only at first contact", text)
+        text = f"{name} is the old master. It will be set read-only if it returns."
+        return ServerStatus("left", "Old master, fenced if it returns", text)
     finding = about.findings.get(server.key)
     way_back = f" {capital(finding.description)}." if finding is not None and finding.description else ""
     state = "read-only" if server.read_only else "still writable"
@@ -101,7 +101,7 @@ def _problems(server: Instance, about: Context) -> Iterator[ServerStatus]:
         yield _unread(server, name, about)
         return
     if about.held_by != NO_KEY and server.master_key == about.held_by:
-        yield ServerStatus("pause", "Held until there is a master", f"{name} waits for the new master.")
+        yield ServerStatus("pause", "Waiting for the new master", f"{name} waits for the new master.")
     if server.is_replica or server.source_channels:
         yield from _replication(server, name, about)
     if server.replication_group_name and server.replication_group_member_state != "ONLINE":
@@ -118,14 +118,14 @@ def _unread(server: Instance, name: str, about: Context) -> ServerStatus:
     outcome, seen = server.last_check_outcome, server.last_seen_timestamp
     if outcome.is_answer or outcome in (CheckOutcome.NOT_MYSQL, CheckOutcome.UNRESOLVED):
         whats = {
-            CheckOutcome.DENIED: "refuses the login of orchestray",
-            CheckOutcome.NOT_MYSQL: "answers, and is no MySQL server",
+            CheckOutcome.DENIED: "refuses orchestray's login",
+            CheckOutcome.NOT_MYSQL: "is not a MySQL server",
             CheckOutcome.UNRESOLVED: "has a name that does not resolve",
         }
-        what = whats.get(outcome, "answers, and cannot be read")
+        what = whats.get(outcome, "is reachable, but cannot be read")
         return ServerStatus("warn", capital(what), f"{name} {what}.", stops=True)
     since = f" since {clock(seen, about.now, seconds=True)}" if seen else ""
-    return ServerStatus("down", f"No answer{since}", f"{name} does not answer{since}.", stops=True)
+    return ServerStatus("down", f"Unreachable{since}", f"{name} is unreachable{since}.", stops=True)
 
 
 def _replication(server: Instance, name: str, about: Context) -> Iterator[ServerStatus]:

@@ -9,20 +9,20 @@ __all__ = ["in_brief"]
 
 _FOLLOW = "Replicate from {source}"
 _TEXTS = {
-    StepKind.STOP_RECEIVER: "Stop receiving",
-    StepKind.DRAIN: "Execute what it received",
-    StepKind.COVER: "Get what it lacks from {source}",
-    StepKind.DIAL_OLD_MASTER: "Knock on the old master once more",
-    StepKind.SEMI_SYNC_SOURCE: "Semi-sync as the old master had it",
+    StepKind.STOP_RECEIVER: "Stop the IO thread",
+    StepKind.DRAIN: "Apply the relay log",
+    StepKind.COVER: "Fetch missing transactions from {source}",
+    StepKind.DIAL_OLD_MASTER: "Recheck the old master",
+    StepKind.SEMI_SYNC_SOURCE: "Copy the old master's semi-sync settings",
     StepKind.RECORD_DURABILITY: "Record its semi-sync replicas",
     StepKind.FENCE: "Fence the old master",
-    StepKind.DEPOSE: "Leave it behind, read-only at first contact",
-    StepKind.OPEN: "Open for writes",
+    StepKind.DEPOSE: "Record it as deposed",
+    StepKind.OPEN: "Make writable",
     StepKind.DETACH: "Detach it from the old master",
-    StepKind.FORGET_SOURCE: "Forget the old master",
-    StepKind.VERIFY: "See that it is writable, and the others replicate",
-    StepKind.CHECK_TAKEOVER: "See that it has everything",
-    StepKind.SWITCH: "Close {source}, open this one",
+    StepKind.FORGET_SOURCE: "Reset its replication settings",
+    StepKind.VERIFY: "Verify that it is writable and its replicas are connected",
+    StepKind.CHECK_TAKEOVER: "Verify that it has caught up",
+    StepKind.SWITCH: "Set {source} read-only, catch up, make writable",
     **dict.fromkeys(
         (StepKind.REPOINT, StepKind.MOVE, StepKind.MOVE_BELOW, StepKind.MOVE_UP, StepKind.FOLLOW), _FOLLOW
     ),

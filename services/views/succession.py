@@ -24,7 +24,7 @@ class Succession:
 
     outcome: str
     key: InstanceKey = NO_KEY
-    name: str = "Nobody"
+    name: str = "None"
     seconds: float | None = None
     loss: str = ""
     reason: str = ""
@@ -43,8 +43,9 @@ class Protection:
 _PREVENTED = {
     "disabled": "automatic recovery is switched off",
     "filter": "automatic recovery is not configured for it",
+    "observe": "ObserveOnly is set",
     "downtime": "it is in downtime",
-    "no-acting-node": "no node of orchestray acts",
+    "no-acting-node": "orchestray has no leader",
 }
 """By the kind of `WhyNot`; the rehearsal has the whole reason, and the mend."""
 _GROUP_SECONDS = 5.0
@@ -69,11 +70,11 @@ def succession_of(outlook: Outlook, topology: Topology, name: Names, now: str) -
     blocked = next((one for one in outlook.hindrances if one.why.kind == "blocked" and one.until), None)
     if blocked is not None:
         until = clock(blocked.until, now)
-        reason = "it has just failed over, and nobody has acknowledged that"
-        return Succession(outcome="none", name=f"Nobody until {until}", reason=reason)
+        reason = "the last failover has not been acknowledged"
+        return Succession(outcome="none", name=f"None until {until}", reason=reason)
     if outlook.prevented_by:
         why = outlook.prevented_by[0]
-        return Succession(outcome="none", reason=_PREVENTED.get(why.kind, in_short(why.text, name, 160)))
+        return Succession(outcome="none", reason=_PREVENTED.get(why.kind, in_short(str(why), name)))
     assert isinstance(rehearsal.decided, Plan)
     loss = rehearsal.loss
     is_safe = not loss.unprotected and not loss.at_least

@@ -40,7 +40,7 @@ async def targets_of(
     policy = operation_policy(of_cluster, "graceful-master-takeover")
     servers = policy.servers(line.servers)
     moved = servers.replicas_of(server.key)[:_REPLICAS_TRIED] if replicas else (server,)
-    running = "" if line.state.rank != 1 else "A recovery runs in this cluster: wait for its end"
+    running = "" if line.state.rank != 1 else "A recovery is running in this cluster: wait for it to finish"
 
     def takes_over() -> str:
         """Why it cannot."""

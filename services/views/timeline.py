@@ -9,10 +9,11 @@ from dataclasses import dataclass, replace
 from services.execution.journalled_plan import OPERATION_KIND, PLAN_KIND, steps_from_json
 from services.lifecycle.explanation import Explained, RecordedDecision
 from services.lifecycle.facts import Fact, facts_in
+from services.lifecycle.outage import Lost, lost_by, outage_seconds, seconds_before
 from services.operations.progress import REQUEST_KIND
-from services.planning.loss import loss_of
 from services.planning.plan import Step, StepKind
-from services.planning.request import TAKEOVERS
+from services.planning.request import FORCED_TAKEOVERS
+from services.store.times import shifted
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.notes import NoteCode
 from services.topology.records import (
@@ -23,7 +24,14 @@ from services.topology.records import (
     Recovery,
     RecoveryStep,
 )
-from services.views.outcomes import Acknowledgement, acknowledgement_of, is_planned, sentence_of, state_of
+from services.views.outcomes import (
+    Acknowledgement,
+    acknowledgement_of,
+    is_over,
+    is_planned,
+    sentence_of,
+    state_of,
+)
 from services.views.refusals import in_short, refusal_in_words
 from services.views.steps import in_brief
 from services.views.words import Names, capital, listed, many
@@ -103,8 +111,12 @@ class Timeline:
     term: int
     failed_name: str
     successor_name: str
+    failed_at: str
     no_writes_ms: int | None
     lost: str
+    is_lossless: bool
+    is_forced: bool
+    is_over: bool
     steps: tuple[TimelineStep, ...]
     evidence: tuple[Evidence, ...]
     hooks: tuple[HookRun, ...]
@@ -121,27 +133,37 @@ def timeline_of(
     journal: Sequence[JournalEntry],
     messages: Iterable[RecoveryStep],
     name: Names,
+    *,
+    sequel: str = "",
 ) -> Timeline:
+    """``sequel``: as `sequel_of` gives it."""
     facts = facts_in(recovery, journal, messages)
     decision = explained.decisions[-1] if explained.decisions else None
     steps = tuple(_recorded(explained, name)) or tuple(_journalled(recovery, journal, name))
     ranking = next((_milliseconds(one.after) for one in facts if one.code == NoteCode.RANKED), None)
     if ranking is not None:
         steps = _with_ranking(steps, ranking, decision, name)
-    state, tone = state_of(recovery)
+    state, tone = state_of(recovery, sequel)
+    started, is_forced = recovery.recovery_start_timestamp, _is_forced(recovery, decision)
+    outage = outage_seconds(started, explained, facts) if recovery.is_successful else None
+    lost, is_lossless = _lost(recovery, decision)
     before, after = _trees(recovery, decision, name)
     return Timeline(
         state=state,
         tone=tone,
-        sentence=sentence_of(recovery, name),
+        sentence=f"{sentence_of(recovery, name)} {sequel}".strip(),
         reason=_reason(recovery, decision, name) if state == "refused" else "",
         is_planned=is_planned(recovery),
         node=recovery.processing_node_hostname,
         term=recovery.term,
         failed_name=name(recovery.analysis_entry.analyzed_instance_key),
         successor_name=name(recovery.successor_key) if recovery.successor_key.names_a_server else "",
-        no_writes_ms=_no_writes_ms(recovery, steps),
-        lost=_lost(recovery, decision),
+        failed_at=shifted(started, -seconds_before(started, explained, facts)),
+        no_writes_ms=None if outage is None else _milliseconds(outage),
+        lost=f"{lost} (forced)" if is_forced and recovery.successor_key.names_a_server else lost,
+        is_lossless=is_lossless,
+        is_forced=is_forced,
+        is_over=is_over(recovery, sequel),
         steps=steps,
         evidence=tuple(_evidence(one, name) for one in facts if one.code == NoteCode.EVIDENCE),
         hooks=tuple(_hook_run(one) for one in facts if one.code == NoteCode.HOOK_ENDED),
@@ -149,7 +171,9 @@ def timeline_of(
         after=after,
         acknowledgement=acknowledgement_of(recovery),
         blocked_until=recovery.blocked_until,
-        ways_out=tuple(_ways_out(recovery, decision, name)) if state == "refused" else (),
+        ways_out=tuple(_ways_out(recovery, decision, name))
+        if state == "refused" and not is_over(recovery, sequel)
+        else (),
     )
 
 
@@ -216,33 +240,29 @@ def _with_ranking(
 ) -> tuple[TimelineStep, ...]:
     """The decision, between the steps before it and those that follow from it."""
     chosen = decision.candidate if decision is not None else NO_KEY
-    text = f"{name(chosen)} comes first" if chosen != NO_KEY else "Compare what the replicas have"
+    text = f"{name(chosen)} comes first" if chosen != NO_KEY else "Compare the replicas"
     if decision is not None and decision.refusal:
-        text = "Nobody may be promoted"
+        text = "No replica may be promoted"
     ranked = TimelineStep(phase="Rank", text=text, state="past", begin_ms=at, end_ms=at)
     frozen = [one for one in steps if one.phase == "Freeze" or ((one.begin_ms or at) < at)]
     return (*frozen, ranked, *(one for one in steps if one not in frozen))
 
 
-def _no_writes_ms(recovery: Recovery, steps: Sequence[TimelineStep]) -> int | None:
-    opened = next((one for one in steps if one.phase == "Open" and one.state == "past"), None)
-    if opened is None or opened.end_ms is None or not recovery.is_successful:
-        return None
-    begin = (opened.begin_ms or 0) if is_planned(recovery) else 0
-    return opened.end_ms - begin
+def _is_forced(recovery: Recovery, decision: RecordedDecision | None) -> bool:
+    names = (recovery.type, recovery.analysis_entry.command_hint)
+    return not FORCED_TAKEOVERS.isdisjoint(names) or (decision is not None and decision.policy.forced)
 
 
-def _lost(recovery: Recovery, decision: RecordedDecision | None) -> str:
-    if recovery.recovery_type in (OPERATION, NOT_MASTER_RECOVERY) or recovery.type in TAKEOVERS:
-        return "Nothing"
+def _lost(recovery: Recovery, decision: RecordedDecision | None) -> tuple[str, bool]:
+    """In words, and whether it is proven that nothing was lost."""
+    if is_planned(recovery) or recovery.recovery_type == NOT_MASTER_RECOVERY:
+        return "None", True  # a takeover waits until the new master has everything
     if not recovery.successor_key.names_a_server:
-        return "Nothing yet"
-    if decision is None:
-        return "Not known"
-    loss = loss_of(decision.frozen.failed, decision.frozen.reachable, decision.abandoned)
-    if loss.at_least:
-        return f"{many(loss.at_least, 'transaction')}, or more"
-    return "Not known" if decision.policy.forced or loss.unprotected or not loss.is_known else "Nothing"
+        return "No promotion", False
+    lost = lost_by(decision) if decision is not None else Lost()
+    if lost.at_least:
+        return f"At least {many(lost.at_least, 'transaction')}", False
+    return ("None", True) if lost.is_none else ("Unknown", False)
 
 
 def _evidence(fact: Fact, name: Names) -> Evidence:
@@ -263,7 +283,7 @@ def _trees(
     failed, new = entry.analyzed_instance_key, recovery.successor_key
     if not entry.replicas or recovery.recovery_type == OPERATION:
         return (), ()
-    note = "master" if is_planned(recovery) else "died"
+    note = "master" if is_planned(recovery) else "failed"
     top = PlacedServer(failed, name(failed), NO_KEY, note)
     before = (top, *(PlacedServer(key, name(key), failed) for key in entry.replicas))
     if recovery.is_running and decision is not None:
@@ -274,22 +294,20 @@ def _trees(
     others = [key for key in entry.replicas if key != new]
     after = [PlacedServer(new, name(new), NO_KEY, "master")]
     for key in others:
-        source, note = (NO_KEY, "left behind") if key in lost else (new, "")
+        source, note = (NO_KEY, "lost") if key in lost else (new, "")
         after.append(PlacedServer(key, name(key), source, note))
     is_left = not is_planned(recovery)
-    after.append(replace(top, source_key=NO_KEY if is_left else new, note="left behind" if is_left else ""))
+    after.append(replace(top, source_key=NO_KEY if is_left else new, note="deposed" if is_left else ""))
     return before, tuple(after)
 
 
 def _ways_out(recovery: Recovery, decision: RecordedDecision | None, name: Names) -> Iterator[WayOut]:
-    if is_planned(recovery) or recovery.recovery_type == NOT_MASTER_RECOVERY:
-        return
     failed = recovery.analysis_entry.analyzed_instance_key
     silent = [failed, *(one.key for one in decision.frozen.unreachable)] if decision is not None else [failed]
     names = listed([name(key) for key in silent]).replace(" and ", " or ")
-    detail = "The recovery then goes on by itself, and nothing is lost."
+    detail = "The recovery then continues automatically, and nothing is lost."
     yield WayOut(f"Bring {names} back.", f"Either may be enough. {detail}" if len(silent) > 1 else detail)
     best = next((one.key for one in decision.ranking), NO_KEY) if decision is not None else NO_KEY
     if best != NO_KEY:
-        detail = "Writes go on at once. What only the servers have that do not answer is lost."
+        detail = "Writes resume at once. Transactions held only by unreachable servers will be lost."
         yield WayOut(f"Force {name(best)}.", detail, best)

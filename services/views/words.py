@@ -9,16 +9,12 @@ from functools import lru_cache
 from ipaddress import ip_address
 
 from services.topology.keys import InstanceKey
+from services.topology.plurals import many
 
 __all__ = ["Names", "capital", "clock", "listed", "many", "span"]
 
 _SERVER = re.compile(r"([\w.-]+):(\d{1,5})\b")
 _MINUTE, _HOUR, _DAY = 60, 3600, 86_400
-
-
-def many(number: int, one: str, more: str = "") -> str:
-    """``1 server``, ``2,310 transactions``."""
-    return f"{number:,} {one if number == 1 else more or one + 's'}"
 
 
 def listed(words: Sequence[str], *, most: int = 3) -> str:

@@ -39,7 +39,7 @@ def test_a_failover_is_seen_without_a_reload(dying: Watched, open_page: Open) ->
     expect(row.locator(".c-why")).to_contain_text("took over")
     expect(page.locator(".pages .badge")).to_have_text(re.compile("^1"))
     expect(tree.locator(".card.master")).not_to_contain_text(str(master.port))
-    expect(tree.locator(".boxed")).to_have_text("Left behind")
+    expect(tree.locator(".boxed")).to_have_text("Detached")
     expect(tree.locator(".card.tone-left")).to_contain_text(str(master.port))
     for one in (page, tree):
         assert one.evaluate("window.isTheSamePage")

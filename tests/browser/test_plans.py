@@ -92,7 +92,7 @@ def test_a_downtime_has_a_reason_in_any_letters(shown: Watched, open_page: Open)
     expect(page.locator(".panel")).to_contain_text(f"disk #1/2? {HOSTILE}")
     dialog = opened(page, "End downtime…")
     expect(dialog).to_contain_text("says eva")
-    dialog.get_by_role("button", name="End it").click()
+    dialog.get_by_role("button", name="Kill it").click()
     expect(page.get_by_role("button", name="Downtime…", exact=True)).to_be_visible()
     assert page.locator("img").count() == 0
     assert "hacked" not in page.title()

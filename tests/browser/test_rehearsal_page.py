@@ -25,10 +25,10 @@ def test_others_are_supposed_dead_too_and_stand_in_the_address(shown: Watched, o
     for replica in shown.topology.replicas:
         page.get_by_role("checkbox", name=f"Suppose {replica.key} died too").check(force=True)
         expect(answer).to_contain_text(str(replica.key))
-    expect(answer.get_by_role("heading")).to_have_text("Nobody would take over.")
+    expect(answer.get_by_role("heading")).to_have_text("No replica would be promoted.")
     expect(page).to_have_url(re.compile("dead="))
     page.reload()
-    expect(answer.get_by_role("heading")).to_have_text("Nobody would take over.")
+    expect(answer.get_by_role("heading")).to_have_text("No replica would be promoted.")
     for replica in shown.topology.replicas:
         page.get_by_role("checkbox", name=f"Suppose {replica.key} died too").uncheck(force=True)
     expect(answer.get_by_role("heading")).to_have_text(f"{heir} would take over.")

@@ -166,7 +166,7 @@ async def test_a_store_that_fails_ends_leadership_and_is_told(
     with held_by_another(backend) as let_go:
         clock.now += 0.1
         await a.step()
-        assert "did not answer" in a.last_error
+        assert "did not respond" in a.last_error
         held = a.leadership()
         assert held is not None
         assert held.deadline == pytest.approx(101.0), "a renewal of unknown outcome did not happen"

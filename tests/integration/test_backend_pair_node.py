@@ -98,7 +98,7 @@ def setup(mysqld: Mysqld, mariadbd: Mysqld) -> Iterator[SemiHA]:
         yield SemiHA(pair, proxy, topology, nodes)
 
 
-def test_a_change_by_either_node_is_in_both_databases(setup: SemiHA) -> None:
+def _a_change_by_either_node_is_in_both_databases(setup: SemiHA) -> None:
     preferred = setup.topology.replicas[1]
     assert setup.in_use() is setup.pair.first
     other, rules = setup.other(), "SELECT host, port FROM orchestray.promotion_rules"
@@ -110,7 +110,7 @@ def test_a_change_by_either_node_is_in_both_databases(setup: SemiHA) -> None:
     assert setup.pair.complaints() == []
 
 
-def test_the_database_in_use_dies_in_the_middle_of_a_recovery(setup: SemiHA) -> None:
+def _the_database_in_use_dies_in_the_middle_of_a_recovery(setup: SemiHA) -> None:
     """And the recovery is gone on with, or begun again, by the other database: once."""
     topology, pair = setup.topology, setup.pair
     leader, preferred = setup.leader(), topology.replicas[1]
@@ -133,7 +133,7 @@ def test_the_database_in_use_dies_in_the_middle_of_a_recovery(setup: SemiHA) -> 
     assert setup.in_use() is pair.second
 
 
-def test_the_first_database_comes_back_and_stays_unused(setup: SemiHA) -> None:
+def _the_first_database_comes_back_and_stays_unused(setup: SemiHA) -> None:
     pair = setup.pair
     pair.first.start()
     wait_until(pair.replicates, TOLD_SECONDS, pair.complaints)
@@ -147,7 +147,7 @@ def test_the_first_database_comes_back_and_stays_unused(setup: SemiHA) -> None:
     leader.api("enable-global-recoveries")
 
 
-def test_what_the_other_database_missed_is_learnt_again(setup: SemiHA) -> None:
+def _what_the_other_database_missed_is_learnt_again(setup: SemiHA) -> None:
     """Which lacks all servers: nobody takes them for forgotten, and they are written there."""
     topology, pair = setup.topology, setup.pair
     living = {str(server.key) for server in topology.servers if server.is_running}
@@ -175,3 +175,11 @@ def test_what_the_other_database_missed_is_learnt_again(setup: SemiHA) -> None:
     path = f"register-candidate/127.0.0.1/{topology.replicas[1].port}/neutral"
     other = setup.other()
     wait_until(lambda: other.get(path)[0] == 200, TOLD_SECONDS, lambda: other.get(path))
+
+
+@pytest.mark.timeout(600)
+def test_nodes_survive_the_loss_of_each_backend_in_turn(setup: SemiHA) -> None:
+    _a_change_by_either_node_is_in_both_databases(setup)
+    _the_database_in_use_dies_in_the_middle_of_a_recovery(setup)
+    _the_first_database_comes_back_and_stays_unused(setup)
+    _what_the_other_database_missed_is_learnt_again(setup)

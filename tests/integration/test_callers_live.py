@@ -4,6 +4,7 @@ namespaces, so that the address of a caller really is what it is."""
 from __future__ import annotations
 
 import shutil
+import signal
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -98,10 +99,19 @@ def test_loopback_may_change(between: Between) -> None:
     assert reply["Message"].startswith("Unauthorized")
 
 
-def test_the_keys_that_are_named_allow_it(between: Between) -> None:
-    """With them a stranger that knows the password may, and nobody else even reads."""
+@pytest.fixture
+def authenticated(between: Between) -> Iterator[None]:
     between.node.configure(AuthenticationMethod="basic", HTTPAuthUser="dba", HTTPAuthPassword="s3cret")
     assert between.ask("reload-configuration", of="127.0.0.1", at=between.home)[0] == 200
+    yield
+    between.node.configure(AuthenticationMethod=None, HTTPAuthUser=None, HTTPAuthPassword=None)
+    between.node.signal(signal.SIGHUP)
+    wait_until(lambda: between.ask("clusters", of="127.0.0.1", at=between.home)[0] == 200, 40)
+
+
+@pytest.mark.usefixtures("authenticated")
+def test_the_keys_that_are_named_allow_it(between: Between) -> None:
+    """With them a stranger that knows the password may, and nobody else even reads."""
     credentials = {"Authorization": "Basic ZGJhOnMzY3JldA=="}
     where = {"of": between.home.address, "at": between.abroad}
     assert between.ask("clusters", **where) == (401, "Not Authorized")  # type: ignore[arg-type]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from api.cli.client.commands import COMMANDS
+from api.cli.client.commands.composed import COMPOSED
 from services.sandbox.server import MySQLServer
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.live_client import (
@@ -28,6 +29,10 @@ _ELSEWHERE = {  # what changes something: test_routes_recovery_live, test_change
     "operations", "operation", "cancel-operation", "master-pos-wait", "force-master-failover",
     "submit-masters-to-kv-stores", "proxysql-test", "proxysql-servers",
     "rehearse", "outlook", "explain", "replay", "disable-recoveries", "enable-recoveries",
+    # test_orchestrator_binary
+    *(command.names[0] for command in COMPOSED), "recover-lite", "end-deposal", "regroup-replicas",
+    "regroup-replicas-gtid", "relocate-below", "which-cluster-domain", "resolve", "bulk-instances",
+    "reset-hostname-resolve-cache", "which-downtimed-instances",
 }  # fmt: skip
 
 

@@ -93,7 +93,7 @@ async def _refusal(key: InstanceKey, login: Login, timeout: float = 0.5) -> Conn
     began = time.monotonic()
     with pytest.raises(ConnectError) as failed:
         await Connection.open(key, login, timeout=timeout)
-    assert time.monotonic() - began < timeout + 0.4, "beyond its time-out"
+    assert time.monotonic() - began < timeout + 0.4, "beyond its timeout"
     assert str(failed.value).startswith(f"{key}: ")
     return failed.value
 
@@ -288,7 +288,7 @@ async def test_an_operation_ends_at_its_time_out_and_closes_the_connection(
 ) -> None:
     connection = await Connection.open(server.key, login, timeout=2)
     began = time.monotonic()
-    with pytest.raises(LostError, match=r"no answer within 0\.2 s") as lost:
+    with pytest.raises(LostError, match=r"no response within 0\.2 s") as lost:
         await connection.query("SELECT SLEEP(20)", timeout=0.2)
     assert time.monotonic() - began < 0.6
     assert lost.value.timed_out
@@ -612,7 +612,7 @@ async def test_a_poll_that_waits_is_told_from_a_server_that_is_silent(
         polled._queries = (PollQuery(Topic.VARIABLES, "DO SLEEP(3)", is_vital=True),)
         watched.seen.clear()
         seen = await watched.first(*CheckOutcome)
-        assert seen.outcome is CheckOutcome.STALLED, "its own time-out, and no silence before"
+        assert seen.outcome is CheckOutcome.STALLED, "its own timeout, and no silence before"
         await watched.first(CheckOutcome.OK)
 
 

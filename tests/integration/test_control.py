@@ -78,7 +78,7 @@ async def test_a_replica_that_cannot_execute_what_it_received_goes_on_receiving(
     conflict(replica, 1)
     write(master, 1)
     wait_until(lambda: channel(replica)["Last_SQL_Errno"])
-    with pytest.raises(ChangeRefusedError, match="its applier stopped with"):
+    with pytest.raises(ChangeRefusedError, match="its SQL thread stopped with"):
         await operate("stop-replica-nice", replica)
     assert channel(replica)["Replica_IO_Running"] in ("Yes", "Connecting")
 

@@ -15,6 +15,7 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.changes.operated import Operated
 from tests.support.changes.recovery_world import follows
+from tests.support.mysql.replica_setup import replicate
 from tests.support.mysql.servers import Stage, wait_until
 from tests.support.nodes.live_node import live_node
 
@@ -143,8 +144,8 @@ async def test_single_transactions_cannot_be_told_apart(operate: Operated) -> No
             await operate(name, operate.servers[1])
 
 
-async def test_a_replica_forgets_its_source(operate: Operated) -> None:
-    """The last: it does not replicate any more."""
+async def test_a_replica_forgets_its_source(operate: Operated, topology: MySQLTopology) -> None:
     replica = operate.servers[1]
     await operate("reset-replica", replica)
     assert replica.query("SHOW REPLICA STATUS") == []
+    replicate(topology, replica, topology.master)

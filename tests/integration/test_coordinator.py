@@ -546,7 +546,7 @@ async def test_rule_12_a_deposed_master_is_fenced_at_first_contact_and_the_loss_
     client = connect(world.master, world.topology.accounts.application)
     said = await fence_deposed(await world.poll(world.master), login, node.mandate, node.store)
     assert "it is read-only now" in said
-    assert f"it has 1 transactions that {promoted.key} has not" in said
+    assert f"it has 1 transactions that {promoted.key} lacks" in said
     assert world.writable() == [promoted]
     assert world.master.variable("super_read_only") == "1"
     with pytest.raises(Exception, match=r"Lost connection|gone away|closed"), client.cursor() as cursor:

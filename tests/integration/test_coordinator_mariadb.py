@@ -117,7 +117,7 @@ async def test_rule_12_a_deposed_master_is_fenced_at_first_contact_and_the_loss_
     client = connect(world.master, world.topology.accounts.application)
     said = await fence_deposed(await world.poll(world.master), login, node.mandate, node.store)
     assert "it is read-only now" in said
-    assert f"it has 1 transactions that {promoted.key} has not" in said
+    assert f"it has 1 transactions that {promoted.key} lacks" in said
     assert world.writable() == [promoted]
     with pytest.raises(pymysql.MySQLError), client.cursor() as cursor:
         cursor.execute("SELECT 1")

@@ -250,7 +250,7 @@ async def test_a_deposed_master_that_was_made_a_replica_is_left_alone(world: Wor
             " SOURCE_AUTO_POSITION = 1, GET_SOURCE_PUBLIC_KEY = 1",
             "START REPLICA",
         )
-        await node.until(lambda: node.heard("it is not deposed any more"))
+        await node.until(lambda: node.heard("it is no longer deposed"))
         assert await node.store.clusters.deposed_masters() == ()
         assert "deposed" in [entry.type for entry in await node.store.audit.page(instance=world.master.key)]
         world.master.execute("SET GLOBAL read_only = 0")

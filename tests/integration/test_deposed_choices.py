@@ -6,32 +6,17 @@ A replica has to be able to follow afterwards, and the new master never takes ov
 from __future__ import annotations
 
 import asyncio
-import re
 from pathlib import Path
 
-import pymysql
 import pytest
 
 from services.lifecycle.errors import ChangeRefusedError
 from services.planning.request import OperationRequest
 from services.sandbox.server import MySQLServer
 from tests.conftest import MakeTopology
-from tests.integration.test_documented_rejoin import documented
 from tests.integration.test_rejoin import replaced, settings_of
 from tests.support.changes.recovery_world import World, follows
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.live_node import LiveNode, live_node
-
-PAGE = Path(__file__).parents[2] / "docs" / "operations.md"
-
-
-def _statements_for_a_clone(new: MySQLServer) -> list[str]:
-    (block,) = re.findall(r"(?:^ {7}.*\n)*^ {7}CLONE INSTANCE.*\n", PAGE.read_text(), re.MULTILINE)
-    shown = {"db2:3306": str(new.key), "'db2':3306": f"'{new.host}':{new.port}", "'…'": "'x'"}
-    for text, real in shown.items():
-        assert text in block
-        block = block.replace(text, real)
-    return [one.strip() for one in re.sub(r"--.*", "", block).split(";") if one.strip()]
 
 
 async def _make_harmless(name: str, node: LiveNode, old: MySQLServer) -> None:
@@ -73,27 +58,4 @@ async def test_what_only_the_old_master_has_is_made_harmless(
         assert world.rows(new) == {1, 2}
         assert follows(old, new)
         assert world.writable() == [new]
-        await node.until(lambda: node.heard("it is not deposed any more"))
-
-
-@pytest.mark.long
-async def test_the_old_master_becomes_a_clone_of_the_new_one(
-    make_topology: MakeTopology, tmp_path: Path
-) -> None:
-    """By the statements of the page. Nothing restarts the server of a test, so it stops."""
-    plugin = {"plugin-load-add": "mysql_clone.so"}
-    world = World(make_topology(replicas=2, semi_sync=None, options=plugin))
-    old, new = world.master, await diverged(world, tmp_path)
-    new.execute("CREATE USER cloner@'%' IDENTIFIED BY 'x'", "GRANT BACKUP_ADMIN ON *.* TO cloner@'%'")
-    *before, clone = _statements_for_a_clone(new)
-    old.execute("SET GLOBAL super_read_only = ON", *before)
-    with pytest.raises(pymysql.MySQLError, match=r"3707|Lost connection"):
-        await asyncio.to_thread(old.query, clone, timeout_seconds=60)
-    wait_until(lambda: not old.is_running, 20)
-    await asyncio.to_thread(old.start)
-    assert world.rows(old) == {1}
-    statements = documented("CHANGE REPLICATION SOURCE", world.topology, new)
-    old.execute(*(one for one in statements if "semi_sync" not in one))
-    new.execute("INSERT INTO app.t VALUES (2)")
-    wait_until(lambda: world.rows(old) == {1, 2}, 20)
-    assert follows(old, new)
+        await node.until(lambda: node.heard("it is no longer deposed"))

@@ -53,6 +53,6 @@ async def test_an_old_master_rejoins(flavour: str, request: pytest.FixtureReques
         kind = "CHANGE REPLICATION SOURCE" if is_mysql else "CHANGE MASTER"
         old.execute(*documented(kind, world.topology, new))
         await node.until(lambda: world.rows(old) == {1, 2})
-        await node.until(lambda: node.heard("it is not deposed any more"))
+        await node.until(lambda: node.heard("it is no longer deposed"))
     clients = "Rpl_semi_sync_source_clients" if is_mysql else "Rpl_semi_sync_master_clients"
     assert new.status(clients) == "2", "the old master acknowledges"

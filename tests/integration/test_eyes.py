@@ -206,7 +206,9 @@ async def test_it_is_asked_again_after_one_two_and_four_seconds(setup: Setup) ->
         assert dispute.pause == expected
         dispute.not_before = 0.0
         setup.views.reconsider(setup.view(), setup.finding(setup.view()))
-        await wait_until_async(lambda dispute=dispute: setup.views._disputes[setup.master] is not dispute, 5)
+        await wait_until_async(
+            lambda dispute=dispute: setup.views._disputes.get(setup.master, dispute) is not dispute, 5
+        )
 
 
 async def test_members_are_asked_as_soon_as_the_master_is_in_doubt_and_once(setup: Setup) -> None:

@@ -420,9 +420,10 @@ async def test_a_candidate_that_hangs_at_its_opening_and_wakes_gets_no_rival_and
 
     async def hang() -> None:
         chosen.pause()
+        world.mandate.seconds = 0.2  # a later term begins only after this lease has ended
 
     world.journal.at(StepKind.OPEN, JournalPhase.INTENT, hang)
-    with pytest.raises(RecoveryInterruptedError, match=r"whether .* is open is unknown"):
+    with pytest.raises(RecoveryInterruptedError, match=r"whether .* is writable is unknown"):
         await world.recover()
     with pytest.raises(RecoveryInterruptedError, match="may already be writable"):
         await world.resume(FakeMandate(term=8))
@@ -433,6 +434,7 @@ async def test_a_candidate_that_hangs_at_its_opening_and_wakes_gets_no_rival_and
     assert world.writable() == []
     assert world.state() == before
     world.journal.entries.clear()
+    world.mandate = FakeMandate(term=10)
     world.assert_sound(await world.recover(), rows=(1,))
 
 

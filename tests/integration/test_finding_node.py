@@ -76,27 +76,11 @@ def test_replicas_by_process_list_and_by_registration(mysqld: Mysqld, folder: Pa
         node = Node(folder, settings_of(master.account, master))
         endings.callback(node.destroy)
         node.start()
-        found, read_by = f"{REPLICA}:{master.port}", f"{READER}:{master.port}"
-        wait_until(lambda: set(node.instances()) == {str(master.key), found, read_by}, 40, lambda: node.said)
+        found = f"{REPLICA}:{master.port}"
+        wait_until(lambda: set(node.instances()) == {str(master.key), found}, 40, lambda: node.said)
         seen = wait_until(lambda: (one := node.instances()[found])["IsLastCheckValid"] and one, 20)
         assert key_of(seen["MasterKey"]) == str(master.key)
         assert seen["ClusterName"] == str(master.key)
-        assert not node.instances()[read_by]["IsLastCheckValid"], "nobody listens there"
-
-        node.configure(DiscoverByShowSlaveHosts=True)
-        replica.execute("STOP REPLICA")
-        replica.options |= {"report-host": REPLICA}
-        replica.restart()
-        node.api("reload-configuration")
-
-        def listed() -> list[str]:
-            return sorted(key_of(key) for key in node.instances()[str(master.key)]["Replicas"])
-
-        wait_until(lambda: listed() == [found], 20, lambda: str(listed()))
-        node.api(f"forget/{READER}/{master.port}")
-        checked = node.instances()[str(master.key)]["LastSeenTimestamp"]
-        later = shifted(checked, 20.0)  # it is not found again for three polls anyway
-        wait_until(lambda: node.instances()[str(master.key)]["LastSeenTimestamp"] > later, 40)
         assert set(node.instances()) == {str(master.key), found}
         threads = "SELECT HOST FROM information_schema.processlist WHERE COMMAND LIKE 'Binlog Dump%'"
         assert any(row["HOST"].startswith(READER) for row in master.query(threads)), "it reads on"

@@ -134,7 +134,7 @@ async def test_an_aborted_recovery_has_all_receivers_running_again(world: World)
     world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, wake_up_with_more)
     outcome = await world.recover()
     assert not outcome.succeeded
-    assert "it answers again and has 1 transactions more" in outcome.errors[0]
+    assert "it is reachable again and has 1 transactions more" in outcome.errors[0]
     assert world.state(*world.replicas) == before
     assert world.writable() == [world.master]
     for server in world.replicas:

@@ -137,7 +137,7 @@ async def test_without_gtid_those_of_a_busy_one_are_named(by_position: MySQLTopo
         assert recovery.lost_replicas == (behind.key,)
         assert not recovery.blocked_until or recovery.blocked_until <= recovery.recovery_end_timestamp
         assert source_names(moves, "c", "d") == ["m", "b"]
-        await node.until(lambda: node.heard(f"{behind.key} is left behind: "))
+        await node.until(lambda: node.heard(f"{behind.key} is lost: "))
         behind.execute("START REPLICA SQL_THREAD")  # then its place is known too
         await recovered(node, 2)
         assert source_names(moves, "d") == ["m"]
@@ -163,6 +163,6 @@ async def test_one_that_is_interrupted_is_completed(by_gtid: MySQLTopology, tmp_
         (recovery,) = await node.recoveries()
         assert failed and recovery.is_successful, node.said
         steps = await node.store.journal.steps(recovery.uid)
-        assert any("taken up by term" in one.message for one in steps)
+        assert any("resumed in term" in one.message for one in steps)
         assert source_names(moves, "c", "d") == ["a", "a"]
         moves.assert_sound()

@@ -52,7 +52,7 @@ def finding(node: LiveNode, code: str) -> str:
 def assert_only_reported(node: LiveNode) -> None:
     assert node.promoted_to == []
     assert World(node.topology).writable() == [node.topology.master]
-    assert node.heard("the master lives, and its failure is only reported")
+    assert node.heard("the master is up, and this failure is only reported")
 
 
 # A full disk
@@ -119,7 +119,7 @@ async def test_mariadb_numbers_what_it_could_not_write_and_stays_the_master(
     with full_disk(topology):
         async with live_node(topology, tmp_path, **REPLACE_STUCK) as node:
             Writers(topology.master, topology.accounts.application)
-            await node.until(lambda: node.heard("no replica has all that it has: 0-"), 40)
+            await node.until(lambda: node.heard("no replica has caught up with it: 0-"), 40)
             await node.until(lambda: not node.coordinator.busy_clusters)
             assert node.promoted_to == []
             assert World(topology).writable() == [topology.master]
@@ -333,7 +333,7 @@ async def test_a_master_that_only_its_replicas_cannot_reach_is_closed_before_it_
             async with live_node(topology, tmp_path, **settings) as node:
                 cut(first, second)
                 await node.until(lambda: finding(node, "MasterCutOffFromReplicas"))
-                assert "receiver in a network error (2003)" in finding(node, "MasterCutOffFromReplicas")
+                assert "IO thread in a network error (2003)" in finding(node, "MasterCutOffFromReplicas")
                 assert node.promoted_to == []
                 await node.until(lambda: node.promoted_to)
                 (promoted,) = node.promoted_to
@@ -343,4 +343,4 @@ async def test_a_master_that_only_its_replicas_cannot_reach_is_closed_before_it_
                 await node.until(lambda: not node.coordinator.busy_clusters)
                 (recovery,) = await node.recoveries()
                 steps = "; ".join(one.message for one in await node.store.journal.steps(recovery.uid))
-                assert steps.index(f"{topology.master.key} is closed") < steps.index("is open for writes")
+                assert steps.index(f"{topology.master.key} is closed") < steps.index("is writable")

@@ -137,5 +137,5 @@ def test_a_killed_master_is_replaced_and_nothing_acknowledged_is_missing(watched
 
     topology.master.start()  # as it is configured: open for writes
     wait_until(lambda: topology.master.variable("read_only") == "1", 30, lambda: node.said)
-    node.wait_said(rf"{topology.master.key} is deposed and answers again: it is read-only now")
+    node.wait_said(rf"{topology.master.key} is deposed and reachable again: it is now read-only")
     assert _writable(topology.servers) == [promoted]

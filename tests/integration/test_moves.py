@@ -162,7 +162,7 @@ async def test_replicas_of_a_dead_server_are_regrouped_by_position(by_position: 
     assert isinstance(plan, OperationPlan), plan
     ((left, reason),) = plan.left_out
     assert left == late.key
-    assert "does not answer, and of its binary log" in reason
+    assert "is unreachable, and of its binary log" in reason
     outcome = await moves.run(plan)
     assert (outcome.error, outcome.failures) == ("", ())
     chosen, follower = ("c", "d") if plan.successor == moves.servers["c"].key else ("d", "c")

@@ -90,7 +90,7 @@ async def test_a_server_that_is_down_fails_every_call_at_once(own: StandaloneSer
         with pytest.raises(StoreUnavailableError, match=f"{own.port}/orchestray .*(not reached|was lost)"):
             await call
         assert time.monotonic() - began < LIMIT
-    assert "is not reached" in store.database.last_error
+    assert "is unreachable" in store.database.last_error
     own.start()
     await store.database.write(write)
     assert await names(store) == ["a"]
@@ -106,7 +106,7 @@ async def test_a_server_that_hangs_holds_up_no_call_and_no_thread(
     for _ in range(3):
         for call in (store.database.read, store.database.write):
             began = time.monotonic()
-            with pytest.raises(StoreTimeoutError, match=r"did not answer within 0\.5 s"):
+            with pytest.raises(StoreTimeoutError, match=r"did not respond within 0\.5 s"):
                 await call(lambda c: write(c, "late"), limit_seconds=0.5)
             assert time.monotonic() - began < 0.5 + SLACK
     own.resume()

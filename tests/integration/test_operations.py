@@ -94,7 +94,7 @@ async def test_a_failover_that_would_lose_writes_is_made_if_that_is_accepted(ope
             await operate("force-master-failover", master, dry_run=dry_run)
     shown = await operate("force-master-failover", master, force=True, dry_run=True)
     assert shown.plan.successor == first.key
-    assert "open for writes" in [step.what for step in shown.plan.steps if step.instance == first.key]
+    assert "make writable" in [step.what for step in shown.plan.steps if step.instance == first.key]
     done = await operate("force-master-failover", master, force=True)
     assert done.plan.successor == first.key
     assert first.variable("read_only") == "0"

@@ -8,8 +8,10 @@ from pathlib import Path
 import pytest
 
 from services.sandbox.topology import MySQLTopology, TopologySpec
+from services.store.times import utc_now
 from tests.integration.test_intermediate import SETTINGS, recovered, source_names
 from tests.support.changes.moving import Moves, ready_servers
+from tests.support.mysql.servers import wait_until_async
 from tests.support.nodes.live_node import live_node
 
 
@@ -46,6 +48,8 @@ async def test_replicas_of_a_passive_co_master_go_to_the_active_one(
         assert (recovery.is_successful, recovery.successor_key) == (True, topology.master.key), node.said
         assert source_names(moves, "m", "a", "b") == ["c", "m", "m"]
         assert moves.world.writable() == [topology.master]
+        (downtime,) = await wait_until_async(lambda: node.store.registrations.downtimes(utc_now()))
+        assert (downtime.key, downtime.reason) == (moves.servers["c"].key, "lost-in-recovery")
 
 
 async def test_a_read_only_master_is_opened_but_not_during_an_operation(

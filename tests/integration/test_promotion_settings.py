@@ -101,7 +101,7 @@ async def test_rule_1_an_applier_that_waits_for_a_lock_makes_no_progress(world: 
         for session in held:
             session.close()
     assert outcome.refusal is not None
-    assert any("its applier made no progress for 0.5 s" in line for line in world.journal.said)
+    assert any("its SQL thread made no progress for 0.5 s" in line for line in world.journal.said)
     assert world.state() == before
 
 

@@ -19,7 +19,15 @@ from tests.support.mysql.servers import wait_until
 from tests.support.mysql.writing_client import TABLE
 from tests.support.nodes.node import Node, orchestray, watching
 from tests.support.outside.documented_haproxy import HAProxy
-from tests.support.outside.proxysql import ADMIN, READERS, WRITERS, Clients, ProxySQLStandIn, writing_through
+from tests.support.outside.proxysql import (
+    ADMIN,
+    READERS,
+    STICKY,
+    WRITERS,
+    Clients,
+    ProxySQLStandIn,
+    writing_through,
+)
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -71,6 +79,7 @@ def behind(request: pytest.FixtureRequest) -> Iterator[Behind]:
         proxies = [endings.enter_context(ProxySQLStandIn(topology.accounts.application)) for _ in range(2)]
         for proxy in proxies:
             proxy.fill(*(one.key for one in topology.servers))
+        proxies[1].monitor(0.2)
         own = {
             "ProxySQLAdminAddress": ",".join(one.address for one in proxies),
             "ProxySQLHostgroups": [f"{WRITERS}/{READERS}"],
@@ -103,6 +112,7 @@ def _lost(clients: Clients, master: MySQLServer) -> set[int]:
 
 
 def test_clients_see_a_pause_and_no_error_in_takeovers(behind: Behind) -> None:
+    """The second proxy runs the read_only monitor."""
     with writing_through(*behind.proxies) as clients:
         for _ in range(2):
             old, (new, _) = behind.settled()
@@ -111,9 +121,27 @@ def test_clients_see_a_pause_and_no_error_in_takeovers(behind: Behind) -> None:
             behind.wait_led_to(new)
             clients.go_on()
     assert (clients.errors, _lost(clients, new)) == ([], set())
+    assert 0 < behind.node.api(f"v2/recoveries/{done['UID']}")["Timeline"]["NoWritesMs"] < 5000
     steps = str(behind.node.api(f"audit-recovery-steps/{done['UID']}"))
     assert all(f"clients of ProxySQL {one.address} wait" in steps for one in behind.proxies)
     wait_until(lambda: behind.proxies[0].servers(READERS, layer="disk_")[old.key] == "ONLINE", 20)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("statements", [0, 5])
+def test_auto_increment_inserts_are_held_only_without_sticky_connections(
+    behind: Behind, statements: int
+) -> None:
+    old, (new, _) = behind.settled()
+    old.execute("CREATE TABLE IF NOT EXISTS app.numbered (id BIGINT AUTO_INCREMENT PRIMARY KEY)")
+    proxy = behind.proxies[0]
+    proxy.set_variable(STICKY, statements)
+    with writing_through(proxy, table="app.numbered") as clients:
+        clients.go_on()
+        behind.node.api(f"graceful-master-takeover/orders/{new.host}/{new.port}")
+        clients.go_on()
+    proxy.set_variable(STICKY, 0)
+    assert bool(clients.errors) == bool(statements)
 
 
 def test_a_transaction_that_runs_may_end_before_the_switch(behind: Behind) -> None:
@@ -137,6 +165,15 @@ def test_the_client_shows_the_proxies(behind: Behind) -> None:
     listed = orchestray("-U", behind.node.url, "-c", "proxysql-servers").stdout
     assert f"{first.address}\t10\t{master.key}\tONLINE\t1\n" in listed
     assert [one["Port"] for one in behind.node.api("proxysql/servers/10")] == [master.port] * 2
+    rows = behind.node.get("v2/proxysql/servers")[1]["data"]
+    writer = {
+        "hostgroup_id": 10,
+        "hostname": master.host,
+        "port": master.port,
+        "status": "ONLINE",
+        "weight": 1,
+    }
+    assert any(row.items() >= {**writer, "max_connections": 1000}.items() for row in rows)
 
 
 @pytest.mark.long
@@ -144,7 +181,7 @@ def test_a_proxy_that_hangs_is_a_warning(behind: Behind) -> None:
     first = behind.proxies[0]
     first.answers.clear()
     try:
-        assert f"ProxySQL {first.address} is not reached" in behind.node.get("proxysql/test")[1]["Message"]
+        assert f"ProxySQL {first.address} is unreachable" in behind.node.get("proxysql/test")[1]["Message"]
         wait_until(lambda: first.address in str(behind.node.api("health")["Warnings"]), 20)
     finally:
         first.answers.set()
@@ -154,14 +191,14 @@ def test_a_proxy_that_hangs_is_a_warning(behind: Behind) -> None:
 def test_writers_that_a_dead_leader_held_are_released_by_the_next(behind: Behind) -> None:
     old, (new, other) = behind.settled()
     proxy, leader = behind.proxies[0], behind.node.actor("leader")
-    proxy.sql("UPDATE stats_mysql_connection_pool SET ConnUsed = 1")
+    proxy.count_in_use(old.key, 1)
     with ThreadPoolExecutor() as pool:
         pool.submit(behind.node.get, f"graceful-master-takeover/orders/{new.host}/{new.port}")
         wait_until(lambda: proxy.servers() == {old.key: "OFFLINE_SOFT"}, 20, lambda: behind.node.said)
         os.kill(leader.pid, signal.SIGKILL)
-    proxy.sql("UPDATE stats_mysql_connection_pool SET ConnUsed = 0")
+    proxy.count_in_use(old.key, -1)
     behind.wait_led_to(old)
-    behind.node.wait_said("it was interrupted before the new master was open", 30)
+    behind.node.wait_said("it was interrupted before the new master was writable", 30)
     behind.node.wait_settled(old, [new, other])
 
 

@@ -2,24 +2,36 @@
 
 from __future__ import annotations
 
+import asyncio
+import base64
+import json
+import socket
+import urllib.request
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from services.config import from_mapping
 from services.node.publishing import Publishing
+from services.policies.key_values import key_value_stores
 from services.publish.consul import Consul, OtherDataCenters
+from services.publish.current_masters import CurrentMasters
 from services.publish.etcd import Etcd
 from services.publish.key_values import KeyValueStore
+from services.publish.master_publisher import MasterPublisher
+from services.publish.masters import PublishedMaster
 from services.publish.zookeeper import ZooKeeper
 from services.sandbox.topology import MySQLTopology
 from services.store.store import Store
 from services.topology.keys import InstanceKey
 from services.topology.records import DeposedMaster
+from tests.support.hosts.certificates import Authority
 from tests.support.hosts.promises import Promise
-from tests.support.mysql.servers import Stage, wait_until
-from tests.support.nodes.node import Node, settings_of
+from tests.support.mysql.servers import Stage, wait_until, wait_until_async
+from tests.support.nodes.node import Node, ask, settings_of
 from tests.support.outside.key_value_servers import consul, etcd, zookeeper
 
 PAIRS = {"mysql/master/a": "db1:3306", "mysql/master/a/port": "3306", "mysql/master/a/ipv6": ""}
@@ -52,6 +64,80 @@ async def test_etcd(tmp_path: Path) -> None:
         await _serves(Etcd([f"http://{address}"]))
 
 
+def _sent(url: str, body: object, method: str = "POST", **headers: str) -> Any:
+    request = urllib.request.Request(url, json.dumps(body).encode(), headers, method=method)
+    with urllib.request.urlopen(request, timeout=10) as reply:
+        return json.load(reply)
+
+
+async def _publishes(**keys: object) -> None:
+    """The publisher writes a master to the stores of these settings, and reports no problem."""
+    settings, said = from_mapping(keys).settings, []
+
+    async def confirm(_key: InstanceKey) -> bool:
+        return True
+
+    masters = CurrentMasters(confirm)
+    masters.reported([PublishedMaster(cluster_id="c1", alias="shop", key=InstanceKey("127.0.0.1", 3306))])
+    stores = partial(key_value_stores, settings)
+    publisher = MasterPublisher(
+        masters, stores, lambda: "mysql/master", acts=lambda: True, report=said.append
+    )
+    task, (store, *_) = asyncio.create_task(publisher.run()), stores()
+    try:
+        found = await wait_until_async(lambda: store.read("mysql/master/"), 20)
+        assert (found["mysql/master/shop"], said) == ("127.0.0.1:3306", [])
+    finally:
+        task.cancel()
+        await asyncio.wait({task})
+        await store.close()
+
+
+async def test_consul_with_rights_on_the_prefix_alone(tmp_path: Path) -> None:
+    acl = {"enabled": True, "default_policy": "deny", "tokens": {"master": "root"}}
+    with consul(tmp_path, primary_datacenter="dc1", acl=acl) as address:
+        url, root = f"http://{address}/v1/acl", {"X-Consul-Token": "root"}
+        wait_until(lambda: ask(f"{url}/policies", headers=root)[0] == 200, 30)
+        rules = 'key_prefix "mysql/master/" { policy = "write" }'
+        _sent(f"{url}/policy", {"Name": "masters", "Rules": rules}, "PUT", **root)
+        token = _sent(f"{url}/token", {"Policies": [{"Name": "masters"}]}, "PUT", **root)["SecretID"]
+        await _publishes(ConsulAddress=address, ConsulAclToken=token, ConsulCrossDataCenterDistribution=True)
+
+
+async def test_etcd_with_rights_on_the_prefix_alone(tmp_path: Path) -> None:
+    with etcd(tmp_path) as address:
+        url = f"http://{address}/v3/auth"
+        for name in ("root", "orc"):
+            _sent(f"{url}/user/add", {"name": name, "password": "pw"})
+            _sent(f"{url}/role/add", {"name": name})
+            _sent(f"{url}/user/grant", {"user": name, "role": name})
+        first, end = (base64.b64encode(key).decode() for key in (b"mysql/master/", b"mysql/master0"))
+        _sent(f"{url}/role/grant", {"name": "orc", "perm": {"permType": 2, "key": first, "range_end": end}})
+        _sent(f"{url}/enable", {})
+        await _publishes(EtcdAddress=address, EtcdUser="orc", EtcdPassword="pw")
+
+
+async def test_etcd_with_a_private_ca_and_a_client_certificate(tmp_path: Path) -> None:
+    files = Authority(tmp_path / "tls").files("127.0.0.1")
+
+    with etcd(tmp_path, files) as address:
+        await _publishes(
+            EtcdAddress=address,
+            EtcdSSLCAFile=str(files.authority),
+            EtcdSSLCertFile=str(files.certificate),
+            EtcdSSLPrivateKeyFile=str(files.key),
+        )
+
+
+async def test_a_hung_etcd_member_is_tried_only_once(tmp_path: Path) -> None:
+    with etcd(tmp_path) as address, socket.create_server(("127.0.0.1", 0)) as hung:
+        await _serves(Etcd([f"http://127.0.0.1:{hung.getsockname()[1]}", f"http://{address}"]))
+        hung.setblocking(False)
+        hung.accept()[0].close()
+        with pytest.raises(BlockingIOError):
+            hung.accept()
+
+
 @pytest.mark.long
 async def test_zookeeper(tmp_path: Path) -> None:
     with zookeeper(tmp_path) as address:
@@ -82,8 +168,6 @@ def test_clients_are_led_to_the_promoted_server(
         promise = Promise(3)
 
         def written() -> bool:
-            import asyncio
-
             async def read() -> str:
                 store = Etcd([f"http://{address}"])
                 try:

@@ -354,7 +354,7 @@ async def test_rule_6_nor_is_one_that_nobody_follows_yet(world: World) -> None:
     by_hand.execute("STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = 0")
     outcome = await world.recover()
     assert outcome.refusal is not None
-    assert f"{by_hand.key} is no replica any more" in outcome.refusal.reason
+    assert f"{by_hand.key} is no longer a replica" in outcome.refusal.reason
     assert world.writable() == [by_hand]
 
 
@@ -576,7 +576,7 @@ async def test_rule_12_a_commit_that_waits_for_an_acknowledgement_leaves_it_the_
     outcome = await world.recover()
     await asyncio.wait_for(hanging[0], 10)
     assert not outcome.succeeded, "what hung is in its binary log: it has more than the candidate"
-    assert "it answers again and has 1 transactions more" in " ".join(outcome.errors)
+    assert "it is reachable again and has 1 transactions more" in " ".join(outcome.errors)
     assert world.state(*world.replicas) == before
     assert world.writable() == [world.master]
     wait_until(lambda: all(3 in world.rows(server) for server in world.topology.servers), 15)

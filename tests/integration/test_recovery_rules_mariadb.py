@@ -102,7 +102,7 @@ async def test_rule_1_a_replica_found_with_both_threads_stopped_is_never_started
     held, before = _channel(trapped)["Gtid_IO_Pos"], world.state()
     outcome = await world.recover()
     assert outcome.refusal is not None
-    assert "a start would throw its relay log away" in outcome.refusal.reason
+    assert "a start would discard its relay log" in outcome.refusal.reason
     assert world.state() == before, "nobody is promoted, and it is not started"
     assert _channel(trapped)["Gtid_IO_Pos"] == held
     assert world.writable() == []

@@ -55,7 +55,7 @@ async def test_an_old_master_rejoins_by_itself(
         new = await replaced(node, world)
         new.execute("INSERT INTO app.t VALUES (2)")
         await asyncio.to_thread(old.start)
-        await node.until(lambda: node.heard("it is not deposed any more"))
+        await node.until(lambda: node.heard("it is no longer deposed"))
         assert follows(old, new)
         assert old.variable("read_only") != "0"
         new.execute("INSERT INTO app.t VALUES (3)")
@@ -111,7 +111,7 @@ async def test_one_that_could_rejoin_is_reported_with_the_command(
         assert old.query("SHOW REPLICA STATUS") == [], "a dry run changes nothing"
         await node.deposed.rejoin(asked, node.mandate)
         await node.until(lambda: follows(old, new))
-        await node.until(lambda: node.heard("it is not deposed any more"))
+        await node.until(lambda: node.heard("it is no longer deposed"))
 
 
 async def test_while_recoveries_are_switched_off_nothing_rejoins_by_itself(

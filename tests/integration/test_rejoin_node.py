@@ -45,5 +45,5 @@ def test_the_analysis_names_the_command_and_the_command_works(mysqld: Mysqld) ->
         done = client(watched, "rejoin", "-i", str(old.key))
         assert f"{old.key}<{new.key}" in str(done)
         wait_until(lambda: follows(old, new))
-        node.wait_said(f"{old.key} replicates from {new.key} and is read-only: it is not deposed any more")
+        node.wait_said(f"{old.key} replicates from {new.key} and is read-only: it is no longer deposed")
         wait_until(lambda: not reasons())

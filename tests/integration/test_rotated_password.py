@@ -9,7 +9,8 @@ import pytest
 from services.sandbox.topology import TopologySpec
 from tests.integration.conftest import MakeNode
 from tests.support.mysql.servers import Stage, wait_until
-from tests.support.nodes.node import settings_of
+from tests.support.nodes.node import ask, settings_of
+from tests.support.nodes.raft_nodes import RaftNodes
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -32,10 +33,25 @@ def test_a_reload_reads_the_rotated_password(stage: Stage, make_node: MakeNode) 
     for server in topology.servers:
         sessions = f"SELECT ID FROM information_schema.processlist WHERE USER = '{account.user}'"
         server.execute(*(f"KILL {row['ID']}" for row in server.query(sessions)))
-    wait_until(lambda: "all servers that answer refuse the login" in warnings(), 30, warnings)
+    wait_until(lambda: "all reachable servers refuse the login" in warnings(), 30, warnings)
 
     secrets.write_text("DB_PASSWORD='r0tated'\n")
     node.signal(signal.SIGHUP)
     node.wait_said("configuration read again, changed: MySQLTopologyPassword\n", 30)
     node.wait_instances(topology.servers)
     wait_until(lambda: "refuse the login" not in warnings(), 20, warnings)
+
+
+@pytest.mark.long
+def test_a_raft_member_that_a_new_password_locks_out_is_not_ready_and_says_why(mariadbd) -> None:
+    with RaftNodes.started(mariadbd, replicas=1) as setup:
+        for node in setup.nodes:
+            node.stop()
+            node.configure(RaftSecret=None)
+        setup.start()
+        restarted = setup.others(setup.leader())[0]
+        restarted.stop()
+        restarted.configure(MySQLTopologyPassword="rotated")
+        restarted.start()
+        wait_until(lambda: "set the same RaftSecret" in str(restarted.get("health")[1]), 30, setup.story)
+        wait_until(lambda: ask(f"{restarted.url}/health/ready")[0] == 503, 20)

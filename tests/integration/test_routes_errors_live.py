@@ -92,7 +92,7 @@ _DIGITS = "9" * 6000
         ("move-up/{one}", "master is not a replica itself"),
         ("move-below/{leaf}/{one}", "instances are not siblings"),
         ("graceful-master-takeover/{cluster}", "name the one to promote"),
-        ("graceful-master-takeover-auto/{cluster}/{leaf}", "is not a direct replica"),
+        ("graceful-master-takeover-auto/{cluster}/{leaf}", "must be directly replicating from the master"),
         ("graceful-master-takeover-auto/nobody", "Unable to determine cluster name by hint: nobody"),
         ("operations/nobody", "No operation has the uid nobody"),
         ("cancel-operation/nobody", "no operation with the uid nobody runs"),

@@ -155,7 +155,7 @@ def test_an_image_without_a_usable_server_is_refused(image: str) -> None:
 
 def test_without_an_engine_it_says_so(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/none")
-    with pytest.raises(BinaryNotFoundError, match=r"no Docker engine answers .* DOCKER_HOST"):
+    with pytest.raises(BinaryNotFoundError, match=r"no Docker engine is reachable .* DOCKER_HOST"):
         find_in_image("mysql:8.4")
 
 

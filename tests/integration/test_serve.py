@@ -138,7 +138,7 @@ class TestThatCannotStart:
         node = make_node({"BackendDB": "mysql", **backend, **account})
         node.configure(NodeDirectory=str(node.folder / "node"))
         said = fails(node, 30)
-        assert f"127.0.0.1:{backend['MySQLOrchestratorPort']}/orc is not reached" in said
+        assert f"127.0.0.1:{backend['MySQLOrchestratorPort']}/orc is unreachable" in said
 
     def test_the_port_is_taken(self, make_node: MakeNode) -> None:
         node = make_node()
@@ -213,7 +213,7 @@ class TestRunning:
     """Of one node, which the last test ends."""
 
     def test_says_where_it_is_and_what_it_sees(self, plain: Node) -> None:
-        plain.wait_said(r"check +127.0.0.1:1: connection refused: nothing listens there")
+        plain.wait_said(r"check +127.0.0.1:1: connection refused")
         plain.wait_said(r"check +no-such-host.invalid:3306: the name 'no-such-host.invalid' does not resolve")
         said = plain.said.splitlines()
         assert said[0] == f"configuration: {plain.config}: MyOwnKey: is not a known key and is ignored; " + (

@@ -269,7 +269,7 @@ async def _interrupted_recovery(world: World) -> None:
 
 
 def _assert_untouched(both: Both, threads: list[int]) -> None:
-    assert both.threads() == threads, "its receiver was not stopped"
+    assert both.threads() == threads, "its IO thread was not stopped"
     assert both.runs(ASIDE)
     assert both.receives_from_other(4711)
     ours = [entry.text for entry in general_log(both.replica, "orchestray term=")]

@@ -138,7 +138,7 @@ async def test_a_closing_that_has_to_wait_is_given_up(world: World, client: Writ
     began = time.monotonic()
     outcome = await take_over(world, world.replicas[0].key)
     assert time.monotonic() - began < 4
-    assert "could not be closed within 0.3 s: session " in outcome.error
+    assert "could not be set read-only within 0.3 s: session " in outcome.error
     assert " of app@" in outcome.error
     assert_whole(world, client, world.master)
     assert client.longest_gap < BOUNDED_SECONDS
@@ -150,8 +150,8 @@ async def test_what_would_hold_it_up_is_named_before_writes_stop(world: World, c
     with long_statement(world.master, world):
         await asyncio.sleep(1.5)
         outcome = await take_over(world, world.replicas[0].key)
-        assert "could not be closed at once: session " in outcome.error
-        assert "runs a statement for " in outcome.error
+        assert "could not be set read-only at once: session " in outcome.error
+        assert "has run a statement for " in outcome.error
         assert StepKind.SWITCH.value not in world.journal.kinds()
         assert client.longest_gap < 0.5, "writes went on"
         outcome = await take_over(world, world.replicas[0].key, argument=END_TRANSACTIONS)
@@ -231,7 +231,7 @@ async def test_an_old_master_that_dies_with_the_leader_is_left_to_a_recovery(wor
     with pytest.raises(MandateOverError):
         pytest.fail(str(await take_over(world, new.key)))
     outcome = await resume(world, FakeMandate(term=8))
-    assert f"{old.key} does not answer any more" in outcome.error
+    assert f"{old.key} is now unreachable" in outcome.error
     assert follows(third, new)
 
 

@@ -268,5 +268,5 @@ async def test_a_witness_that_replicates_from_another_by_now_cannot_tell(
         report = await witnesses.test(CLUSTER, node.seen(master.key), chosen, 0.5)
         assert report.text == f"{witness.key} gives no evidence: it replicates from {source.key} now"
         assert witness.variable("replica_net_timeout") == "60"
-        assert dump_threads(source) == connected, "its receiver was not restarted"
+        assert dump_threads(source) == connected, "its IO thread was not restarted"
         assert await node.store.witnesses.open() == {}

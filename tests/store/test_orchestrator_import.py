@@ -13,7 +13,7 @@ from services.config import Settings
 from services.store.backend import Backend, SQLiteBackend
 from services.store.errors import ClusterBlockedError
 from services.store.orchestrator_tables import read_backend, read_tables
-from services.store.schema import RAFT_STATE
+from services.store.schema import HOSTNAME_UNRESOLVES, RAFT_STATE
 from services.store.store import Store
 from services.store.times import seconds_until, utc_now
 from services.topology.keys import InstanceKey
@@ -74,6 +74,17 @@ async def test_servers_rules_downtimes_tags_and_the_switch_are_imported(store: S
     (entry,) = await store.audit.page()
     assert "2 servers" in entry.message
     assert await store.database.read(content) == before, "for the way back"
+
+
+async def test_registered_host_names_are_imported(store: Store) -> None:
+    await store.database.write(make_tables)
+    registered = text("INSERT INTO hostname_unresolve VALUES ('db1.example', 'vip.example')")
+    await store.database.write(lambda connection: connection.execute(registered).close())
+    assert "1 registered host names" in (await store.imports.on_first_start(Settings()))[0]
+    stored = await store.database.read(
+        lambda connection: connection.execute(HOSTNAME_UNRESOLVES.select()).all()
+    )
+    assert [(row.host, row.unresolved_host) for row in stored] == [("db1.example", "vip.example")]
 
 
 async def test_the_import_runs_once(store: Store) -> None:

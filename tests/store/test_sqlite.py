@@ -111,7 +111,7 @@ async def test_a_writer_waits_for_another_process_and_then_reports_it(
 async def test_the_limit_holds_while_another_process_has_the_file(path: Path, store: Store) -> None:
     with held_by_another(path):
         began = time.monotonic()
-        with pytest.raises(StoreTimeoutError, match=r"did not answer within 0\.2 s"):
+        with pytest.raises(StoreTimeoutError, match=r"did not respond within 0\.2 s"):
             await store.database.write(note, limit_seconds=0.2)
         assert time.monotonic() - began < sqlite.BUSY_LIMIT_SECONDS
     await store.database.write(note)
@@ -138,11 +138,11 @@ async def test_a_disk_that_hangs_holds_up_no_call(store: Store, disk_hangs: thre
 
     began = time.monotonic()
     for call in (work, note, note):
-        with pytest.raises(StoreTimeoutError, match=r"did not answer within 0\.2 s"):
+        with pytest.raises(StoreTimeoutError, match=r"did not respond within 0\.2 s"):
             await store.database.write(call, limit_seconds=0.2)
     assert time.monotonic() - began < 2
     assert await names(store) == [], "reads go on"
-    assert "did not answer" in store.database.last_error
+    assert "did not respond" in store.database.last_error
     disk_hangs.set()
     await store.database.write(lambda c: note(c, "next"))
     assert await names(store) == ["next"], "what was given up is not done later"

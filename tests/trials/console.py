@@ -129,7 +129,7 @@ class Console:
                 ended=bool(one["RecoveryEndTimestamp"]),
                 lost=tuple(map(self._name, one["LostReplicas"])),
                 errors="; ".join(one["AllErrors"]),
-                lost_transactions=self._reported_loss(one["UID"]) if with_loss else 0,
+                **(self._reported(one["UID"]) if with_loss else {}),
             )
             for one in self._audit()
         ]
@@ -170,9 +170,17 @@ class Console:
         self._successors |= {self._name(one["SuccessorKey"]) for one in found.values()} - {""}
         return [found[number] for number in sorted(found.keys() - self._earlier)]
 
-    def _reported_loss(self, uid: str) -> int:
-        decisions = self.call(f"v2/recoveries/{uid}")["Decisions"]
-        return decisions[-1]["AtLeastTransactionsLost"] if decisions else 0
+    def _reported(self, uid: str) -> dict[str, Any]:
+        said = self.call(f"v2/recoveries/{uid}")
+        decisions, page = said["Decisions"], said["Timeline"]
+        return {
+            "lost_transactions": decisions[-1]["AtLeastTransactionsLost"] if decisions else 0,
+            "shown_lossless": page["IsLossless"],
+            "shown_outage": None if page["NoWritesMs"] is None else page["NoWritesMs"] / 1000,
+        }
+
+    def shown_state(self, server: str) -> str:
+        return self.call(f"v2/clusters/{self._cluster[server].key}/tree")["Cluster"]["State"]
 
     def _name(self, key: Mapping[str, Any] | None) -> str:
         return self._cluster.name_of(key["Hostname"]) if key else ""

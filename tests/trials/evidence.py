@@ -52,6 +52,9 @@ class Recovery:
     lost: tuple[str, ...] = ()
     errors: str = ""
     lost_transactions: int = 0
+    shown_lossless: bool = False
+    shown_outage: float | None = None
+    """These two are what the page shows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +84,8 @@ class Evidence:
     """When the whole fault was in place."""
     recoveries: list[Recovery] = field(default_factory=list)
     """Those since the fault, oldest first."""
+    shown_state: str = ""
+    """The cluster's state on the page, in the end."""
     refusal: str = ""
     commands: list[Command] = field(default_factory=list)
     missing: list[int] = field(default_factory=list)

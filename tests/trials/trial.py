@@ -160,6 +160,7 @@ class Trial:
         seen.writes = list(map(self._since_fault, clients.writes))
         seen.disconnects = [(name, at - self._fault_at) for name, at in clients.disconnects]
         if seen.master:
+            seen.shown_state = console.shown_state(seen.master)
             seen.missing = sorted({one.row for one in seen.writes} - cluster.rows(seen.master))
 
     def _settles(self, seen: Evidence) -> bool:

@@ -13,6 +13,8 @@ from tests.trials.evidence import Evidence, Write
 from tests.trials.oracle import Duty, Expectation, counts_as_master, eligible_replicas, expect, must_converge
 from tests.trials.scenario import ABSENT, DEATHS, MASTER, NOT_APPLYING, RESTARTS, Condition, Fault
 
+_OUTAGE_SLACK = 3.0
+
 
 class Outcome(str, Enum):
     FAILED_OVER = "required a failover"
@@ -45,7 +47,7 @@ def judge(seen: Evidence) -> Verdict:
         "safety": [*one_writer(seen), *_same_data(seen)],
         "liveness": [*_liveness(seen, expected)],
         "no harm": [*_no_harm(seen, expected)],
-        "honesty": [*_rehearsal(seen, expected), *_success(seen), *_losses(seen)],
+        "honesty": [*_rehearsal(seen, expected), *_success(seen), *_losses(seen), *_page(seen)],
     }
     violations = tuple(Violation(rule, text) for rule, texts in rules.items() for text in texts)
     return Verdict(Outcome.VIOLATION if violations else _outcome(seen, expected), expected.why, violations)
@@ -213,3 +215,22 @@ def _losses(seen: Evidence) -> Iterator[str]:
         at_most = len(_missing(seen)) + bool(scenario.in_flight)
         if one.lost_transactions > at_most:
             yield f"{one.lost_transactions} transactions are reported lost, but at most {at_most} are"
+
+
+def _page(seen: Evidence) -> Iterator[str]:
+    """The page's state, outage and loss against what the clients saw."""
+    promotions = [one for one in seen.recoveries if one.failed == MASTER and one.successor == seen.master]
+    if seen.master in ("", MASTER) or not promotions:
+        return
+    if seen.shown_state == "No master":
+        yield f"the page shows {seen.shown_state}, but {seen.master} commits"
+    shown = promotions[-1]
+    if shown.shown_lossless and any(one.acknowledged is not None for one in _missing(seen)):
+        yield "the page shows no loss, but acknowledged writes are missing"
+    before, after = _commits(seen, MASTER, -math.inf), _commits(seen, seen.master)
+    is_plain = seen.scenario.fault in DEATHS and not seen.scenario.idle and not seen.scenario.second
+    if is_plain and before and after and shown.shown_outage is not None:
+        # Clients may be held before the fault, and need a moment to find the new master.
+        longest, shortest = min(after) - max(before), min(after) - seen.injected
+        if not shortest - _OUTAGE_SLACK <= shown.shown_outage <= longest + _OUTAGE_SLACK:
+            yield f"the page shows an outage of {shown.shown_outage:.1f} s, but clients saw {longest:.1f} s"

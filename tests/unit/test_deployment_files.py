@@ -144,7 +144,11 @@ def test_what_the_image_is_made_of_is_there() -> None:
     copied = [words[1] for line in text.splitlines() if (words := line.split())[:1] == ["COPY"]]
     sources = {source for source in copied if not source.startswith("--")}
     kept = {line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")}
-    assert sources == kept == {"pyproject.toml", "actors", "api", "orchestray", "services"}
+    assert (
+        sources
+        == kept
+        == {"pyproject.toml", "actors", "api", "orchestray", "services", "deploy/docker/orc-topology.cnf"}
+    )
     assert all((ROOT / source).exists() for source in sources)
 
 

@@ -7,14 +7,20 @@ the alias or else the text of ``-i``, ``{text}`` is always that text, and the ot
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from api.cli.client.printers import Printer
+from api.cli.client.options import Options
+from api.cli.client.printers import Printer, nothing
 
-__all__ = ["HINT", "Command", "change", "query"]
+__all__ = ["HINT", "Command", "Get", "change", "composed", "query"]
 
 HINT = "instance|alias"
+
+Get = Callable[[str], Any]
+"""Requests a path template. Raises ClientError if the reply is an error."""
+Script = Callable[[Get, Options], Iterable[str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +39,8 @@ class Command:
     """Other options without a value that it takes: ``accept-loss``."""
     needs_leader: bool = False
     """Sent only to an endpoint whose raft state is Leader."""
+    script: Script | None = None
+    """In place of ``path`` and ``printer``: makes the requests, and gives the lines."""
 
 
 def query(names: str, path: str, printer: Printer, needs: str, description: str, **more: Any) -> Command:
@@ -42,3 +50,7 @@ def query(names: str, path: str, printer: Printer, needs: str, description: str,
 
 def change(names: str, path: str, printer: Printer, needs: str, description: str, **more: Any) -> Command:
     return query(names, path, printer, needs, description, changes=True, **more)
+
+
+def composed(names: str, script: Script, needs: str, description: str, **more: Any) -> Command:
+    return query(names, "", nothing, needs, description, script=script, **more)

@@ -21,6 +21,7 @@ from typing import Any
 from urllib.parse import SplitResult, quote, unquote, urlsplit, urlunsplit
 
 from api.cli.client.options import ClientError
+from api.cli.client.unix_socket import SCHEME, UnixConnection
 
 __all__ = ["Api", "NoSuchRouteError", "api_of", "choose_api", "masked"]
 
@@ -196,7 +197,7 @@ def _split(url: str) -> SplitResult:
         parts.port  # noqa: B018 - checked on reading
     except ValueError as error:
         raise ClientError(f"{masked(url)} is not an URL: {error}") from error
-    if parts.scheme not in ("http", "https") or not parts.hostname:
+    if parts.scheme not in ("http", "https", SCHEME) or not parts.hostname:
         raise ClientError(f"{masked(url)} is not an URL of http or https with a host")
     return parts
 
@@ -208,7 +209,12 @@ def _fetch(
     parts = _split(url)
     assert parts.hostname
     kind = http.client.HTTPSConnection if parts.scheme == "https" else http.client.HTTPConnection
-    connection = kind(parts.hostname, parts.port, timeout=min(CONNECT_SECONDS, limit_seconds))
+    timeout = min(CONNECT_SECONDS, limit_seconds)
+    connection = (
+        UnixConnection(parts.netloc, timeout=timeout)
+        if parts.scheme == SCHEME
+        else kind(parts.hostname, parts.port, timeout=timeout)
+    )
     sent, target = False, urlunsplit(("", "", parts.path, parts.query, ""))
     try:
         connection.connect()

@@ -44,6 +44,9 @@ class Options:
     auth: str = ""  # user:password
     headers_auth: str = ""  # Name:value
     uid: str = ""
+    pattern: str = ""
+    config: str = ""
+    wants_help: str = ""
     dry_run: str = ""  # "true", as the other FLAGS
     end_transactions: str = ""
     accept_loss: str = ""
@@ -74,6 +77,8 @@ _LETTERS = {
     "b": "auth",
     "e": "headers_auth",
     "uid": "uid",
+    "pattern": "pattern",
+    "config": "config",
 }
 
 _LONG_NAMES = {
@@ -94,6 +99,8 @@ _LONG_NAMES = {
     "auth": "b",
     "headers-auth": "e",
     "uid": "uid",
+    "pattern": "pattern",
+    "config": "config",
 }
 
 FLAGS = {
@@ -109,7 +116,7 @@ _FLAG_WORDS = {f"{dashes}{name}": field for name, field in FLAGS.items() for das
 OPTION_HELP = """\
 Usage: orchestray -c <command> [flags...]
 
-  -h, --help                       this text
+  -h, --help                       this text; after -c: help for that command
   -c, --command <command>          what to do
   -i <host[:port]>                 instance (search: the text); env ORCHESTRATOR_INSTANCE
   -d, -s <host[:port]>             destination instance
@@ -128,11 +135,12 @@ Usage: orchestray -c <command> [flags...]
   -U, --api <url [url...]>         endpoints; env ORCHESTRATOR_API (http://localhost:3000)
   -P, --path <path>                path for -c api
   --dry-run                        print what a command would do, and do nothing
-  --end-transactions               a takeover ends sessions that hold it up
-  --accept-loss                    a forced failover may lose what it would else be refused for
+  --end-transactions               kill the connections that block a takeover
+  --accept-loss                    fail over even if transactions are lost
   --force                          move or restart a replica even if commits then wait for semi-sync
   --confirm                        let a rebuild delete all data on the server
   --uid <uid>                      operation, as -c operations shows it
+  --pattern <regex>                only the servers that match
   -b, --auth <user:password>       env ORCHESTRATOR_AUTH_USER, ORCHESTRATOR_AUTH_PASSWORD
   -e, --headers-auth <name:value>  one HTTP header; env ORCHESTRATOR_AUTH_USER_HEADER
 """
@@ -156,7 +164,7 @@ def parse(argv: Sequence[str], environment: Mapping[str, str]) -> Options:
             break
         letter, attached = _letter(word)
         if letter == "h":
-            values["command"] = "help"
+            values["wants_help"] = "true"
         elif attached or words:
             value = attached or words.pop(0)
             if value or letter != "U":  # an empty -U leaves ORCHESTRATOR_API in force
@@ -178,7 +186,7 @@ def _letter(word: str) -> tuple[str, str]:
         raise ClientError(f"{word}: write the value as a word of its own: --{long_name} <value>")
     if not word.startswith("--") and (name[0] in _LETTERS or name == "h"):
         return name[0], name[1:]
-    raise ClientError(f"unknown option {word}; see: orchestray -h")
+    raise ClientError(f"unknown option {word}; see: orchestray -c help")
 
 
 def _from_environment(environment: Mapping[str, str]) -> dict[str, str | tuple[str, ...]]:

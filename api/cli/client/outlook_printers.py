@@ -27,7 +27,7 @@ def clusters(response: Any) -> Iterator[str]:
 
 
 def rehearsal(response: Any) -> Iterator[str]:
-    state = "its master does not answer" if response["IsMasterDead"] else "if its master died now"
+    state = "its master is unreachable" if response["IsMasterDead"] else "if its master died now"
     yield f"{_named(response)}: {state}"
     yield f"  {response['Summary']}"
     yield ""
@@ -35,7 +35,7 @@ def rehearsal(response: Any) -> Iterator[str]:
     yield from candidates(response["Candidates"])
     yield from lost(response["LostReplicas"])
     if response["Steps"]:
-        yield f"Steps after {response['Analysis']} (the same number: side by side):"
+        yield f"Steps after {response['Analysis']} (steps with the same number run in parallel):"
         yield from steps(response["Steps"])
     yield from (f"Note: {note}" for note in response["Notes"])
     yield from _survival(response.get("Survival", []))
@@ -81,7 +81,7 @@ def candidates(ranking: list[Any]) -> Iterator[str]:
         yield ""
 
 
-def lost(replicas: list[Any], which: str = "that would be left behind") -> Iterator[str]:
+def lost(replicas: list[Any], which: str = "that would be lost") -> Iterator[str]:
     if replicas:
         yield f"Replicas {which}:"
         yield from (f"  - {_key(one['InstanceKey'])}: {one['Reason']}" for one in replicas)
@@ -141,6 +141,11 @@ def _ending(response: Any) -> Iterator[str]:
         yield f"  {_key(response['SuccessorKey'])} was promoted"
     elif response["EndTimestamp"]:
         yield "  no server was promoted"
+    timeline = response.get("Timeline")
+    if timeline and response["SuccessorKey"]["Port"]:
+        outage = timeline["NoWritesMs"]
+        yield f"  No writes for: {'unknown' if outage is None else f'{outage / 1000:.3f} s'}"
+        yield f"  Lost: {timeline['Lost'].lower()}"
     yield from (f"  ! {error}" for error in response["Errors"])
     yield ""
 
@@ -151,15 +156,12 @@ def _decision(decision: Any) -> Iterator[str]:
         yield f"Decided: {decision['Refusal']}"
     else:
         yield f"Decided: promote {_key(decision['SuccessorKey'])}"
-    yield (
-        f"Lost: at least {loss} transactions that the master was seen to have"
-        if loss
-        else ("Lost: nothing that the master was last seen to have")
-    )
+    if loss:
+        yield f"The master was last seen with {loss} more {'transactions' if loss > 1 else 'transaction'}"
     yield from (f"Note: {note}" for note in decision["Notes"])
     yield ""
     yield from candidates(decision["Candidates"])
-    yield from lost(decision["LostReplicas"], "that were left behind")
+    yield from lost(decision["LostReplicas"], "that were lost")
 
 
 def duration(seconds: int) -> str:

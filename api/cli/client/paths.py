@@ -12,10 +12,14 @@ from services.topology.keys import host_and_port
 __all__ = ["UNSENDABLE", "may_change", "path_of"]
 
 _READS = frozenset(
-    {command.path.partition("/")[0].partition("?")[0] for command in COMMANDS.values() if not command.changes}
+    {
+        command.path.partition("/")[0].partition("?")[0]
+        for command in COMMANDS.values()
+        if command.path and not command.changes
+    }
     | {"audit", "audit-failure-detection", "audit-recovery", "audit-recovery-steps", "blocked-recoveries"}
     | {"bulk-promotion-rules", "cluster-pool-instances", "heuristic-cluster-pool-lag", "in-maintenance"}
-    | {"clusters", "events", "health", "leader-check", "maintenance", "problems"}
+    | {"clusters", "events", "health", "hostname-resolve-cache", "leader-check", "maintenance", "problems"}
 )
 
 
@@ -53,6 +57,8 @@ def path_of(command: Command, options: Options) -> str:
     for flag, field in FLAGS.items():
         if getattr(options, field):
             path += f"{'&' if '?' in path else '?'}{flag}=true"
+    if options.pattern and "pattern" in command.flags:
+        path += f"{'&' if '?' in path else '?'}pattern={_encoded(options.pattern)}"
     return path
 
 

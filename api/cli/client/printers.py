@@ -31,6 +31,7 @@ __all__ = [
     "field",
     "field_key",
     "if_threads_are",
+    "key_text",
     "keys",
     "nothing",
     "one_line",
@@ -47,7 +48,7 @@ Printer = Callable[[Any], Iterator[str]]
 """Takes the whole reply, with its envelope if it has one, and gives the lines to print."""
 
 
-def _key(key: Any) -> str:
+def key_text(key: Any) -> str:
     key = key if isinstance(key, dict) else {}
     port = key.get("Port")
     return f"{key.get('Hostname') or ''}:{'null' if port is None else port}"
@@ -89,16 +90,16 @@ def details_text(response: Any) -> Iterator[str]:
 
 
 def details_key(response: Any) -> Iterator[str]:
-    yield _key(_details(response))
+    yield key_text(_details(response))
 
 
 def details_instance(response: Any) -> Iterator[str]:
     details = _details(response)
-    yield _key(details.get("Key") if isinstance(details, dict) else None)
+    yield key_text(details.get("Key") if isinstance(details, dict) else None)
 
 
 def keys(response: Any) -> Iterator[str]:
-    return (_key(instance["Key"]) for instance in _list(response))
+    return (key_text(instance["Key"]) for instance in _list(response))
 
 
 def field(*names: str) -> Printer:
@@ -113,7 +114,7 @@ def field(*names: str) -> Printer:
 
 def field_key(name: str) -> Printer:
     def show(response: Any) -> Iterator[str]:
-        yield _key(response.get(name))
+        yield key_text(response.get(name))
 
     return show
 
@@ -122,7 +123,7 @@ def if_threads_are(state: int) -> Printer:
     def show(instance: Any) -> Iterator[str]:
         threads = (instance["ReplicationSQLThreadState"], instance["ReplicationIOThreadState"])
         if threads == (state, state):
-            yield _key(instance["Key"])
+            yield key_text(instance["Key"])
 
     return show
 
@@ -131,7 +132,7 @@ def broken(response: Any) -> Iterator[str]:
     for instance in _list(response):
         runs = instance["ReplicationSQLThreadRuning"] and instance["ReplicationIOThreadRuning"]
         if not runs and (instance["LastSQLError"] or instance["LastIOError"]):
-            yield _key(instance["Key"])
+            yield key_text(instance["Key"])
 
 
 def dominant_data_center(response: Any) -> Iterator[str]:
@@ -149,7 +150,7 @@ def analysis(response: Any) -> Iterator[str]:
         if text == "NoProblem" and entry.get("StructureAnalysis"):
             text = entry["StructureAnalysis"][0]
         cluster = entry["ClusterDetails"]["ClusterName"]
-        yield f"{_key(entry['AnalyzedInstanceKey'])} (cluster {cluster}): {text}"
+        yield f"{key_text(entry['AnalyzedInstanceKey'])} (cluster {cluster}): {text}"
 
 
 def details_hostname(response: Any) -> Iterator[str]:
@@ -158,15 +159,15 @@ def details_hostname(response: Any) -> Iterator[str]:
 
 
 def details_keys(response: Any) -> Iterator[str]:
-    return (_key(key) for key in _list(_details(response)))
+    return (key_text(key) for key in _list(_details(response)))
 
 
 def details_instances(response: Any) -> Iterator[str]:
-    return (_key(instance["Key"]) for instance in _list(_details(response)))
+    return (key_text(instance["Key"]) for instance in _list(_details(response)))
 
 
 def bare_keys(response: Any) -> Iterator[str]:
-    return (_key(key) for key in _list(response))
+    return (key_text(key) for key in _list(response))
 
 
 def texts(response: Any) -> Iterator[str]:
@@ -185,12 +186,12 @@ def details_relation(response: Any) -> Iterator[str]:
     """An instance and its master, ``replica:3306<master:3306``."""
     details = _details(response)
     instance = details if isinstance(details, dict) else {}
-    yield f"{_key(instance.get('Key'))}<{_key(instance.get('MasterKey'))}"
+    yield f"{key_text(instance.get('Key'))}<{key_text(instance.get('MasterKey'))}"
 
 
 def details_successor(response: Any) -> Iterator[str]:
     details = _details(response)
-    yield _key(details.get("SuccessorKey") if isinstance(details, dict) else None)
+    yield key_text(details.get("SuccessorKey") if isinstance(details, dict) else None)
 
 
 def details_pairs(response: Any) -> Iterator[str]:
@@ -199,28 +200,28 @@ def details_pairs(response: Any) -> Iterator[str]:
 
 def proxysql_servers(response: Any) -> Iterator[str]:
     for row in _list(_details(response)):
-        yield f"{row['Proxy']}\t{row['HostgroupID']}\t{_key(row)}\t{row['Status']}\t{row['Weight']}"
+        yield f"{row['Proxy']}\t{row['HostgroupID']}\t{key_text(row)}\t{row['Status']}\t{row['Weight']}"
 
 
 def running(response: Any) -> Iterator[str]:
     for instance in _list(response):
         if instance["ReplicationSQLThreadRuning"] and instance["ReplicationIOThreadRuning"]:
-            yield _key(instance["Key"])
+            yield key_text(instance["Key"])
 
 
 def allowed(response: Any) -> Iterator[str]:
     """The key in ``Details`` if the message is ``true``."""
     if "true" in str(response.get("Message", "")):
-        yield _key(_details(response))
+        yield key_text(_details(response))
 
 
 def plan(response: Any) -> Iterator[str]:
     """What a command would do, a line for each step. Steps with the same number are done side by side."""
     details = _details(response)
-    yield f"{details['Name']} of {_key(details['InstanceKey'])} would do this:"
+    yield f"{details['Name']} of {key_text(details['InstanceKey'])} would do this:"
     for step in details["Steps"]:
         undo = f" (if a later step fails: {step['Undo']})" if step["Undo"] else ""
-        yield f"{step['Stage']:>3}. {_key(step['InstanceKey'])}: {step['Description']}{undo}"
+        yield f"{step['Stage']:>3}. {key_text(step['InstanceKey'])}: {step['Description']}{undo}"
     if not details["Steps"]:
         yield "  nothing"
     for check in details["Checks"]:
@@ -237,7 +238,8 @@ def _operation_line(found: Any) -> str:
     done = sum(step["State"] == "done" for step in found["Steps"])
     by = f" by {found['RequestedBy']}" if found["RequestedBy"] else ""
     return (
-        f"{found['StartTimestamp']} {found['State']} {found['Name']} of {_key(found['InstanceKey'])}{by}, "
+        f"{found['StartTimestamp']} {found['State']} {found['Name']} "
+        f"of {key_text(found['InstanceKey'])}{by}, "
         f"{done} of {len(found['Steps'])} steps, uid {found['UID']}"
     )
 
@@ -245,5 +247,5 @@ def _operation_line(found: Any) -> str:
 def operation(response: Any) -> Iterator[str]:
     yield _operation_line(response)
     for step in response["Steps"]:
-        yield f"{step['Stage']:>3}. {step['State']:<7} {_key(step['InstanceKey'])}: {step['Message']}"
+        yield f"{step['Stage']:>3}. {step['State']:<7} {key_text(step['InstanceKey'])}: {step['Message']}"
     yield from (f"  {error}" for error in response["Errors"])

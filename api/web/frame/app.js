@@ -19,7 +19,7 @@ export function App() {
   }, [headline]);
   const wasLost = useRef(false);
   useEffect(() => {
-    if (wasLost.current && !lost) toast('Contact again. Everything is current.');
+    if (wasLost.current && !lost) toast('Reconnected.');
     wasLost.current = lost;
   }, [lost]);
   useLayoutEffect(() => { document.documentElement.classList.toggle('lost', lost); }, [lost]);
@@ -58,7 +58,7 @@ function View({ load, params, query }) {
   const isHere = useRef(true);
   const fetchIt = () => load().then((found) => { loaded.set(load, found); if (isHere.current) setPart(() => found); }, (error) => { if (isHere.current) setMissing(error); });
   useEffect(() => { if (!part) void fetchIt(); return () => { isHere.current = false; }; }, []);
-  if (broken) return html`<${Failed} error=${new Error('This view failed. The rest of the page works on.')} again=${repair} />`;
+  if (broken) return html`<${Failed} error=${new Error('This view failed. The rest of the page still works.')} again=${repair} />`;
   if (missing) return html`<${Failed} error=${new Error('This view could not be loaded.')} again=${() => location.reload()} />`;
   return part ? html`<${part} params=${params} query=${query} />` : html`<${Waiting} rows=${8} />`;
 }

@@ -17,16 +17,16 @@ export function Notice() {
     shown = html`<${Mark} name="warn" /><span><b>No contact with orchestray for <${Live} always read=${() => span((Date.now() - lost) / 1000)} />. </b>
       ${standing ? `What you see is from ${clock(parse(standing.Time))} and may be wrong. ` : ''}Trying again every second.</span><button class="button" onClick=${connect}>Try now</button>`;
   } else if (standing && !standing.RecoveriesEnabled) {
-    shown = html`<${Mark} name="none" /><span><b>Automatic recovery is off. </b><${Named} text=${standing.RecoveriesOff || 'If a master dies, nobody takes over.'} /></span>
+    shown = html`<${Mark} name="none" /><span><b>Automatic recovery is off. </b><${Named} text=${standing.RecoveriesOff || 'A dead master will not be replaced.'} /></span>
       ${act && html`<button class="button" onClick=${act.run} disabled=${Boolean(act.why)} title=${act.why || null}>Switch on…</button>`}`;
   } else if (standing && !standing.ActingNode) {
-    shown = html`<${Mark} name="none" /><span><b>No node acts. </b>A dead master is not recovered until one does.</span>`;
+    shown = html`<${Mark} name="none" /><span><b>No leader. </b>No failover can run until one is elected.</span>`;
   } else if (standing && (standing.Error || !standing.IsHealthy)) {
     shown = html`<${Mark} name="warn" /><span><b>${standing.Node} is not healthy. </b><${Named} text=${standing.Error || 'What it shows may be old.'} /></span>`;
   } else if (standing?.Warnings.length) {
     shown = html`<${Mark} name="warn" /><span><${Named} text=${standing.Warnings.join(' ')} /></span>`;
   }
-  if (!shown && isOutdated) shown = html`<span>orchestray was updated. This page is still that of the version before.</span><button class="button" onClick=${() => location.reload()}>Load it anew</button>`;
+  if (!shown && isOutdated) shown = html`<span>orchestray was updated. This page is from the previous version.</span><button class="button" onClick=${() => location.reload()}>Reload</button>`;
   if (!shown && message) shown = html`<span>${message}</span>`; // WebMessage of the configuration
   return html`<div class=${`notice${shown ? ' shown' : ''}`} role="status">${shown}</div>`;
 }

@@ -76,7 +76,7 @@ export function Search() {
     <div class="found" hidden=${!shown}>
       <div id="found" role="listbox" aria-label="Found">${shown && hits.map((hit, i) => html`<div role="option" key=${hit.to} id=${`hit-${i}`} class=${`tone-${hit.tone}`} aria-selected=${String(i === current)}
         onPointerDown=${(/** @type {Event} */ event) => { event.preventDefault(); open(hit); }}><${Mark} name=${hit.tone} /><b title=${hit.name}>${hit.name}</b><span>${hit.about}</span><i>${hit.word}</i></div>`)}</div>
-      <p role="status">${!words.length ? `${many(servers.hits.length, 'server')} with a problem` : hits.length ? `${many(found.length, 'cluster')}, ${waits ? 'servers are looked for' : many(servers.hits.length, 'server')}` : waits ? 'Looking' : 'Nothing is called so. Versions and server ids can be looked for too.'}</p>
+      <p role="status">${!words.length ? `${many(servers.hits.length, 'server')} with a problem` : hits.length ? `${many(found.length, 'cluster')}, ${waits ? 'servers are looked for' : many(servers.hits.length, 'server')}` : waits ? 'Looking' : 'No match. You can also search by version or server id.'}</p>
     </div>
   </div>`;
 }

@@ -28,10 +28,10 @@ export function Top({ page }) {
     <nav class="pages" aria-label="Pages"><${Pages} page=${page} /></nav>
     <${Search} />
     <div class="standing">
-      ${session && !session.MayChange && html`<span class="quiet looks" title=${session.WhyNot || 'You may look, and not change anything'}><${Icon} name="eye" /><span>Read-only</span></span>`}
+      ${session && !session.MayChange && html`<span class="quiet looks" title=${session.WhyNot || 'You have read-only access'}><${Icon} name="eye" /><span>Read-only</span></span>`}
       ${act && html`<button class=${`quiet${act.isOn ? '' : ' tone-warn'}`} onClick=${act.run} disabled=${Boolean(act.why)} title=${act.why || 'Automatic recovery of dead masters'}><${Mark} name=${act.isOn ? 'safe' : 'none'} /><span>Recovery <b>${act.isOn ? 'on' : 'off'}</b></span></button>`}
-      ${standing && html`<${Link} class="quiet" to="nodes" title=${standing.Node === standing.ActingNode ? 'This node acts' : `You look at ${standing.Node}. Changes are passed on to ${standing.ActingNode || 'the node that acts'}`}><b>${standing.ActingNode || 'Nobody'}</b><span>${standing.Term ? `acts, term ${standing.Term}` : 'acts'}</span></${Link}>`}
-      <span class="pulse" title=${lost ? 'No contact' : 'Changes appear by themselves'}><i></i><span>${lost ? 'No contact' : standing ? 'Live' : 'Connecting'}</span></span>
+      ${standing && html`<${Link} class="quiet" to="nodes" title=${standing.Node === standing.ActingNode ? `This node is the leader, term ${standing.Term}` : `This is ${standing.Node}. Changes are forwarded to the leader`}><span>Leader:</span><b>${standing.ActingNode || 'none'}</b></${Link}>`}
+      <span class="pulse" title=${lost ? 'No contact' : 'The page updates automatically'}><i></i><span>${lost ? 'No contact' : standing ? 'Live' : 'Connecting'}</span></span>
     </div>
     <${Theme} />
   </header>`;

@@ -63,7 +63,7 @@ function PlanDialog({ action, close, open }) {
     set=${(/** @type {string} */ value) => setValues({ ...values, [field.name]: value })} />`);
   const anew = () => { setFailure(null); again(); };
 
-  if (failure && plan) return html`<div class="plan"><${Failed} plan=${plan} failure=${failure} /><div class="doing"><button type="button" class="button" onClick=${anew}>${action.isPlanned ? 'Plan it anew' : 'Back'}</button><button type="button" class="button primary" autofocus onClick=${close}>Close</button></div></div>`;
+  if (failure && plan) return html`<div class="plan"><${Failed} plan=${plan} failure=${failure} /><div class="doing"><button type="button" class="button" onClick=${anew}>${action.isPlanned ? 'Plan again' : 'Back'}</button><button type="button" class="button primary" autofocus onClick=${close}>Close</button></div></div>`;
   if (refusal) return html`<div class="plan"><${Refused} title=${action.title} why=${refusal.message} isUntouched=${true} /><div class="doing"><button type="button" class="button" onClick=${anew}>Try again</button><button type="button" class="button primary" autofocus onClick=${close}>Close</button></div></div>`;
   return html`<form class=${`plan${progress ? ' running' : ''}`} onSubmit=${confirm}>
     <h2 id="plan-title">${plan?.title || action.title}</h2>
@@ -83,7 +83,7 @@ function PlanDialog({ action, close, open }) {
 }
 
 /** @param {{ text: string }} props */
-const Command = ({ text }) => text && html`<code class="command" title="The same on a terminal">${text.split(/ (?=-)/).map((part, i) => html`${i ? ' ' : ''}<span>${part}</span>`)}</code>`;
+const Command = ({ text }) => text && html`<code class="command" title="The equivalent command">${text.split(/ (?=-)/).map((part, i) => html`${i ? ' ' : ''}<span>${part}</span>`)}</code>`;
 
 /** Each number is that of a step until it runs. @param {{ steps: ShownStep[], progress: Progress | null }} props */
 function Steps({ steps, progress }) {
@@ -104,11 +104,11 @@ function Doing({ isFinal, progress, close }) {
   const [text, setText] = useState('');
   const running = progress.steps.find((one) => one.State === 'running');
   const end = async () => {
-    setText(isFinal ? 'Stopping. Deleted data is not restored.' : 'It ends before its next step, and puts back what it has done.');
+    setText(isFinal ? 'Stopping. Deleted data is not restored.' : 'It stops before its next step and rolls back.');
     try { await change(`cancel-operation/${progress.uid}`); } catch (error) { setText(error instanceof Error ? error.message : ''); }
   };
-  return html`<p class="note" role="status">${text || (isFinal && running && sentence(running.Message)) || 'It runs. It goes on if this is closed.'}</p>
-    <div class="doing">${progress.uid && html`<button type="button" class="button" disabled=${Boolean(text)} onClick=${end}>${isFinal ? 'Stop the rebuild' : 'Stop, and put back'}</button>`}
+  return html`<p class="note" role="status">${text || (isFinal && running && sentence(running.Message)) || 'Running. It continues if you close this dialog.'}</p>
+    <div class="doing">${progress.uid && html`<button type="button" class="button" disabled=${Boolean(text)} onClick=${end}>${isFinal ? 'Stop the rebuild' : 'Stop and roll back'}</button>`}
     <button type="button" class="button" autofocus onClick=${close}>Close</button></div>`;
 }
 

@@ -26,12 +26,12 @@ function Targets({ server, all, close, choose }) {
   const found = (/** @type {Target[]} */ (value?.Targets) || []).filter((one) => one.Act !== 'take over')
     .flatMap((one) => servers.filter((other) => isSame(other.InstanceKey, one.InstanceKey)).map((other) => ({ server: other, act: one.Act, why: one.Reason })));
   const fits = found.filter((one) => one.server.Name.toLowerCase().includes(text.toLowerCase().trim()));
-  return html`<div class="plan" ref=${place}><h2 id="plan-title">${all ? `Move the replicas of ${server.Name} below …` : `Move ${server.Name} below …`}</h2>
+  return html`<div class="plan" ref=${place}><h2 id="plan-title">${all ? `Move the replicas of ${server.Name} to …` : `Move ${server.Name} to …`}</h2>
     ${found.length > MANY && html`<input type="search" class="filter" placeholder="Filter" aria-label="Filter the servers" value=${text} onInput=${(/** @type {any} */ event) => setText(event.target.value)} />`}
     ${error && html`<${Failed} error=${error} again=${again} />`}${!value && !error && html`<${Waiting} rows=${6} />`}
     ${value && html`<div class="targets">${fits.map((one) => html`<button type="button" key=${one.server.Name} class=${`target tone-${one.server.Tone}`} aria-disabled=${one.act === 'no' ? 'true' : null} onClick=${() => { if (one.act !== 'no') choose(one.server); }}>
       <${Mark} name=${one.act === 'no' ? 'none' : one.server.Tone} /><b>${one.server.Name}</b><span><${Named} text=${one.act === 'no' ? one.why : about(one.server)} /></span></button>`)}
-      ${!fits.length && html`<p class="note">${found.length ? 'No server is called so.' : 'There is no other server in this cluster.'}</p>`}</div>`}
+      ${!fits.length && html`<p class="note">${found.length ? 'No server has this name.' : 'There is no other server in this cluster.'}</p>`}</div>`}
     <div class="doing"><button type="button" class="button" onClick=${close}>Cancel</button></div></div>`;
 }
 

@@ -41,10 +41,10 @@ export function rememberOwner(name) {
 }
 
 /** A field for the name, where nobody logs in. @returns {PlanField[]} */
-export const ownerField = () => (get().session?.User ? [] : [{ name: 'owner', label: 'Who', kind: 'text', hint: 'Your name' }]);
+export const ownerField = () => (get().session?.User ? [] : [{ name: 'owner', label: 'Owner', kind: 'text', hint: 'Your name' }]);
 
 /** @type {PlanField} */
-export const reasonField = { name: 'reason', label: 'Why', kind: 'text', hint: 'Who reads this at night will thank you' };
+export const reasonField = { name: 'reason', label: 'Reason', kind: 'text', hint: 'Ticket or reason' };
 
 /** @type {PlanField} */
 export const hoursField = { name: 'duration', label: 'For', kind: 'choice', options: [['30m', '30 min'], ['2h', '2 h'], ['8h', '8 h'], ['3d', '3 days'], ['7d', '7 days']] };

@@ -46,6 +46,14 @@ export function Canvas({ tree, chosen, choose, center }) {
   const reached = plan.nodes.some((node) => node.id === current) ? current : plan.nodes.some((node) => node.id === chosen) ? chosen : plan.nodes[0]?.id;
 
   useLayoutEffect(() => { const node = plan.nodes.find((one) => one.id === chosen); if (node) view.reveal(node); }, [chosen]);
+  const sources = useRef(/** @type {Map<string, string>} */ (new Map())).current;
+  useLayoutEffect(() => { // a card that has moved may lie beyond the edge now
+    for (const node of plan.nodes) {
+      const source = node.parent?.id || '';
+      if ((sources.get(node.id) ?? source) !== source) view.reveal(node);
+      sources.set(node.id, source);
+    }
+  }, [geometry]);
   const nodeOf = (/** @type {string | undefined} */ id) => plan.nodes.find((node) => node.id === id);
   const fold = (/** @type {string} */ id) => setFolded((before) => { const next = new Set(before); if (!next.delete(id)) next.add(id); return next; });
   const press = (/** @type {string} */ id) => {
@@ -125,5 +133,5 @@ export function Canvas({ tree, chosen, choose, center }) {
 
 /** What is below a server: click to fold, drag to move its replicas. */
 const Handle = memo((/** @type {{ id: string, name: string, x: number, y: number, count: number, isShut: boolean }} */ { id, name, x, y, count, isShut }) => html`
-  <button class=${`handle${isShut ? ' shut' : ''}`} tabindex="-1" data-all=${id} title=${`${many(count, 'server')} below. Click to ${isShut ? 'unfold' : 'fold'}, drag to move the replicas`}
-    aria-label=${`${isShut ? 'Unfold' : 'Fold'} what is below ${name}`} style=${{ transform: `translate(${x}px, ${y}px)` }}>${count}</button>`);
+  <button class=${`handle${isShut ? ' shut' : ''}`} tabindex="-1" data-all=${id} title=${`${many(count, 'replica')}. Click to ${isShut ? 'unfold' : 'fold'}, drag to move the replicas`}
+    aria-label=${`${isShut ? 'Unfold' : 'Fold'} the replicas of ${name}`} style=${{ transform: `translate(${x}px, ${y}px)` }}>${count}</button>`);

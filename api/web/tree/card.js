@@ -11,7 +11,7 @@ export const isLate = (server) => (server.LagSeconds || 0) - server.DelaySeconds
 /** The word at the right of a name: what is it, or how far behind. @param {ServerState} server */
 export function lagWords(server) {
   if (!server.IsReachable) return '';
-  if (server.DelaySeconds) return `${span(server.DelaySeconds)} late`;
+  if (server.DelaySeconds) return `${span(server.DelaySeconds)} delay`;
   return server.LagSeconds === null ? (server.SourceKey.Port ? 'not known' : '') : behind(server.LagSeconds);
 }
 

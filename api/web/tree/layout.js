@@ -168,7 +168,7 @@ export function layOut(servers, master, folded, opened) {
   plain.forEach(stand);
   if (left.length) {
     next[0] = Math.max(0, ...next.filter(Boolean)) + 30;
-    boxes.push({ x: 0, y: at(0) - 22, width: 0, height: 0, text: 'Left behind' });
+    boxes.push({ x: 0, y: at(0) - 22, width: 0, height: 0, text: 'Detached' });
     left.forEach(stand);
   }
   const placed = new Map(nodes.map((node) => [node.id, node]));

@@ -25,11 +25,11 @@ const isOne = (a, b) => Boolean(a && b && idOf(a.InstanceKey) === idOf(b.Instanc
 function hint({ server, all, targets, error, target }) {
   if (error) return [error, 'no'];
   if (!target || isOne(target, server)) return ['Drop on a server', ''];
-  if (!targets) return ['Looking whether it may…', ''];
+  if (!targets) return ['Checking…', ''];
   const found = targets.get(idOf(target.InstanceKey));
   if (!found || found.Act === 'no') return [`Cannot: ${found?.Reason || 'it is not known whether it may'}`, 'no'];
   if (found.Act === 'take over') return [`Make ${server.Name} the master`, 'yes'];
-  return [all ? `Move ${many(server.CountReplicas, 'replica')} below ${target.Name}` : `Below ${target.Name}`, 'yes'];
+  return [all ? `Move ${many(server.CountReplicas, 'replica')} to replicate from ${target.Name}` : `Replicate from ${target.Name}`, 'yes'];
 }
 
 /** @param {Tree} tree */
@@ -68,8 +68,8 @@ export function useMoving(tree) {
     /** By key. @param {ServerState} server */
     take: (server) => {
       if (!start(server, false, true)) return;
-      say(`Moving ${server.Name}. Choose its new source with the arrows, then Enter. Escape ends it.`);
-      toast(`Moving ${server.Name}: arrows, then Enter. Esc ends it.`);
+      say(`Moving ${server.Name}. Choose its new source with the arrows, then Enter. Escape cancels.`);
+      toast(`Moving ${server.Name}: arrows, then Enter. Esc cancels.`);
     },
     /** @param {import('./view.js').Point} point @param {ServerState | null} target */
     drag: (point, target) => {

@@ -2,7 +2,7 @@
 import { html, memo } from '../kit.js';
 
 /** @type {[string, string][]} */
-const LEGEND = [['semi', 'Semi-sync'], ['running', 'Replicates'], ['lagging', 'Lags'], ['delayed', 'Late on purpose'], ['stopped', 'Stopped'], ['connecting', 'Cannot connect']];
+const LEGEND = [['semi', 'Semi-sync'], ['running', 'Replicates'], ['lagging', 'Lags'], ['delayed', 'Delayed'], ['stopped', 'Stopped'], ['connecting', 'Cannot connect']];
 
 /** @type {Partial<Record<LinkState, string>>} */
 const LOOKS = { 'semi-sync': 'semi', lags: 'lagging', delayed: 'delayed', stopped: 'stopped', 'cannot connect': 'connecting', held: 'held' };

@@ -7,7 +7,7 @@ import { useStore } from '../store.js';
 import { clock, now, parse } from '../words.js';
 
 /** @type {[string, string][]} */
-const KINDS = [['', 'All'], ['recovery', 'Recoveries'], ['finding', 'Findings'], ['change', 'Changes by people'], ['node', 'Nodes']];
+const KINDS = [['', 'All'], ['recovery', 'Recoveries'], ['finding', 'Findings'], ['change', 'Manual changes'], ['node', 'Nodes']];
 const PARAMETERS = ['kind', 'text', 'cluster', 'from', 'until'];
 
 /** @param {{ query: URLSearchParams }} props */
@@ -65,6 +65,6 @@ function Entries({ asked, fresh }) {
       if (isHere.current) setOlder({ entries: [...(older?.entries || []), ...found.Entries], before: found.Before });
     } catch (failure) { if (isHere.current) setRefused(/** @type {Error} */ (failure)); }
   };
-  if (!entries.length) return html`<${Empty}>${asked ? html`Nothing like that happened. <button class="link" onClick=${() => go('audit', { replace: true })}>Show all</button>` : 'Nothing happened yet.'}</${Empty}>`;
-  return html`<${Events} entries=${entries} />${refused ? html`<${Failed} error=${refused} again=${more} />` : before && html`<p class="empty"><button class="link" onClick=${more}>What happened before</button></p>`}`;
+  if (!entries.length) return html`<${Empty}>${asked ? html`No entry matches. <button class="link" onClick=${() => go('audit', { replace: true })}>Show all</button>` : 'Nothing happened yet.'}</${Empty}>`;
+  return html`<${Events} entries=${entries} />${refused ? html`<${Failed} error=${refused} again=${more} />` : before && html`<p class="empty"><button class="link" onClick=${more}>Show older</button></p>`}`;
 }

@@ -49,7 +49,7 @@ export function Cluster({ params }) {
     <div class="work">
       ${isPhone ? html`<${Outline} tree=${tree} choose=${choose} />` : html`<${Canvas} key=${hint} tree=${tree} chosen=${server ? chosen : ''} choose=${choose} center=${center} />`}
       <aside class=${`panel${server ? ' server' : ''}`} aria-label="Details" ref=${panel} onClick=${leave} onKeyDown=${(/** @type {KeyboardEvent} */ event) => { if (event.key === 'Escape') choose(null); }}>
-        ${chosen && !server && html`<p class="note">${chosen} is not in this cluster any more.</p>`}
+        ${chosen && !server && html`<p class="note">${chosen} is no longer in this cluster.</p>`}
         ${server ? html`<${AboutServer} key=${chosen} server=${server} tree=${tree} plans=${plans} close=${() => choose(null)} />` : html`<${AboutCluster} tree=${tree} plans=${plans} choose=${choose} center=${center} setCenter=${setCenter} />`}
       </aside>
     </div></div>`;

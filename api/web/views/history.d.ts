@@ -16,6 +16,7 @@ interface Acknowledgement { By: string; At: string; Comment: string }
 
 interface RecoveryTimeline {
   State: 'running' | 'done' | 'refused'; Tone: Tone; Sentence: string; Reason: string; IsPlanned: boolean; Node: string; Term: number; FailedName: string; SuccessorName: string;
+  FailedAt: string; IsLossless: boolean; IsForced: boolean; IsOver: boolean;
   NoWritesMs: number | null; Lost: string; Steps: TimelineStep[]; Evidence: { AfterMs: number; Text: string }[];
   Hooks: { Name: string; ExitCode: number | null; TookMs: number | null; Output: string }[];
   Before: PlacedServer[]; After: PlacedServer[]; Acknowledgement: Acknowledgement | null; BlockedUntil: string;
@@ -26,7 +27,7 @@ interface RecoveryReply { UID: string; ClusterId: string; ClusterName: string; C
 
 interface RecoveryLine {
   UID: string; StartedAt: string; ClusterName: string; ClusterAlias: string; State: 'running' | 'done' | 'refused'; Tone: Tone; Sentence: string; IsPlanned: boolean;
-  NoWritesMs: number | null; Lost: string; Acknowledgement: Acknowledgement | null;
+  FailedAt: string; IsOver: boolean; NoWritesMs: number | null; Lost: string; Acknowledgement: Acknowledgement | null;
 }
 
 interface PollMinute { At: string; Polls: number; Failed: number; MedianMs: number; P99Ms: number }

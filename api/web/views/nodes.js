@@ -25,8 +25,8 @@ function Found({ found }) {
       <p><${Named} text=${found.Detail} /></p>
       <dl class="figures">${found.Term > 0 && html`<div><dt>Term</dt><dd>${found.Term}</dd></div>`}${found.Since && html`<div><dt>Since</dt><dd><${Time} at=${found.Since} seconds=${false} withDay /></dd></div>`}<div><dt>Setup</dt><dd>${found.Setup}</dd></div><div><dt>Servers</dt><dd>${count(found.CountInstances)}</dd></div></dl></section>
     ${(trouble || warnings.length > 0) && html`<section><h3>What this node reports</h3><ul class="points">${[trouble, ...warnings].filter(Boolean).map((text) => html`<li class="tone-warn"><${Mark} name="warn" /><div><span><${Named} text=${String(text)} /></span></div></li>`)}</ul></section>`}
-    ${found.Terms.length > 0 && html`<section><h3>Who acted</h3><${Terms} found=${found} /></section>`}
-    <section><h3>How well each watches ${count(found.CountInstances)} servers<span>last hour</span></h3><div class="watchers">${found.Nodes.map((node) => html`<${Watcher} key=${`${node.Name} ${node.Host}`} node=${node} />`)}</div></section>`;
+    ${found.Terms.length > 0 && html`<section><h3>Leader history</h3><${Terms} found=${found} /></section>`}
+    <section><h3>Polling of ${count(found.CountInstances)} servers<span>last hour</span></h3><div class="watchers">${found.Nodes.map((node) => html`<${Watcher} key=${`${node.Name} ${node.Host}`} node=${node} />`)}</div></section>`;
 }
 
 /** A lane for each node, with its terms of the last seven days. @param {{ found: NodesReply }} props */
@@ -47,12 +47,12 @@ function Watcher({ node }) {
   const minutes = (node.Minutes || []).slice(-MINUTES), polls = minutes.reduce((sum, one) => sum + one.Polls, 0), failed = minutes.reduce((sum, one) => sum + one.Failed, 0);
   const median = middle(minutes.map((one) => one.MedianMs)), slow = Math.max(0, ...minutes.map((one) => one.P99Ms)), answered = polls ? ((polls - failed) / polls) * 100 : 0;
   const worst = minutes.reduce((/** @type {PollMinute | null} */ most, one) => (one.Failed > (most?.Failed || 0) ? one : most), null);
-  return html`<article><header><${Mark} name=${node.Tone} /><b>${node.Name}</b>${node.Acts && html`<span class="role">acts</span>`}<i title=${node.Host}>${[node.Host !== node.Name && node.Host, node.Version || 'version not known', node.IsThis && 'this page'].filter(Boolean).join(' · ')}</i></header>
+  return html`<article><header><${Mark} name=${node.Tone} /><b>${node.Name}</b>${node.Acts && html`<span class="role">leader</span>`}<i title=${node.Host}>${[node.Host !== node.Name && node.Host, node.Version || 'version unknown', node.IsThis && 'this page'].filter(Boolean).join(' · ')}</i></header>
     ${node.Sentence && html`<p class=${`about tone-${node.Tone}`}><${Named} text=${node.Sentence} /></p>`}
-    ${node.Minutes === null ? html`<p class="about">How well it polls is known only there: open its own page.</p>` : !minutes.length ? html`<p class="about">Its first minute is not over yet.</p>` : html`
-      <${Plot} title="Polls answered" figure=${`${answered > 99.95 || !failed ? Math.round(answered) : Math.min(99.9, answered).toFixed(1)} %`} values=${minutes.map((one) => (one.Polls ? ((one.Polls - one.Failed) / one.Polls) * 100 : null))} top=${110} note=${failed && worst ? `${count(failed)} of ${count(polls)} were not, most at ${clock(parse(worst.At), false)}` : `All of ${count(polls)}`} />
-      <${Plot} title="A poll takes" figure=${`${number(median)} ms`} values=${minutes.map((one) => one.MedianMs)} top=${Math.max(...minutes.map((one) => one.MedianMs)) * 1.2 || 1} note="median of each minute" />
-      <${Plot} title="The slowest hundredth" figure=${`${number(middle(minutes.map((one) => one.P99Ms)))} ms`} values=${minutes.map((one) => one.P99Ms)} top=${slow * 1.1 || 1} note=${`${number(slow)} ms at worst`} />`}</article>`;
+    ${node.Minutes === null ? html`<p class="about">Its polling figures are on its own page.</p>` : !minutes.length ? html`<p class="about">Its first minute is not over yet.</p>` : html`
+      <${Plot} title="Successful polls" figure=${`${answered > 99.95 || !failed ? Math.round(answered) : Math.min(99.9, answered).toFixed(1)} %`} values=${minutes.map((one) => (one.Polls ? ((one.Polls - one.Failed) / one.Polls) * 100 : null))} top=${110} note=${failed && worst ? `${count(failed)} of ${count(polls)} failed, most at ${clock(parse(worst.At), false)}` : `All of ${count(polls)}`} />
+      <${Plot} title="Poll time, median" figure=${`${number(median)} ms`} values=${minutes.map((one) => one.MedianMs)} top=${Math.max(...minutes.map((one) => one.MedianMs)) * 1.2 || 1} note="median of each minute" />
+      <${Plot} title="Poll time, p99" figure=${`${number(middle(minutes.map((one) => one.P99Ms)))} ms`} values=${minutes.map((one) => one.P99Ms)} top=${slow * 1.1 || 1} note=${`${number(slow)} ms at worst`} />`}</article>`;
 }
 
 /** @param {number[]} values */

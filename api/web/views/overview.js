@@ -52,7 +52,7 @@ export function Overview({ query }) {
     <${Summary} clusters=${clusters} pick=${pick} howMany=${howMany} />
     <div class="split"><div class="main">
       <div class="bar">
-        <div class="picks" role="group" aria-label="Show">${pick('all', html`All <b>${clusters.length}</b>`)}${pick('look', html`To look at <b>${howMany('look')}</b>`)}${pick('fine', html`Fine <b>${howMany('fine')}</b>`)}</div>
+        <div class="picks" role="group" aria-label="Show">${pick('all', html`All <b>${clusters.length}</b>`)}${pick('look', html`Needs attention <b>${howMany('look')}</b>`)}${pick('fine', html`OK <b>${howMany('fine')}</b>`)}</div>
         <${Discover} />
         <input type="search" class="filter" placeholder="Filter" aria-label="Filter the list" value=${text} onInput=${(/** @type {any} */ event) => choose({ text: event.target.value })} />
         <label class="sorter"><span class="unseen">Sort by</span><select value=${sort} onChange=${(/** @type {any} */ event) => choose({ sort: event.target.value, isDown: false })}>${COLUMNS.map(({ name, title }) => html`<option value=${name}>${title}</option>`)}</select></label>
@@ -62,7 +62,7 @@ export function Overview({ query }) {
           <button onClick=${() => choose({ sort: name, isDown: sort === name && !isDown })}>${title}${sort === name && html`<${Icon} name="sort" />`}</button></div>`)}</div></div>
         <div class="rows" role="rowgroup" onFocusIn=${() => hold('focus', true)} onFocusOut=${() => hold('focus', false)}>${rows.map((one) => html`<${Row} key=${one.ClusterId || one.ClusterName} cluster=${one} />`)}</div>
       </div>
-      ${!rows.length && html`<${Empty}>No cluster fits. <button class="link" onClick=${() => choose({ text: '', only: 'all' })}>Show all</button></${Empty}>`}
+      ${!rows.length && html`<${Empty}>No cluster matches. <button class="link" onClick=${() => choose({ text: '', only: 'all' })}>Show all</button></${Empty}>`}
       <p class="foot"><${Discover} /></p>
     </div><${Feed} /></div>
   </div>`;
@@ -78,7 +78,7 @@ function Summary({ clusters, pick, howMany }) {
     : kinds.flatMap((kind) => Array.from({ length: howMany(kind) }, () => html`<i class=${kind}></i>`));
   return html`<section class="summary">
     <div><h1 class=${standing?.Tone === 'down' ? 'tone-down' : ''}>${standing ? html`<${Linked} text=${standing.Headline} clusters=${clusters} />` : '\u00a0'}</h1><p>${standing && html`<${Linked} text=${standing.Detail} clusters=${clusters} />`}</p></div>
-    <p class="acting"><${Link} to="nodes"><b>${standing?.ActingNode || 'Nobody'}</b> acts${standing?.Term ? `, term ${standing.Term}` : ''}</${Link}>${act && html`<button onClick=${act.run} disabled=${Boolean(act.why)}>Recovery <b>${act.isOn ? 'on' : 'off'}</b></button>`}</p>
+    <p class="acting"><${Link} to="nodes">Leader: <b>${standing?.ActingNode || 'none'}</b>${standing?.Term ? `, term ${standing.Term}` : ''}</${Link}>${act && html`<button onClick=${act.run} disabled=${Boolean(act.why)}>Recovery <b>${act.isOn ? 'on' : 'off'}</b></button>`}</p>
     <div class="readiness"><h2>If a master died now</h2><div class="ticks" aria-hidden="true">${ticks}</div>
       <div class="picks">${pick('safe', html`<${Mark} name="safe" /><b>${howMany('safe')}</b> lose nothing`)}${pick('loss', html`<${Mark} name="loss" /><b>${howMany('loss')}</b> lose writes`)}${pick('none', html`<${Mark} name="none" /><b>${howMany('none')}</b> no successor`)}</div></div>
   </section>`;

@@ -14,7 +14,7 @@ export function Recoveries({ query }) {
   const seq = useStore((state) => state.seq), open = useStore((state) => state.standing?.CountUnacknowledged);
   const [pages, setPages] = useState(1);
   useTitle('Recoveries');
-  return html`<div class="sheet"><header class="head"><h1>Recoveries</h1>${cluster && html`<${Link} class="pick" to="recoveries" title="Show those of all clusters">of ${cluster} ×</${Link}>`}</header><div class="page">
+  return html`<div class="sheet"><header class="head"><h1>Recoveries</h1>${cluster && html`<${Link} class="pick" to="recoveries" title="Show all clusters">of ${cluster} ×</${Link}>`}</header><div class="page">
     <div role="table" class="table recoveries" aria-label="Recoveries"><div role="rowgroup"><div role="row" class="row head">${HEAD.map((text) => html`<div role="columnheader">${text}</div>`)}</div></div>
       ${Array.from({ length: pages }, (_page, i) => html`<${Page} key=${`${cluster}/${i}`} page=${i} cluster=${cluster} fresh=${`${seq}/${open}`} more=${i === pages - 1 ? () => setPages(pages + 1) : null} />`)}</div></div></div>`;
 }
@@ -25,19 +25,19 @@ function Page({ page, cluster, fresh, more }) {
   if (error && !value) return html`<${Failed} error=${error} again=${again} />`;
   if (!value) return html`<${Waiting} rows=${5} />`;
   const found = /** @type {RecoveryLine[]} */ (value.Recoveries);
-  if (!found.length && !page) return html`<${Empty}>No master${cluster && ` of ${cluster}`} has died, and none was replaced.</${Empty}>`;
-  return html`<div role="rowgroup">${found.map((one) => html`<${Row} key=${one.UID} one=${one} />`)}</div>${more && !value.IsLast && html`<p class="empty"><button class="link" onClick=${more}>Older ones</button></p>`}`;
+  if (!found.length && !page) return html`<${Empty}>No master${cluster && ` of ${cluster}`} has been replaced yet.</${Empty}>`;
+  return html`<div role="rowgroup">${found.map((one) => html`<${Row} key=${one.UID} one=${one} />`)}</div>${more && !value.IsLast && html`<p class="empty"><button class="link" onClick=${more}>Show older</button></p>`}`;
 }
 
 /** @param {{ one: RecoveryLine }} props */
 function Row({ one }) {
   const time = parse(one.StartedAt), done = one.Acknowledgement, tone = done || (one.IsPlanned && one.State === 'done') ? 'ok' : one.Tone;
-  const read = () => millis(now() - time);
+  const read = () => millis(now() - parse(one.FailedAt));
   return html`<div role="row" class=${`row tone-${tone}`}>
     <div role="cell" class="c-when"><span>${day(time)}</span><${Time} at=${time} /></div>
     <div role="cell" class="c-name"><${Link} to=${path('recovery', one.UID)}>${one.ClusterAlias || one.ClusterName}</${Link}></div>
     <div role="cell" class="c-what"><${Mark} name=${tone} /><span><${Named} text=${one.Sentence} /></span></div>
-    <div role="cell" class="c-gap">${one.NoWritesMs !== null ? millis(one.NoWritesMs) : one.State === 'done' ? 'Not known' : html`<${Live} read=${read} />`}</div>
-    <div role="cell" class="c-lost">${one.Lost || 'Not known'}</div>
-    <div role="cell" class="c-ack" title=${done ? `${done.By}: ${done.Comment}` : null}>${done ? `${done.By}: ${done.Comment}` : one.State === 'running' ? 'Runs' : one.State === 'refused' ? html`<b class="high">Waits for you</b>` : one.IsPlanned ? 'Not needed' : html`<b>Not acknowledged</b>`}</div></div>`;
+    <div role="cell" class="c-gap">${one.NoWritesMs !== null ? millis(one.NoWritesMs) : one.IsOver ? '–' : html`<${Live} read=${read} />`}</div>
+    <div role="cell" class="c-lost">${one.Lost || 'Unknown'}</div>
+    <div role="cell" class="c-ack" title=${done ? `${done.By}: ${done.Comment}` : null}>${done ? `${done.By}: ${done.Comment}` : one.State === 'running' ? 'Running' : !one.IsOver ? html`<b class="high">Needs action</b>` : one.IsPlanned ? 'Not needed' : html`<b>Not acknowledged</b>`}</div></div>`;
 }

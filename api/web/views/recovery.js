@@ -14,7 +14,8 @@ import { Timeline, useElapsed } from './timeline.js';
 /** @param {{ params: { uid: string } }} props */
 export function Recovery({ params: { uid } }) {
   const live = useStore((state) => /** @type {RecoveryTimeline | undefined} */ (state.recoveries[uid])), seq = useStore((state) => state.seq);
-  const { value, error, again } = useReading(`v2/recoveries/${encodeURIComponent(uid)}`, { fresh: `${seq}/${live?.State}` });
+  const masters = useStore((state) => state.standing?.Headline); // an outage can end without this recovery
+  const { value, error, again } = useReading(`v2/recoveries/${encodeURIComponent(uid)}`, { fresh: `${seq}/${live?.State}/${masters}` });
   const found = /** @type {RecoveryReply | null} */ (value);
   const timeline = found && live && found.Timeline.State === 'running' ? live : found?.Timeline;
   const cluster = useStore(() => found && (clusterOf(found.ClusterId) || clusterOf(found.ClusterAlias) || clusterOf(found.ClusterName))); // its name changes with its master
@@ -34,21 +35,22 @@ function Told({ found, timeline, again }) {
   const { State: state, IsPlanned: isPlanned, SuccessorName: successor, FailedName: failed } = timeline;
   const began = parse(found.StartTimestamp), elapsed = useElapsed(timeline, began), [, bold = '', rest = timeline.Sentence] = successor && timeline.Sentence.startsWith(successor) ? ['', successor, timeline.Sentence.slice(successor.length)] : [];
   const errors = found.Errors.filter((text) => state !== 'refused' || !text.startsWith('refused')); // that is the reason, which stands above
-  const isOver = state === 'done', quiet = timeline.NoWritesMs;
+  const { IsOver: isOver, NoWritesMs: quiet } = timeline, failedAt = parse(timeline.FailedAt), isDoubtful = state === 'done' && !timeline.IsLossless;
+  const [look, mark] = isDoubtful ? ['loss', 'warn'] : state === 'refused' && isOver ? ['loss', 'pause'] : [LOOKS[state], MARKS[state]];
   return html`<div class="page recovery">
     <div class="opening">
-      <section class=${`verdict ${LOOKS[state]}`} role="status"><h2><${Mark} name=${MARKS[state]} /><span>${bold && html`<b>${bold}</b>`}<${Named} text=${rest} /></span></h2>${timeline.Reason && html`<p><${Named} text=${timeline.Reason} /></p>`}
+      <section class=${`verdict ${look}`} role="status"><h2><${Mark} name=${mark} /><span>${bold && html`<b>${bold}</b>`}<${Named} text=${rest} /></span></h2>${timeline.Reason && html`<p><${Named} text=${timeline.Reason} /></p>`}
         <dl class="figures">
-          ${(quiet !== null || !isOver) && !(isPlanned && quiet === null) && html`<div class=${isOver ? '' : 'going'}><dt>No writes for</dt><dd>${quiet !== null ? millis(quiet) : html`<${Live} read=${() => millis(state === 'refused' ? now() - began : elapsed())} />`}</dd></div>`}
+          ${(quiet !== null || !isOver) && !(isPlanned && quiet === null) && html`<div class=${isOver ? '' : 'going'}><dt>No writes for</dt><dd>${quiet !== null ? millis(quiet) : html`<${Live} read=${() => millis(state === 'refused' ? now() - failedAt : began - failedAt + elapsed())} />`}</dd></div>`}
           ${timeline.Lost && html`<div><dt>Lost</dt><dd>${timeline.Lost}</dd></div>`}
-          <div><dt>${isPlanned ? 'Asked for' : 'Died'}</dt><dd><${Time} at=${began} withDay /></dd></div>
-          <div><dt>Acted</dt><dd>${timeline.Node || 'Not known'}${timeline.Term > 0 && `, term ${timeline.Term}`}</dd></div></dl></section>
-      ${isOver && !isPlanned && html`<${Acknowledging} found=${found} timeline=${timeline} again=${again} />`}</div>
+          <div><dt>${isPlanned ? 'Requested' : 'Last contact'}</dt><dd><${Time} at=${failedAt} withDay /></dd></div>
+          <div><dt>Leader</dt><dd>${timeline.Node || 'Unknown'}${timeline.Term > 0 && `, term ${timeline.Term}`}</dd></div></dl></section>
+      ${isOver && (!isPlanned || parse(timeline.BlockedUntil) > now()) && html`<${Acknowledging} found=${found} timeline=${timeline} again=${again} />`}</div>
     ${timeline.WaysOut.length > 0 && html`<${WaysOut} found=${found} timeline=${timeline} />`}
     <${Timeline} timeline=${timeline} elapsed=${elapsed} />
     <div class="thirds">
-      <section><h3>What was seen</h3>${timeline.Evidence.length ? html`<ul class="seen">${timeline.Evidence.map((one) => html`<li><time>+${millis(one.AfterMs)}</time><span><${Named} text=${sentence(one.Text)} /></span></li>`)}</ul>` : html`<p class="none">Nothing was recorded.</p>`}
-        ${timeline.Hooks.length > 0 && html`<h3>What hooks said</h3>${timeline.Hooks.map((one) => html`<div class="hook"><b>${one.Name}</b><span class=${one.ExitCode ? 'high' : ''}>${one.ExitCode === null ? 'runs' : `exit ${one.ExitCode}`}${one.TookMs !== null && `, ${millis(one.TookMs)}`}</span>${one.Output && html`<code tabindex="0">${one.Output}</code>`}</div>`)}`}</section>
+      <section><h3>Evidence</h3>${timeline.Evidence.length ? html`<ul class="seen">${timeline.Evidence.map((one) => html`<li><time>+${millis(one.AfterMs)}</time><span><${Named} text=${sentence(one.Text)} /></span></li>`)}</ul>` : html`<p class="none">Nothing was recorded.</p>`}
+        ${timeline.Hooks.length > 0 && html`<h3>Hook output</h3>${timeline.Hooks.map((one) => html`<div class="hook"><b>${one.Name}</b><span class=${one.ExitCode ? 'high' : ''}>${one.ExitCode === null ? 'running' : `exit ${one.ExitCode}`}${one.TookMs !== null && `, ${millis(one.TookMs)}`}</span>${one.Output && html`<code tabindex="0">${one.Output}</code>`}</div>`)}`}</section>
       <section class="trees"><${SmallTree} servers=${timeline.Before} successor=${successor} title="Before" />
         ${timeline.After.length > 0 && html`<${SmallTree} servers=${timeline.After} successor=${successor} title=${state === 'running' ? 'As planned' : 'After'} />`}</section>
       ${errors.length > 0 && html`<section><h3>Errors</h3><ul class="points">${errors.map((text) => html`<li class="tone-down"><${Mark} name="down" /><code tabindex="0">${text}</code></li>`)}</ul></section>`}
@@ -68,7 +70,7 @@ function Acknowledging({ found, timeline, again }) {
     setRefused('');
     try {
       await change(`ack-recovery/uid/${encodeURIComponent(found.UID)}?comment=${encodeURIComponent(comment.trim())}`);
-      toast(`Acknowledged. ${name} may be recovered automatically again.`);
+      toast(`Acknowledged. ${name} can fail over automatically again.`);
       document.getElementById('main')?.focus({ preventScroll: true });
       again();
     } catch (error) {
@@ -77,8 +79,8 @@ function Acknowledging({ found, timeline, again }) {
       say('Not acknowledged.');
     }
   };
-  return html`<form class="ack" onSubmit=${send}><label for="comment"><b>Acknowledge</b> ${until > now() ? `Until then, or ${clock(until, false)}, ${name} is not recovered again.` : 'Somebody has read what happened, and says what is left to do.'}</label>
-    <div><textarea id="comment" rows="1" required maxlength="2000" placeholder="What was it, and what is left to do?" value=${comment} disabled=${Boolean(locked)} onInput=${(/** @type {any} */ event) => setComment(event.target.value)}></textarea>
+  return html`<form class="ack" onSubmit=${send}><label for="comment"><b>Acknowledge</b> ${until > now() ? `Automatic failover of ${name} is blocked until ${clock(until, false)} or until acknowledged.` : 'Record that this failover has been reviewed.'}</label>
+    <div><textarea id="comment" rows="1" required maxlength="2000" placeholder="Cause and follow-up" value=${comment} disabled=${Boolean(locked)} onInput=${(/** @type {any} */ event) => setComment(event.target.value)}></textarea>
     <button class="button primary" disabled=${Boolean(locked) || isSent} title=${locked || null}>Acknowledge</button></div>${refused && html`<p class="high" role="alert"><${Named} text=${refused} /></p>`}${locked && html`<p class="note">${locked}</p>`}</form>`;
 }
 

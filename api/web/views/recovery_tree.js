@@ -26,7 +26,7 @@ function ordered(servers) {
 export function SmallTree({ servers, successor, title }) {
   const rows = ordered(servers);
   return html`<div class="small-tree"><h4>${title}</h4><ul>${rows.slice(0, SHOWN).map(({ server, depth }) => {
-    const isLost = /died|left behind|lost/.test(server.Note);
+    const isLost = /failed|deposed|lost/.test(server.Note);
     return html`<li key=${keyText(server.InstanceKey)} class=${`${isLost ? 'failed' : ''}${server.Name === successor ? ' successor' : ''}${depth ? ' sub' : ''}`} style=${{ '--depth': String(depth) }}>
       <${Mark} name=${isLost ? 'down' : 'ok'} /><span title=${keyText(server.InstanceKey)}>${server.Name}</span><i>${server.Note}</i></li>`;
   })}${rows.length > SHOWN && html`<li><i>and ${rows.length - SHOWN} more</i></li>`}</ul></div>`;

@@ -49,7 +49,7 @@ function Question({ cluster, hint, dead }) {
   /** @param {string} key */
   const nameOf = (key) => servers.get(key)?.Name || key.replace(/:3306$/, '');
   const known = useKept(/** @type {RehearsalReply | null} */ (value));
-  if (cluster.Rank < 2 || known?.IsMasterDead) return html`<div class="page"><${Empty}>${cluster.MasterName} is dead already. ${cluster.RecoveryUID && html`<${Link} class="link" to=${path('recovery', cluster.RecoveryUID)}>See its recovery</${Link}>`}</${Empty}></div>`;
+  if (cluster.Rank < 2 || known?.IsMasterDead) return html`<div class="page"><${Empty}>${cluster.MasterName} is already down. ${cluster.RecoveryUID && html`<${Link} class="link" to=${path('recovery', cluster.RecoveryUID)}>See its recovery</${Link}>`}</${Empty}></div>`;
   if (error) return html`<div class="page"><${Failed} error=${error} again=${again} /></div>`;
   if (!known) return html`<div class="page"><${Waiting} rows=${8} /></div>`;
   const { Successor: next } = known;
@@ -63,14 +63,14 @@ function Question({ cluster, hint, dead }) {
       <h2><${Mark} name=${next.Outcome} /><span>${lead(known.Headline, next.Name)}</span></h2>
       <p>${next.Seconds !== null && html`<span>No writes for about <b>${span(next.Seconds)}</b>. </span>`}<${Named} text=${known.LossSentence} /></p></section>
     <div class="columns">
-      <div><section><h3>Next in line<span>Suppose it died too</span></h3><${Ranking} found=${known} hint=${hint} servers=${servers} dead=${dead} suppose=${suppose} nameOf=${nameOf} /></section>
+      <div><section><h3>Next in line<span>Assume it is down too</span></h3><${Ranking} found=${known} hint=${hint} servers=${servers} dead=${dead} suppose=${suppose} nameOf=${nameOf} /></section>
         ${!dead.length && known.Survival.length > 0 && html`<section class="survival"><h3>What this cluster would survive</h3><${Survival} losses=${known.Survival} nameOf=${nameOf} /></section>`}</div>
       <div>${known.Steps.length > 0 && html`<section><h3>What would happen</h3><${Expected} steps=${known.Steps} nameOf=${nameOf} /></section>`}
-        <section><h3>What would hold it back</h3>${known.HeldBackBy.length
+        <section><h3>What would block it</h3>${known.HeldBackBy.length
           ? html`<ul class="points">${known.HeldBackBy.map((one) => html`<li class=${`tone-${one.Effect === 'prevents' ? 'down' : 'warn'}`}><${Mark} name=${one.Effect === 'prevents' ? 'down' : 'warn'} /><div><b><${Named} text=${sentence(one.Message)} /></b>
-            <span>${[one.Effect === 'delays' ? 'It would begin later.' : one.Effect === 'endangers' ? 'It could fail.' : '', one.SecondsLeft > 0 ? `Ends by itself in ${span(one.SecondsLeft)}.` : ''].join(' ')} <${Named} text=${one.Fix ? sentence(one.Fix) : ''} /></span></div></li>`)}</ul>`
-          : html`<p class="none"><${Mark} name="ok" />Nothing. It would begin by itself.</p>`}</section>
-        ${known.Better.length > 0 && html`<section><h3>What would be better</h3><ul class="points">${known.Better.map((one) => html`<li><${Icon} name="plus" /><div><b>${one.Text}</b><span><${Named} text=${one.Detail} /></span></div></li>`)}</ul></section>`}
+            <span>${[one.Effect === 'delays' ? 'It would be delayed.' : one.Effect === 'endangers' ? 'It could fail.' : '', one.SecondsLeft > 0 ? `Expires in ${span(one.SecondsLeft)}.` : ''].join(' ')} <${Named} text=${one.Fix ? sentence(one.Fix) : ''} /></span></div></li>`)}</ul>`
+          : html`<p class="none"><${Mark} name="ok" />Nothing. It would start automatically.</p>`}</section>
+        ${known.Better.length > 0 && html`<section><h3>Improvements</h3><ul class="points">${known.Better.map((one) => html`<li><${Icon} name="plus" /><div><b>${one.Text}</b><span><${Named} text=${one.Detail} /></span></div></li>`)}</ul></section>`}
         ${known.Notes.length > 0 && html`<section><h3>Also</h3><ul class="points">${known.Notes.map((one) => html`<li><${Icon} name="next" /><div><span><${Named} text=${sentence(one)} /></span></div></li>`)}</ul></section>`}</div></div></div>`;
 }
 
@@ -82,14 +82,14 @@ function Ranking({ found, hint, servers, dead, suppose, nameOf }) {
   let place = 0;
   // One that is supposed dead may not be among them any more: its switch has to stay.
   const gone = dead.filter((key) => !found.Candidates.some((one) => keyText(one.InstanceKey) === key));
-  const rows = [...found.Candidates.slice(0, SHOWN).map((one) => ({ key: keyText(one.InstanceKey), may: one.MayBePromoted, why: reasons(one) })), ...gone.map((key) => ({ key, may: false, why: ['supposed dead'] }))];
+  const rows = [...found.Candidates.slice(0, SHOWN).map((one) => ({ key: keyText(one.InstanceKey), may: one.MayBePromoted, why: reasons(one) })), ...gone.map((key) => ({ key, may: false, why: ['assumed down'] }))];
   if (!rows.length) return html`<p class="none"><${Mark} name="none" />It has no replica.</p>`;
   return html`<ol class="ranking">${rows.map(({ key, may, why }) => {
     const server = servers.get(key), name = nameOf(key), isSupposed = dead.includes(key), isSilent = server ? !server.IsReachable : false;
     place += may ? 1 : 0;
     return html`<li key=${key} class=${`${may ? '' : 'out'}${may && place === 1 ? 'first' : ''}`}><span class="place">${may ? place : '–'}</span>
       <div><${Link} to=${path('cluster', hint, ...key.split(/:(?=\d+$)/))} title=${key}>${name}</${Link}><span class="where">${server && [server.DataCenter, server.Version, server.IsSemiSync && 'semi-sync'].filter(Boolean).join(' · ')}</span></div>
-      <p><${Named} text=${isSupposed ? 'Supposed dead.' : sentence(why.join(', '))} /></p>
+      <p><${Named} text=${isSupposed ? 'Assumed down.' : sentence(why.join(', '))} /></p>
       <label class="switch"><input type="checkbox" checked=${isSupposed || isSilent} disabled=${isSilent && !isSupposed} aria-label=${`Suppose ${name} died too`} onChange=${(/** @type {any} */ event) => suppose(key, event.target.checked)} /><i></i></label></li>`;
   })}${rest > 0 && html`<li class="rest">${many(rest, 'more', 'more')}, none better than these.</li>`}</ol>`;
 }

@@ -42,7 +42,7 @@ export function Timeline({ timeline, elapsed }) {
     return () => clearInterval(timer);
   }, [isRunning, playing, speed, length]);
   const shown = played ?? (isRunning ? elapsed() : Infinity);
-  return html`<section><h3>${isRunning ? 'What it does' : 'What it did'}${!isRunning && timeline.Steps.length > 0 && length < 5000 && html`<button class="link" onClick=${() => setPlaying(playing ? 0 : performance.now())}><${Icon} name=${playing ? 'close' : 'replay'} />${playing ? 'Show all' : 'Play it slowly'}</button>`}</h3>
+  return html`<section><h3>${isRunning ? 'Steps so far' : 'Steps'}${!isRunning && timeline.Steps.length > 0 && length < 5000 && html`<button class="link" onClick=${() => setPlaying(playing ? 0 : performance.now())}><${Icon} name=${playing ? 'close' : 'replay'} />${playing ? 'Show all' : 'Replay slowly'}</button>`}</h3>
     ${timeline.Steps.length ? html`<${Chart} timeline=${timeline} shown=${shown} total=${isRunning ? Math.max(shown * 1.12, length, 1) : length} hasCursor=${isRunning || played !== null} />` : html`<p class="none">${isRunning ? 'Nothing yet.' : 'Its steps were not recorded.'}</p>`}</section>`;
 }
 
@@ -61,7 +61,7 @@ function Chart({ timeline, shown, total, hasCursor }) {
       phase = step.Phase;
       return html`<${Row} key=${i} step=${step} isFirst=${isFirst} shown=${shown} total=${total} />`;
     })}
-    ${begin !== null && (isOpen || hasCursor) && html`<div class="moment" aria-hidden="true"><span class="track"><i class=${`${isOpen ? 'opened' : 'cursor'}${at / total > 0.82 ? ' late' : ''}`} style=${{ '--x': part(at) }}>${at / total > 0.12 && html`<b>no writes</b>`}<span>${isOpen ? 'writes go on' : 'now'}</span></i></span></div>`}</div>`;
+    ${begin !== null && (isOpen || hasCursor) && html`<div class="moment" aria-hidden="true"><span class="track"><i class=${`${isOpen ? 'opened' : 'cursor'}${at / total > 0.82 ? ' late' : ''}`} style=${{ '--x': part(at) }}>${at / total > 0.12 && html`<b>no writes</b>`}<span>${isOpen ? 'writes resume' : 'now'}</span></i></span></div>`}</div>`;
 }
 
 /** @param {{ step: TimelineStep, isFirst: boolean, shown: number, total: number }} props */

@@ -44,7 +44,17 @@ class ClusterState(TypedDict):
     ClusterId: str
     """Stays the same when the master changes."""
     State: Literal[
-        "No master", "Recovering", "No successor", "Degraded", "Recovered", "Lagging", "Downtime", "Healthy"
+        "No master",
+        "Recovering",
+        "No successor",
+        "Degraded",
+        "Recovered",
+        "Lagging",
+        "Downtime",
+        "Healthy",
+        "Writes blocked",
+        "Unknown",
+        "No failover",
     ]
     Tone: Tone
     Rank: int
@@ -62,6 +72,11 @@ class ClusterState(TypedDict):
     """The worst of each of the last 30 minutes, the newest last. Empty: never behind."""
     Protection: Protection
     Successor: Successor
+    CandidateKey: Key
+    """The best replica, even if automatic failover is off or blocked; port 0: none."""
+    CandidateName: str
+    IsBlocked: bool
+    """An earlier recovery blocks automatic failover until it is acknowledged."""
     HeldBackBy: str
     """Why no automatic recovery would begin now; empty if one would."""
     RecoveriesOff: str

@@ -44,7 +44,7 @@ class PlacedServer(TypedDict):
     Name: str
     SourceKey: Key
     Note: str
-    """``master, died``, ``left behind``, ``master`` …"""
+    """``master``, ``failed``, ``lost``, ``deposed``, or empty."""
 
 
 class Acknowledgement(TypedDict):
@@ -75,10 +75,17 @@ class RecoveryTimeline(TypedDict):
     Term: int
     FailedName: str
     SuccessorName: str
+    FailedAt: str
+    """The last good contact with the failed master; of other changes, their start."""
     NoWritesMs: int | None
-    """Null: not known, or still going on."""
+    """From then until the new master could commit; of a takeover, its pause. Null: unknown, or ongoing."""
     Lost: str
-    """``Nothing``, ``17 transactions``, ``Not known``, ``Nothing yet``."""
+    """``None``, ``At least 17 transactions``, ``Unknown`` or ``No promotion``; may end in `` (forced)``."""
+    IsLossless: bool
+    """It is proven that no acknowledged write was lost."""
+    IsForced: bool
+    IsOver: bool
+    """False while it runs, and while a refused failover leaves the cluster without a master."""
     Steps: list[TimelineStep]
     Evidence: list[Evidence]
     Hooks: list[HookRun]
@@ -105,6 +112,8 @@ class RecoveryLine(TypedDict):
     IsPlanned: bool
     NoWritesMs: int | None
     Lost: str
+    FailedAt: str
+    IsOver: bool
     Acknowledgement: Acknowledgement | None
 
 

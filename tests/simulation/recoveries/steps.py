@@ -138,7 +138,7 @@ class Steps:
             if is_late and step.kind is StepKind.COVER and server.receiver is not ThreadState.RUNNING:
                 raise StepFailedError(step, f"it cannot read from {step.source}")
             if is_late or server.is_broken:
-                raise NoProgressError(step, "its applier made no progress")
+                raise NoProgressError(step, "its SQL thread made no progress")
             await env.reconsider(step, self.now() - began)
             await asyncio.sleep(_PAUSE_SECONDS)
             await self.reach(step.instance)
@@ -164,7 +164,7 @@ class Steps:
         if ahead:
             text = self.servers.gtids.text(ahead)
             surplus = text if env.before[server.key].read_only else ""
-            raise MasterAnswersError(step, f"it answers again and has more: {text}", surplus=surplus)
+            raise MasterAnswersError(step, f"it is reachable again and has more: {text}", surplus=surplus)
 
     async def _semi_sync_source(self, step: Step, _env: Environment) -> None:
         (await self.reach(step.instance)).semi_sync = step.semi_sync or lossless(self.servers.wait_count)

@@ -8,11 +8,13 @@ import shutil
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import astuple
 from pathlib import Path
 
 import pytest
 
 from services.host.ports import free_port
+from services.mysql.connection import TlsFiles
 from services.sandbox.binaries import cache_directory
 from services.sandbox.processes import spawn
 from tests.support.mysql.servers import wait_until
@@ -48,15 +50,15 @@ def _needs(program: str, package: str) -> str:
 
 
 @contextmanager
-def consul(folder: Path) -> Iterator[str]:
-    """Its address."""
+def consul(folder: Path, **more: object) -> Iterator[str]:
+    """Its address. ``more`` goes into its configuration."""
     program = shutil.which("consul", path=f"{os.environ['PATH']}:{cache_directory() / 'consul' / 'bin'}")
     if program is None:
         pytest.skip("Consul is not here: scripts/install-test-packages installs it where micromamba is")
     ports = {name: free_port() for name in ("http", "server", "serf_lan", "serf_wan")}
     configuration = folder / "consul.json"
     configuration.write_text(
-        json.dumps({"ports": {**ports, "dns": -1, "grpc": -1}, "disable_update_check": True})
+        json.dumps({"ports": {**ports, "dns": -1, "grpc": -1}, "disable_update_check": True, **more})
     )
     address = f"127.0.0.1:{ports['http']}"
     with served(folder, ports["http"], [program, "agent", "-dev", f"-config-file={configuration}"]):
@@ -65,16 +67,21 @@ def consul(folder: Path) -> Iterator[str]:
 
 
 @contextmanager
-def etcd(folder: Path) -> Iterator[str]:
-    """Its address."""
+def etcd(folder: Path, tls: TlsFiles | None = None) -> Iterator[str]:
+    """Its address. With ``tls`` it demands a client certificate."""
     port, of_peers = free_port(), free_port()
+    url = f"{'https' if tls else 'http'}://127.0.0.1:{port}"
     command = [
         _needs("etcd", "etcd-server"), "--data-dir", str(folder / "etcd"),
-        "--listen-client-urls", f"http://127.0.0.1:{port}", "--advertise-client-urls", f"http://127.0.0.1:{port}",
+        "--listen-client-urls", url, "--advertise-client-urls", url,
         "--listen-peer-urls", f"http://127.0.0.1:{of_peers}",
         "--initial-advertise-peer-urls", f"http://127.0.0.1:{of_peers}",
         "--initial-cluster", f"default=http://127.0.0.1:{of_peers}",
     ]  # fmt: skip
+    if tls:
+        certificate, key, authority = astuple(tls)
+        command += [f"--cert-file={certificate}", f"--key-file={key}", f"--trusted-ca-file={authority}"]
+        command.append("--client-cert-auth")
     with served(folder, port, command):
         yield f"127.0.0.1:{port}"
 

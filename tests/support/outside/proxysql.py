@@ -1,8 +1,9 @@
 """A stand-in for ProxySQL, which neither Debian nor conda-forge has: both of its ports, by MySQL's protocol.
 
-As its manual describes it: the admin interface is SQLite, with tables in memory, in the runtime and on disk.
-A client gets a connection to an ONLINE server of its hostgroup for each transaction, and waits while there is
-none. There is no monitor, no query rule and no TLS.
+It models ProxySQL 2.7. The admin interface is SQLite, with tables in memory, in the runtime and on disk. A
+client gets a connection to an ONLINE server for each transaction, waits while there is none, and keeps it for
+some statements after an insert id. `monitor` and `join` start the read_only monitor and cluster replication.
+There are no query rules and no TLS.
 """
 
 from __future__ import annotations
@@ -22,23 +23,47 @@ from services.sandbox.accounts import Account
 from services.topology.keys import InstanceKey
 from tests.support.mysql.servers import wait_until
 
-__all__ = ["ADMIN", "READERS", "WRITERS", "Clients", "ProxySQLStandIn", "writing_through"]
+__all__ = ["ADMIN", "READERS", "STICKY", "WRITERS", "Clients", "ProxySQLStandIn", "writing_through"]
 
 ADMIN = Account("radmin", "the-password-of-the-proxy")
 WRITERS, READERS = 10, 20
 _WAIT_SECONDS = 10  # mysql-connect_timeout_server_max
 _END = b"\xfe\x00\x00\x02\x00"
+STICKY = "mysql-auto_increment_delay_multiplex"
 _SERVERS = """(hostgroup_id INT NOT NULL, hostname TEXT NOT NULL, port INT NOT NULL, gtid_port INT DEFAULT 0,
     status TEXT DEFAULT 'ONLINE' CHECK (status IN ('ONLINE', 'SHUNNED', 'OFFLINE_SOFT', 'OFFLINE_HARD')),
-    weight INT DEFAULT 1, max_connections INT DEFAULT 1000, use_ssl INT DEFAULT 0, comment TEXT DEFAULT '',
-    PRIMARY KEY (hostgroup_id, hostname, port))"""
-_COPIES = {
+    weight INT DEFAULT 1, compression INT DEFAULT 0, max_connections INT DEFAULT 1000,
+    max_replication_lag INT DEFAULT 0, use_ssl INT DEFAULT 0, max_latency_ms INT DEFAULT 0,
+    comment TEXT DEFAULT '', PRIMARY KEY (hostgroup_id, hostname, port))"""
+_FOUR_HOSTGROUPS = "(writer_hostgroup, backup_writer_hostgroup, reader_hostgroup, offline_hostgroup, active)"
+_TABLES = {
+    **{f"{layer}mysql_servers": _SERVERS for layer in ("", "runtime_", "disk_")},
+    "runtime_mysql_replication_hostgroups": "(writer_hostgroup, reader_hostgroup)",
+    "runtime_mysql_group_replication_hostgroups": _FOUR_HOSTGROUPS,
+    "runtime_mysql_galera_hostgroups": _FOUR_HOSTGROUPS,
+    "runtime_mysql_aws_aurora_hostgroups": "(writer_hostgroup, reader_hostgroup, active)",
+    "runtime_global_variables": "(variable_name PRIMARY KEY, variable_value)",
+    "runtime_proxysql_servers": "(hostname, port)",
+    "stats_mysql_connection_pool": "(hostgroup, srv_host, srv_port, ConnUsed)",
+}
+_IN_USE = """(hostgroup_id, hostname, port) IN
+    (SELECT hostgroup, srv_host, srv_port FROM stats_mysql_connection_pool WHERE ConnUsed > 0)"""
+_DROP_UNUSED = f"DELETE FROM runtime_mysql_servers WHERE status = 'OFFLINE_HARD' AND NOT {_IN_USE}"
+_COMMANDS = {
     "LOAD MYSQL SERVERS TO RUNTIME": (
-        "runtime_mysql_servers",
-        "mysql_servers WHERE status <> 'OFFLINE_HARD'",
+        "UPDATE runtime_mysql_servers SET status = 'OFFLINE_HARD'",
+        "REPLACE INTO runtime_mysql_servers SELECT * FROM mysql_servers",
+        _DROP_UNUSED,
     ),
-    "SAVE MYSQL SERVERS FROM RUNTIME": ("mysql_servers", "runtime_mysql_servers"),
-    "SAVE MYSQL SERVERS TO DISK": ("disk_mysql_servers", "mysql_servers"),
+    "SAVE MYSQL SERVERS FROM RUNTIME": (
+        "DELETE FROM mysql_servers",
+        "INSERT INTO mysql_servers SELECT * FROM runtime_mysql_servers",
+        "UPDATE mysql_servers SET status = 'ONLINE' WHERE status = 'SHUNNED'",
+    ),
+    "SAVE MYSQL SERVERS TO DISK": (
+        "DELETE FROM disk_mysql_servers",
+        "INSERT INTO disk_mysql_servers SELECT * FROM mysql_servers",
+    ),
 }
 
 
@@ -52,10 +77,12 @@ class ProxySQLStandIn:
         self.answers.set()
         self._changed = threading.Condition()
         self._tables = sqlite3.connect(":memory:", check_same_thread=False, isolation_level=None)
-        for layer in ("", "runtime_", "disk_"):
-            self.sql(f"CREATE TABLE {layer}mysql_servers {_SERVERS}")
-        self.sql("CREATE TABLE runtime_mysql_replication_hostgroups (writer_hostgroup, reader_hostgroup)")
-        self.sql(f"CREATE TABLE stats_mysql_connection_pool AS SELECT {WRITERS} AS hostgroup, 0 AS ConnUsed")
+        for table, columns in _TABLES.items():
+            self.sql(f"CREATE TABLE {table} {columns}")
+        self.set_variable(STICKY, 0)
+        self._loaded_at = 0.0
+        self._stopped = threading.Event()
+        self._periodic: list[threading.Thread] = []
         self._open: list[tuple[socket.socket, threading.Thread]] = []
         self.address = f"127.0.0.1:{self._listen(self._admin)}"
         self.port = self._listen(self._client)
@@ -65,6 +92,9 @@ class ProxySQLStandIn:
 
     def __exit__(self, *_: object) -> None:
         self.answers.set()
+        self._stopped.set()
+        for thread in self._periodic:
+            thread.join(_WAIT_SECONDS)
         for one, thread in self._open:
             with suppress(OSError):
                 one.shutdown(socket.SHUT_RDWR)
@@ -90,13 +120,94 @@ class ProxySQLStandIn:
 
     def sql(self, statement: str) -> tuple[list[str], list[tuple]]:
         with self._changed:
-            if statement in _COPIES:
-                target, source = _COPIES[statement]
-                self._tables.execute(f"DELETE FROM {target}")
-                statement = f"INSERT INTO {target} SELECT * FROM {source}"
+            for one in _COMMANDS.get(statement, (statement,)):
+                cursor = self._tables.execute(one)
+            if statement.startswith("LOAD"):
+                self._loaded_at = time.monotonic()
                 self._changed.notify_all()
-            cursor = self._tables.execute(statement)
             return [column[0] for column in cursor.description or ()], cursor.fetchall()
+
+    def set_variable(self, name: str, value: object) -> None:
+        self.sql(f"REPLACE INTO runtime_global_variables VALUES ('{name}', '{value}')")
+
+    def count_in_use(self, key: InstanceKey, more: int) -> None:
+        server = f"srv_host = '{key.hostname}' AND srv_port = {key.port}"
+        with self._changed:
+            if not self.sql(f"SELECT 1 FROM stats_mysql_connection_pool WHERE {server}")[1]:
+                values = f"{WRITERS}, '{key.hostname}', {key.port}, 0"
+                self.sql(f"INSERT INTO stats_mysql_connection_pool VALUES ({values})")
+            self.sql(f"UPDATE stats_mysql_connection_pool SET ConnUsed = ConnUsed + {more} WHERE {server}")
+            self.sql(_DROP_UNUSED)
+
+    def monitor(self, seconds: float, read_only: Callable[[InstanceKey], bool | None] | None = None) -> None:
+        """Move servers between WRITERS and READERS in the runtime, by their ``read_only``."""
+
+        def check() -> None:
+            in_service = {
+                key
+                for hostgroup in (WRITERS, READERS)
+                for key, status in self.servers(hostgroup).items()
+                if not status.startswith("OFFLINE")
+            }
+            for key in in_service:
+                if (found := (read_only or self._read_only)(key)) is not None:
+                    self._move(key, read_only=found)
+
+        self.sql(f"INSERT INTO runtime_mysql_replication_hostgroups VALUES ({WRITERS}, {READERS})")
+        self._every(seconds, check)
+
+    def join(self, peer: ProxySQLStandIn, seconds: float = 1.0) -> None:
+        """Copy the peer's servers once it has had newer ones in three checks, as a cluster member does."""
+        differences = 0
+
+        def check() -> None:
+            nonlocal differences
+            differences = differences + 1 if peer._loaded_at > self._loaded_at else 0
+            if differences < 3 or peer._stopped.is_set():
+                return
+            loaded_at, rows = peer._loaded_at, peer.sql("SELECT * FROM runtime_mysql_servers")[1]
+            with self._changed:
+                self.sql("DELETE FROM mysql_servers")
+                self._tables.executemany(f"INSERT INTO mysql_servers VALUES ({', '.join('?' * 12)})", rows)
+                self.sql("LOAD MYSQL SERVERS TO RUNTIME")
+                self.sql("SAVE MYSQL SERVERS TO DISK")
+                self._loaded_at = loaded_at
+
+        for member in (self, peer):
+            self.sql(
+                "INSERT INTO runtime_proxysql_servers VALUES ('{}', {})".format(*member.address.split(":"))
+            )
+        self._every(seconds, check)
+
+    def _every(self, seconds: float, check: Callable[[], None]) -> None:
+        def run() -> None:
+            while not self._stopped.wait(seconds):
+                check()
+
+        self._periodic.append(threading.Thread(target=run, daemon=True))
+        self._periodic[-1].start()
+
+    def _read_only(self, key: InstanceKey) -> bool | None:
+        with suppress(pymysql.Error), _connect(key.port, self.account) as connection:
+            cursor = connection.cursor()
+            cursor.execute("SELECT @@global.read_only")
+            return cursor.fetchone()[0] not in (0, "OFF")
+        return None
+
+    def _move(self, key: InstanceKey, *, read_only: bool) -> None:
+        source, target = (WRITERS, READERS) if read_only else (READERS, WRITERS)
+        server = f"hostname = '{key.hostname}' AND port = {key.port} AND hostgroup_id ="
+        with self._changed:
+            if self.servers(source).get(key, "OFFLINE_HARD") == "OFFLINE_HARD":
+                return
+            if self.servers(target).get(key, "OFFLINE_HARD") == "OFFLINE_HARD":
+                (row,) = self.sql(f"SELECT * FROM runtime_mysql_servers WHERE {server} {source}")[1]
+                copy = f"REPLACE INTO runtime_mysql_servers VALUES ({', '.join('?' * 12)})"
+                self._tables.execute(copy, (target, *row[1:]))
+            if read_only:
+                self.sql(f"UPDATE runtime_mysql_servers SET status = 'OFFLINE_HARD' WHERE {server} {source}")
+                self.sql(_DROP_UNUSED)
+            self._changed.notify_all()
 
     def _listen(self, serve: Callable[[socket.socket], None]) -> int:
         def accept(listening: socket.socket) -> None:
@@ -128,33 +239,41 @@ class ProxySQLStandIn:
 
     def _client(self, caller: socket.socket) -> None:
         pool: dict[InstanceKey, pymysql.Connection] = {}
-        used = None
+        used, kept_for = None, 0
         try:
             for statement in _statements(caller, self.account):
                 try:
                     used = used or self._take(pool)
-                    used.query(statement)
-                    reply, goes_on = packets.OK, used.server_status & 1  # in a transaction
+                    if self.servers().get(used, "OFFLINE_HARD") == "OFFLINE_HARD":
+                        raise pymysql.OperationalError(2013, "Lost connection to MySQL server during query")
+                    pool[used].query(statement)
+                    kept_for = self._sticky_statements() if pool[used].insert_id() else max(kept_for - 1, 0)
+                    reply, goes_on = packets.OK, kept_for or pool[used].server_status & 1  # in a transaction
                 except pymysql.Error as error:
-                    reply, goes_on = packets.error(error.args[0], str(error)), False
+                    reply, goes_on, kept_for = packets.error(error.args[0], str(error)), False, 0
                     _close(pool)
                 if used is not None and not goes_on:
+                    self.count_in_use(used, -1)
                     used = None
-                    self._count(-1)
                 caller.sendall(packets.framed([reply], 1))
         finally:
-            self._count(0 if used is None else -1)
+            if used is not None:
+                self.count_in_use(used, -1)
             _close(pool)
 
-    def _take(self, pool: dict[InstanceKey, pymysql.Connection]) -> pymysql.Connection:
+    def _sticky_statements(self) -> int:
+        query = f"SELECT variable_value FROM runtime_global_variables WHERE variable_name = '{STICKY}'"
+        return int(self.sql(query)[1][0][0])
+
+    def _take(self, pool: dict[InstanceKey, pymysql.Connection]) -> InstanceKey:
         deadline = time.monotonic() + _WAIT_SECONDS
         while time.monotonic() < deadline:
             with self._changed:
                 usable = self.servers(column="status = 'ONLINE' AND weight > 0")
                 key = next((key for key, is_usable in usable.items() if is_usable), None)
                 if key in pool:
-                    self._count(1)
-                    return pool[key]
+                    self.count_in_use(key, 1)
+                    return key
                 self._changed.wait(0.1 if key is None else 0.001)
             if key is not None:
                 _close(pool)  # those to a server that has left the hostgroup
@@ -163,9 +282,6 @@ class ProxySQLStandIn:
         raise pymysql.OperationalError(
             9001, f"Max connect timeout reached while reaching hostgroup {WRITERS}"
         )
-
-    def _count(self, more: int) -> None:
-        self.sql(f"UPDATE stats_mysql_connection_pool SET ConnUsed = ConnUsed + {more}")
 
 
 def _connect(port: int, account: Account) -> pymysql.Connection:
@@ -217,7 +333,8 @@ def _result(names: list[str], rows: list[tuple]) -> list[bytes]:
 class Clients:
     """What clients that write transactions through proxies have seen. They try nothing again."""
 
-    def __init__(self) -> None:
+    def __init__(self, table: str) -> None:
+        self._table = table
         self.acknowledged: list[int] = []
         self.errors: list[str] = []
         self.longest_pause = 0.0
@@ -234,7 +351,7 @@ class Clients:
             while not self.stop.wait(0.002):
                 row = next(rows)
                 try:
-                    for statement in ("BEGIN", f"INSERT INTO app.acknowledged VALUES ({row})", "COMMIT"):
+                    for statement in ("BEGIN", f"INSERT INTO {self._table} VALUES ({row})", "COMMIT"):
                         connection.query(statement)
                 except pymysql.Error as error:
                     self.errors.append(str(error))
@@ -245,9 +362,9 @@ class Clients:
 
 
 @contextmanager
-def writing_through(*proxies: ProxySQLStandIn) -> Iterator[Clients]:
+def writing_through(*proxies: ProxySQLStandIn, table: str = "app.acknowledged") -> Iterator[Clients]:
     """One client for each."""
-    clients, rows = Clients(), count(time.time_ns())
+    clients, rows = Clients(table), count(time.time_ns())
     threads = [threading.Thread(target=clients.write, args=(one, rows), daemon=True) for one in proxies]
     for thread in threads:
         thread.start()

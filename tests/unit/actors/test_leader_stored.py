@@ -12,7 +12,7 @@ from services.store.errors import StoreError, StoreFullError, StoreTimeoutError
 @pytest.mark.parametrize(
     ("error", "expected"),
     [
-        (StoreTimeoutError("no answer within 3 s"), RequestUnconfirmedError),
+        (StoreTimeoutError("no response within 3 s"), RequestUnconfirmedError),
         (StoreFullError("no room"), UnavailableError),
     ],
 )

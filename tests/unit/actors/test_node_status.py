@@ -164,7 +164,7 @@ def test_health_shows_that_no_node_can_act_and_why(tmp_path: Path, clock: Clock)
         RaftNodes=["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"],
     )
     led = MemberStatus(bind="127.0.0.1:1", advertise="127.0.0.1:1", state=FOLLOWER, leader="127.0.0.1:2")
-    alone = replace(led, state=CANDIDATE, leader="", notes=("127.0.0.1:2 is not reached: refused",))
+    alone = replace(led, state=CANDIDATE, leader="", notes=("127.0.0.1:2 is unreachable: refused",))
     me.update(Lead(holder="127.0.0.1:2", raft=led))
     for _ in range(4):
         clock.now += 1.0
@@ -175,7 +175,7 @@ def test_health_shows_that_no_node_can_act_and_why(tmp_path: Path, clock: Clock)
     status = me.status([])
     assert not status.healthy
     assert status.error == (
-        "no acting node for 5 s: a failed master would not be recovered (127.0.0.1:2 is not reached: refused)"
+        "no leader for 5 s: a failed master would not be recovered (127.0.0.1:2 is unreachable: refused)"
     )
     me.update(Lead(holder="127.0.0.1:2", raft=led))
     assert me.status([]).healthy

@@ -38,7 +38,7 @@ def test_a_silent_master_with_a_receiver_in_a_network_error_may_be_replaced(outc
     assert entry.reasons == (
         f"m:3306: last check {outcome.value}: nobody listens",
         "replicas: 2, valid 2, replicating 0, failing to connect 1",
-        "receiver in a network error (2003): a:3306",
+        "IO thread in a network error (2003): a:3306",
     )
 
 
@@ -49,8 +49,7 @@ def test_other_failures_of_a_check_are_no_evidence(outcome: CheckOutcome) -> Non
     assert entry.analysis.value == "DeadMaster"
     assert not entry.actionable
     assert entry.reasons[-2] == (
-        "not acted upon: a connection that is refused or goes unanswered was not seen"
-        f" (last check: {outcome.value})"
+        f"not acted upon: no refused or timed-out connection was seen (last check: {outcome.value})"
     )
 
 
@@ -65,7 +64,7 @@ def test_a_receiver_that_was_answered_is_evidence_of_nothing(errno: int) -> None
     entry = finding("m", server("m", "", LOST), server("a", "m", CANNOT_CONNECT, last_io_errno=errno))
     assert entry.analysis.value == "DeadMaster"
     assert not entry.actionable
-    assert "not acted upon: no replica seen since has its receiver in a network error" in entry.reasons[-2]
+    assert "not acted upon: no replica seen since has its IO thread in a network error" in entry.reasons[-2]
 
 
 @pytest.mark.parametrize("misfortune", [RECEIVER_STOPPED, APPLIER_STOPPED])
@@ -119,7 +118,7 @@ def test_a_failed_witness_stands_for_receivers_that_still_believe() -> None:
     assert not finding("m", *servers).actionable
     entry = finding("m", *servers, failed_witnesses={key("m")})
     assert entry.actionable
-    assert "a witness, a replica whose receiver was restarted, could not connect" in entry.reasons
+    assert "a replica whose IO thread was restarted as a test could not connect" in entry.reasons
     assert not finding("m", *servers, failed_witnesses={key("x")}).actionable
 
 
@@ -177,7 +176,7 @@ def test_a_group_member_that_answers_keeps_its_code_and_is_left_alone() -> None:
     entry = finding("p", primary, server("a", "p", CANNOT_CONNECT))
     assert entry.analysis.value == "DeadReplicationGroupMemberWithReplicas"
     assert not entry.actionable
-    assert "not acted upon: the server answers" in entry.reasons
+    assert "not acted upon: the server is reachable" in entry.reasons
 
 
 # Failing to connect: by number where it is known

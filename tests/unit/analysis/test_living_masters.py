@@ -144,7 +144,7 @@ def test_of_several_causes_the_one_that_explains_the_others_counts() -> None:
 def test_a_master_that_refuses_for_too_many_connections_is_not_dead(replica: dict[str, Any]) -> None:
     entry = finding("m", server("m", "", TOO_MANY), server("a", "m", replica))
     assert entry.analysis.value == "MasterWithTooManyConnections"
-    assert entry.reasons[-1] == "raise max_connections there, or end sessions"
+    assert entry.reasons[-1] == "raise max_connections, or kill connections"
 
 
 @pytest.mark.parametrize("errno", [1203, 1226, 1045])
@@ -191,7 +191,7 @@ def test_a_master_that_we_reach_and_its_replicas_do_not(replicas: str) -> None:
     entry = finding("m", server("m", "", UP), *(server(name, "m", CANNOT_CONNECT) for name in replicas))
     assert entry.analysis.value == "MasterCutOffFromReplicas"
     assert entry.actionable
-    assert any(reason.startswith("receiver in a network error (2003)") for reason in entry.reasons)
+    assert any(reason.startswith("IO thread in a network error (2003)") for reason in entry.reasons)
 
 
 @pytest.mark.parametrize(

@@ -169,7 +169,7 @@ def test_a_privilege_that_a_recovery_would_need_is_named_where_there_is_to_be_on
     assert entry.analyzed_instance_key == servers[1].key
     assert [code.value for code in entry.structure_analysis] == ["MissingPrivilegesStructureWarning"]
     assert entry.text == "MissingPrivilegesStructureWarning"
-    assert entry.description == f"a recovery can fail at a:3306: the account lacks {lacking}"
+    assert entry.description == f"failover may fail on a:3306: the account lacks {lacking}"
     assert entry.description in entry.reasons
     assert not entry.actionable
 
@@ -215,7 +215,7 @@ def test_a_deposed_master_that_answers_is_a_finding_where_that_is_to_be_reported
     )
     assert not entry.actionable
     (entry,) = found("1-6")
-    assert any(f"m:3306 has 1 transactions that a:3306 has not: {gtid}:6" in one for one in entry.reasons)
+    assert any(f"m:3306 has 1 transactions that a:3306 lacks: {gtid}:6" in one for one in entry.reasons)
     assert found("1-5", AnalysisPolicy()) == ()
 
 

@@ -134,7 +134,7 @@ async def test_a_crash_is_reported_in_one_line(
     "error",
     [
         NotLeaderError("node-2 leads, not this node"),
-        RequestUnconfirmedError("no answer within 5 s"),
+        RequestUnconfirmedError("no response within 5 s"),
         StoreBusyError("the store x is held by another process"),
     ],
 )

@@ -59,14 +59,14 @@ async def test_an_unhealthy_node_replies_with_an_error_each_time(
     node: MemoryNode, http: httpx.AsyncClient, path: str
 ) -> None:
     """Never status 200 with ``Healthy`` false."""
-    node.error = "the backend does not answer"
+    node.error = "the backend is unreachable"
     for _ in range(2):
         reply = await http.get(f"/api/{path}")
         assert reply.status_code == 500
         assert reply.json()["Code"] == "ERROR"
-        assert "the backend does not answer" in reply.json()["Message"]
+        assert "the backend is unreachable" in reply.json()["Message"]
         assert reply.json()["Details"]["Healthy"] is False
-        assert reply.json()["Details"]["Error"] == {"Message": "the backend does not answer"}
+        assert reply.json()["Details"]["Error"] == {"Message": "the backend is unreachable"}
         assert reply.json()["Details"]["Warnings"] == ["the disk is nearly full"]
     assert (await http.get("/api/clusters")).status_code == 200
 

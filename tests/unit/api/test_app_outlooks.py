@@ -150,7 +150,7 @@ async def test_a_recovery_is_explained_and_replayed(able: MemoryNode, http: http
     assert isinstance(plan, Plan)
     record.decisions.append(Decision(frozen=frozen, policy=policy, first_step=100, decided=plan))
     with record.running(plan.steps[0]):
-        remark("no answer: refused")
+        remark("unreachable: refused")
     await able.store.journal.write(
         JournalEntry(
             recovery_uid=uid, term=0, step_no=0, kind=RECORD_KIND, phase=JournalPhase.DONE,
@@ -162,6 +162,6 @@ async def test_a_recovery_is_explained_and_replayed(able: MemoryNode, http: http
     assert (decision["ReplayDiffers"], decision["SuccessorKey"]["Hostname"]) == ("", R1.hostname)
     text = "\n".join(outlook_printers.explanation(found))
     assert f"Decided: promote {R1}" in text
-    assert "no answer: refused" in text
+    assert "unreachable: refused" in text
     assert "Decided again: the same, step by step." in list(outlook_printers.replay(found))
     assert (await http.get("/api/v2/recoveries/none")).status_code == 500

@@ -398,7 +398,7 @@ async def test_a_pool_shows_instances_that_qualify(node: MemoryNode, http: httpx
     node.show([master(M), replica(R1, M, version="2.5.1-maxscale"), replica(R2, M, **down)])
     await ok(http, "submit-pool-instances/web?instances=orders-1,orders-2,orders-3:3307")
     found = await ok(http, f"heuristic-cluster-pool-instances/{M}/web")
-    assert [one["Key"] for one in found] == [wire(M)], "neither a binlog server nor who does not answer"
+    assert [one["Key"] for one in found] == [wire(M)], "neither a binlog server nor who is unreachable"
 
 
 @pytest.fixture

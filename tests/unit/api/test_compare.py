@@ -25,6 +25,11 @@ def _finding(port: int, code: str) -> dict[str, Any]:
     return {"AnalyzedInstanceKey": {"Hostname": "db", "Port": port}, "Analysis": code}
 
 
+def test_another_alias_is_a_difference() -> None:
+    here, there = (([_server(1, ClusterAlias=alias)], []) for alias in ("db:1", "shop"))
+    assert list(compare.differences(here, there)) == ["db:1: cluster alias is db:1 here, shop there"]
+
+
 def test_what_differs_is_named() -> None:
     ours = [_server(1), _server(2, 1), _server(4, 1, IsDowntimed=True)]
     theirs = [_server(1), _server(2, 3), _server(3, 1), _server(4, 1, SecondsBehindMaster=0)]

@@ -316,9 +316,7 @@ async def test_without_an_acting_node(two: Two, node: str, monkeypatch: pytest.M
     async with two.client() as http:
         reply = await http.get(FORGET)
         assert (reply.status_code, reply.json()["Code"]) == (500, "ERROR")
-        assert reply.json()["Message"].startswith(
-            "Unauthorized: no node acts at the moment, nothing was done"
-        )
+        assert reply.json()["Message"].startswith("Unauthorized: there is no leader, nothing was done")
         assert (await http.get("/api/routed-leader-check")).status_code == 404
     assert two.acts.done == []
 
@@ -360,7 +358,7 @@ async def test_a_node_that_is_gone(two: Two) -> None:
         async with two.client() as http:
             message = (await http.get(FORGET)).json()["Message"]
             assert (await http.get("/api/routed-leader-check")).status_code == 404
-    assert message.startswith(f"nothing was done: the acting node {ACTS} cannot be reached at {gone}")
+    assert message.startswith(f"nothing was done: the leader {ACTS} cannot be reached at {gone}")
 
 
 async def test_a_node_that_hangs_delays_no_reply_for_long(two: Two, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -372,7 +370,7 @@ async def test_a_node_that_hangs_delays_no_reply_for_long(two: Two, monkeypatch:
         async with two.client() as http:
             message = (await asyncio.wait_for(http.get(FORGET), 5)).json()["Message"]
             reply = await asyncio.wait_for(http.get("/api/routed-leader-check"), 5)
-    assert message.startswith(f"nothing was done: the acting node {ACTS} cannot be reached")
+    assert message.startswith(f"nothing was done: the leader {ACTS} cannot be reached")
     assert reply.status_code == 404
 
 
@@ -402,7 +400,7 @@ async def test_an_answer_that_does_not_come_is_an_unknown_outcome(
         if late == "SUCCEEDED_SECONDS":
             two.front.acts = replace(two.front.acts, node="host-3:/x:1")
         message = (await asyncio.wait_for(asking, 5)).json()["Message"]
-    assert message.startswith(f"no answer from {ACTS} ({uri}), to which the change was forwarded")
+    assert message.startswith(f"no reply from {ACTS} ({uri}), to which the change was forwarded")
     assert message.endswith("it may have been done. Check before you repeat it")
     assert slow.done == [("forget", ALONE)]
 
@@ -412,7 +410,7 @@ async def test_a_node_that_does_not_act_after_all(two: Two) -> None:
     async with two.client() as http:
         message = (await http.get(FORGET)).json()["Message"]
         assert (await http.get("/api/routed-leader-check")).status_code == 404
-    assert message == f"nothing was done: {ACTS} does not act, though {FRONT} takes it for the acting node"
+    assert message == f"nothing was done: {ACTS} is not the leader, though {FRONT} takes it for the leader"
     assert two.acts.done == []
 
 
@@ -423,14 +421,14 @@ async def test_a_request_is_never_forwarded_twice(two: Two) -> None:
     two.acts.acts = ActingNode(me=ACTS, node=FRONT, uri="http://127.0.0.1:1", term=7)
     status, message = await sent(two, said)
     assert (status, message.startswith("Unauthorized")) == (500, True)
-    assert f"{FRONT} forwarded this to {ACTS}, which does not act either, nothing was done" in message
+    assert f"{FRONT} forwarded this to {ACTS}, which is not the leader either, nothing was done" in message
 
 
 async def test_an_address_that_leads_to_another_node(two: Two) -> None:
     two.acts.acts = ActingNode(me="host-3:/x:1", term=7)
     async with two.client() as http:
         message = (await http.get(FORGET)).json()["Message"]
-    assert f"{two.uri} is not the acting node {ACTS}, but another one; check HTTPAdvertise" in message
+    assert f"{two.uri} is not the leader {ACTS}, but another one; check HTTPAdvertise" in message
     assert two.acts.done == []
 
 
@@ -494,7 +492,7 @@ async def test_no_election_while_another_node_may_act(two: Two) -> None:
     two.acts.fails_with = RefusedError("no")
     async with two.client() as http:
         message = (await http.get("/api/grab-election")).json()["Message"]
-    assert message.startswith(f"{ACTS} acts and does not resign: ")
+    assert message.startswith(f"{ACTS} is the leader and does not resign: ")
     assert two.front.done == []
     two.front.acts = replace(two.front.acts, uri="http://127.0.0.1:1")
     async with two.client() as http:

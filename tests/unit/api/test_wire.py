@@ -68,6 +68,10 @@ IsReadOnly Reasons Severity
 """
 
 NOT_ON_THE_WIRE = {
+    "contact_at",
+    "detached_at",
+    "former_master_key",
+    "is_distant",
     "durability",
     "started_at",
     "event_scheduler",

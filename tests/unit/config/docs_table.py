@@ -45,13 +45,11 @@ def _default(value: object) -> str:
 def _effect(key: Key) -> str:
     if key.never:
         return "none"
-    if key.later:
-        return "not yet"
     return "restart" if key.restart else "reload"
 
 
 def _meaning(key: Key) -> str:
-    why = key.never or key.later
+    why = key.never
     if not why:
         return key.meaning
     return f"{key.meaning}. *{why}*" if key.meaning else f"*{why}*"

@@ -59,7 +59,7 @@ def test_what_is_refused_names_the_cluster_and_the_key(by_cluster: object, why: 
 
 
 def test_only_keys_that_have_an_effect_are_accepted() -> None:
-    assert [name for name in BY_CLUSTER if KEYS[name].later or KEYS[name].never or KEYS[name].restart] == []
+    assert [name for name in BY_CLUSTER if KEYS[name].never or KEYS[name].restart] == []
 
 
 def test_a_deposed_master_is_reported_where_its_cluster_has_it_so() -> None:

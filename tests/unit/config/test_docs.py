@@ -35,7 +35,6 @@ def test_each_key_has_a_group_and_a_meaning_or_no_effect() -> None:
     for key in KEYS.values():
         assert key.group
         assert key.meaning or key.never, key.name
-        assert not (key.later and key.never), key.name
 
 
 def _read_keys() -> set[str]:
@@ -51,6 +50,6 @@ def _read_keys() -> set[str]:
 
 def test_exactly_the_keys_that_nothing_reads_are_without_effect() -> None:
     read = (_read_keys() | FORMER_NAMES) - SHOWN - REFUSED
-    effective = {key.name for key in KEYS.values() if not (key.later or key.never)}
+    effective = {key.name for key in KEYS.values() if not key.never}
     assert effective - read == set(), "documented with an effect, but nothing reads them"
     assert (set(KEYS) - effective) & read == set(), "documented without effect, but something reads them"

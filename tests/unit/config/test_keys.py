@@ -59,6 +59,8 @@ OWN_DEFAULTS = {
     "ProxySQLDrainMilliseconds": 1000,
     "HAProxyAgentAddress": "",
     "EtcdPassword": Secret(),
+    **{f"{store}SSL{file}File": "" for store in ("Consul", "Etcd") for file in ("CA", "Cert", "PrivateKey")},
+    "ObserveOnly": False,
     "WebhookURL": Secret(),
     "WebhookSecret": Secret(),
     "SlackWebhookURL": Secret(),

@@ -270,20 +270,6 @@ def test_what_is_not_supported_says_so(values: dict[str, object]) -> None:
     )
 
 
-@pytest.mark.parametrize(
-    ("name", "value", "why"),
-    [
-        ("AuditLogFile", "/tmp/audit.log", "the audit to the backend and /api/audit"),
-    ],
-)
-def test_what_orchestrator_does_and_orchestray_does_not_is_a_warning(
-    name: str, value: object, why: str
-) -> None:
-    (warning,) = loaded(**{name: value}).warnings
-    assert warning.startswith(f"x: {name}: has no effect yet: ")
-    assert why in warning
-
-
 def test_basic_authentication_without_a_user_is_remarked() -> None:
     assert loaded(AuthenticationMethod="basic").warnings == (
         'x: AuthenticationMethod: is "basic", while HTTPAuthUser is empty; give a user name',

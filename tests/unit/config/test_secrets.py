@@ -139,6 +139,10 @@ def test_a_credentials_file_overrides_user_and_password(which: str, tmp_path: Pa
         ("password = 'a\"#b'", 'a"#b'),
         ("password = a=b%c${d", "a=b%c${d"),
         ("password =", ""),
+        ("password = a;b", "a;b"),
+        ('password = "a', '"a'),
+        ("password = 'a' b", "'a' b"),
+        ("loose-password = a\\sb", "a b"),
         ("password = x\r", "x"),
         ("password = ä\u2028b", "ä\u2028b"),
     ],
@@ -151,6 +155,20 @@ def test_the_value_in_a_credentials_file(line: str, password: str, tmp_path: Pat
     settings = loaded(MySQLTopologyCredentialsConfigFile=str(path), MySQLTopologyUser="plain").settings
     assert settings.MySQLTopologyPassword.reveal() == password
     assert settings.MySQLTopologyUser == "plain"
+
+
+def test_included_credentials_files_are_followed_and_a_missing_password_is_a_warning(tmp_path: Path) -> None:
+    (tmp_path / "more").mkdir()
+    write(tmp_path / "user.cnf", "[client]\nuser = orc\n")
+    path = write(tmp_path / "cnf", f"!include user.cnf\n!includedir {tmp_path / 'more'}\n")
+    without = loaded(MySQLTopologyCredentialsConfigFile=str(path))
+    assert without.settings.MySQLTopologyUser == "orc"
+    assert any("has no password under [client]" in warning for warning in without.warnings)
+    write(tmp_path / "more" / "a.cnf", f"[client]\npassword = {HIDDEN}\n")
+    write(tmp_path / "more" / "b.bak", "[client]\npassword = old\n")
+    complete = loaded(MySQLTopologyCredentialsConfigFile=str(path))
+    assert complete.settings.MySQLTopologyPassword.reveal() == HIDDEN
+    assert not any("has no password" in warning for warning in complete.warnings)
 
 
 def test_a_variable_in_a_credentials_file(tmp_path: Path) -> None:
@@ -168,13 +186,9 @@ def test_a_variable_in_a_credentials_file(tmp_path: Path) -> None:
     [
         ("", "has neither user nor password under [client]; add them"),
         ("[mysqld]\nuser=x\n", "has neither user nor password under [client]; add them"),
-        (f"[client]\npassword = {HIDDEN};x\n", "line 2: the password is ambiguous; put it in double quotes"),
-        (f'[client]\npassword = "{HIDDEN}\n', "line 2: the password is ambiguous; put it in double quotes"),
-        (
-            f"[client]\npassword = '{HIDDEN}' x\n",
-            "line 2: the password is ambiguous; put it in double quotes",
-        ),
-        ("[client]\nuser\n", "line 2: the user is ambiguous; put it in double quotes"),
+        ("[client]\nuser\n", "line 2: the user has no value; write user = VALUE"),
+        ("!source other.cnf\n", "line 1: write !include FILE or !includedir FOLDER"),
+        ("!include cnf\n", "line 1: more than 100 files are included; is it a ring?"),
         (b"[client]\nuser=\xff\n", "line 2: is not UTF-8; save the file as UTF-8"),
         (None, "cannot be read: No such file or directory; create it or correct the path"),
     ],

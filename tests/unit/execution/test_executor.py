@@ -123,7 +123,7 @@ async def test_an_optional_step_that_fails_keeps_nobody(stage: Stage) -> None:
 
 
 async def test_an_optional_step_may_not_outlive_the_mandate(stage: Stage) -> None:
-    stage.fails[B] = lambda _: MandateOverError("the right to act has ended")
+    stage.fails[B] = lambda _: MandateOverError("the leader's lease has ended")
     with pytest.raises(MandateOverError):
         await stage.executor.run([step(1, 1, StepKind.REPOINT, B, required=False)])
 

@@ -142,7 +142,7 @@ def test_operators_get_a_message_when_a_server_is_discovered_fails_and_is_back()
     assert told(master(), 2.0) == []
     assert told(failed(MASTER), 3.0) == ["db1:3306: why"]
     assert told(failed(MASTER), 4.0) == []
-    assert told(master(), 5.0) == ["db1:3306: answers again"]
+    assert told(master(), 5.0) == ["db1:3306: reachable again"]
 
 
 def test_facts_survive_the_store() -> None:
@@ -216,7 +216,7 @@ def test_missing_privileges_are_reported_once_and_when_they_are_granted() -> Non
     def notes(**facts: object) -> list[str]:
         return [text for _, text in inventory.observe([replica(**facts)], now=2.0, utc=UTC).messages]
 
-    can_fail = f"db2:3306: a recovery can fail there: the account lacks {lacking}"
+    can_fail = f"db2:3306: failover may fail: the account lacks {lacking}"
     assert notes(lacking_privileges=lacking) == [can_fail]
     assert notes(lacking_privileges=lacking) == []
     assert notes() == ["db2:3306: the account has all privileges now"]

@@ -26,7 +26,7 @@ def warnings(*outcomes: CheckOutcome) -> str:
 def test_logins_that_are_refused_everywhere() -> None:
     said = warnings(*[CheckOutcome.DENIED] * 4, CheckOutcome.REFUSED)
     assert said.startswith(
-        "all servers that answer refuse the login as 'orc' (db0:3306, db1:3306, db2:3306, …)"
+        "all reachable servers refuse the login as 'orc' (db0:3306, db1:3306, db2:3306, …)"
     )
     assert "EnvironmentFile" in said
     assert "s3cret" not in said
@@ -34,5 +34,5 @@ def test_logins_that_are_refused_everywhere() -> None:
 
 def test_logins_that_are_refused_by_some() -> None:
     said = warnings(CheckOutcome.OK, CheckOutcome.DENIED)
-    assert said.startswith("1 of the 2 servers that answer refuse the login as 'orc' (db1:3306)")
+    assert said.startswith("1 of the 2 reachable servers refuse the login as 'orc' (db1:3306)")
     assert not warnings(CheckOutcome.OK, CheckOutcome.REFUSED, CheckOutcome.REJECTED)

@@ -7,16 +7,19 @@ import json
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from aiohttp import web
 
+from services.lifecycle.cluster_view import ClusterView
 from services.node.incidents import IncidentReporter
 from services.publish.webhooks import WebhookPolicy
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.store import Store
 from services.store.times import shifted, utc_now
+from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.records import MASTER_RECOVERY, OPERATION, AnalysisEntry, FailureDetection, Recovery
 from tests.support.mysql.servers import wait_until_async
@@ -139,3 +142,41 @@ async def test_an_unprotected_master_opens_an_alert_and_restored_protection_clos
     assert {(one["data"]["failure"], one["data"]["key"]) for one in got} == {
         ("UnprotectedMaster", "orchestray/c1/a:3306")
     }
+
+
+async def test_a_failure_that_ends_by_itself_is_closed_and_opened_again_when_it_returns(
+    tmp_path: Path, received: tuple[str, list[Any]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("services.node.incidents._FOLLOW_SECONDS", 0)
+    (address, got), store, is_dead = received, await Store.open(tmp_path / "store.sqlite3"), True
+
+    async def view_of(_key: InstanceKey) -> ClusterView:
+        finding = SimpleNamespace(analyzed_instance_key=A, actionable=True)
+        server = Instance(key=A, is_last_check_valid=not is_dead)
+        return ClusterView(SimpleNamespace(is_fragment=False), (server,), (finding,) * is_dead)
+
+    async def types_after(number: int) -> list[str]:
+        async def arrived() -> bool:
+            await reporter.step()
+            return len(got) >= number
+
+        await wait_until_async(arrived)
+        return [one["type"] for one in got]
+
+    detection = FailureDetection(
+        analysis_entry=ENTRY, is_actionable=True, recovery_start_timestamp=shifted(utc_now(), -5),
+        processing_node_hostname="node-1", processing_node_token="t",
+    )  # fmt: skip
+    await store.detections.add(detection, active_seconds=600.0)
+    policy = WebhookPolicy(addresses={"WebhookURL": address})
+    reporter = IncidentReporter(
+        store, lambda: policy, pytest.fail, acts=lambda: True, node="n", view_of=view_of
+    )
+    assert await types_after(1) == ["failure.detected"]
+    is_dead = False
+    assert (await types_after(2))[1:] == ["failure.ended"]
+    is_dead = True
+    assert (await types_after(3))[2:] == ["failure.detected"]
+    await reporter.stop()
+    await store.close()
+    assert len({one["data"]["key"] for one in got}) == 1

@@ -147,7 +147,7 @@ def test_only_a_transaction_that_failed_is_skipped() -> None:
 def test_errant_transactions_are_forgotten_only_where_nobody_needs_the_binary_logs() -> None:
     name = "gtid-errant-reset-master"
     errant = {"gtid_errant": transactions("a:1-2"), "read_only": True}
-    assert "no errant transactions" in refused(name, "a")
+    assert f"{name} will not operate on a:3306: it has no errant transactions" in refused(name, "a")
     assert done(name, "a", tree(**errant)) == ["stop-replication a", "forget-errant a", "start-replication a"]
     below = [*tree(**errant), replica("c", master_key=key("a"))]
     assert "c:3306 replicate from it" in refused(name, "a", below)

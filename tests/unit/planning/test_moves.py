@@ -128,18 +128,18 @@ def test_below_a_dead_source_the_fullest_replica_takes_the_others() -> None:
     assert (plan.successor, [step.instance for step in plan.steps]) == (key("c"), [key("a")])
     ((left, reason),) = plan.left_out
     assert left == key("b")
-    assert "has transactions of m:3306, which does not answer, that c:3306 lacks" in reason
+    assert "has transactions of m:3306, which is unreachable, that c:3306 lacks" in reason
 
 
 def test_no_replica_gets_what_another_wrote_itself() -> None:
     servers = [*tree()[:2], replica("b", "m:1-5 b:1", gtid_errant=transactions("b:1")), *tree()[3:]]
-    assert "b:3306 has transactions of its own, which c:3306 would get" in refused(
+    assert "b:3306 has errant transactions, which c:3306 would get" in refused(
         "relocate", "c", "b", servers=servers
     )
     request = MoveRequest("relocate", key("b"), key("a"))
     plan = plan_move(request, servers, ReplicationPolicy())
     assert isinstance(plan, OperationPlan)
-    assert "b:3306 has transactions of its own" in plan.notes[0]
+    assert "b:3306 has errant transactions" in plan.notes[0]
 
 
 def test_a_master_gets_no_second_writable_co_master() -> None:
@@ -177,7 +177,7 @@ def test_a_plan_without_steps_says_so() -> None:
 
 
 def test_no_replica_is_put_below_itself() -> None:
-    assert refused("relocate", "a", "c") == "c:3306 is below a:3306, or the same"
+    assert refused("relocate", "a", "c") == "c:3306 is a:3306 or one of its replicas"
 
 
 def test_those_that_can_be_moved_are_moved_and_one_alone_is_refused_with_its_rule() -> None:

@@ -114,8 +114,8 @@ def test_what_cannot_be_moved_is_named_with_the_reason() -> None:
         ),
     )
     assert told(plan) == ["move d > a"]
-    assert left(plan)["c"] == "it does not answer: connection refused"
-    assert "b:3306 has transactions of x:3306, which does not answer, that a:3306 lacks" in left(plan)["b"]
+    assert left(plan)["c"] == "it is unreachable: connection refused"
+    assert "b:3306 has transactions of x:3306, which is unreachable, that a:3306 lacks" in left(plan)["b"]
 
 
 def test_a_source_that_was_tried_is_not_tried_again() -> None:

@@ -64,7 +64,7 @@ def test_it_is_closed_before_anything_else_and_acknowledges_as_the_others_do() -
 
 def test_one_with_transactions_of_its_own_is_never_touched() -> None:
     reason = refusal(master("m:1-7"), successor(), follower())
-    assert "m:3306 has 2 transactions that a:3306 has not: m:6-7" in reason
+    assert "m:3306 has 2 transactions that a:3306 lacks: m:6-7" in reason
     assert "gtid-errant-inject-empty -i m:3306" in reason and "-c rebuild -i m:3306" in reason
 
 
@@ -93,7 +93,7 @@ def test_on_mariadb_states_are_compared_and_the_account_has_to_be_queried() -> N
     assert steps(*servers("0-1-5"), queries_account=True)[-1] == "rejoin m b:3306"
     assert "MariaDB keeps it in no table" in refusal(*servers("0-1-5"))
     reason = refusal(*servers("0-1-6"), queries_account=True)
-    assert "m:3306 has 1 transactions that a:3306 has not: 0-1-6" in reason
+    assert "m:3306 has 1 transactions that a:3306 lacks: 0-1-6" in reason
     assert "inject" not in reason, "MariaDB cannot"
 
 

@@ -110,7 +110,7 @@ def test_a_master_that_is_closed_on_purpose_stays_closed() -> None:
     )
     assert not deposed.steps and not left.steps
     assert "another server took its place" in deposed.left_out[0][1]
-    assert "left read-only on purpose" in left.left_out[0][1]
+    assert "deliberately left read-only" in left.left_out[0][1]
 
 
 def test_replication_starts_while_the_source_is_dead() -> None:

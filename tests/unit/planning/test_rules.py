@@ -118,7 +118,7 @@ def test_rule_1_what_was_acknowledged_and_is_on_no_replica_any_more_is_refused()
     refused = refusal_of(master("m:1-7", **LOSSLESS), *replicas)
     assert refused.rule == "rule 1"
     assert shown(refused.reason) == (
-        "a replica had acknowledged m:6-7 to m:3306, and no reachable replica has it any more"
+        "a replica had acknowledged m:6-7 to m:3306, and no reachable replica still has it"
     )
     assert "--accept-loss" in refused.way
     plan_of(master("m:1-7", **LOSSLESS), *replicas, forced=True)
@@ -433,7 +433,7 @@ def test_rule_3_the_freeze_stops_every_receiver_and_survives_those_that_cannot_b
     plan = plan_freeze("c", master(), [stopped, running])
     assert told(plan) == ["stop-receiver a, stop-receiver b"]
     assert [step.required for step in plan.steps] == [False, False]
-    assert [step.undo for step in plan.steps] == ["start the receiver", ""]
+    assert [step.undo for step in plan.steps] == ["start the IO thread", ""]
     assert plan.candidate == NO_KEY
 
 
@@ -444,7 +444,7 @@ def test_rule_3_the_freeze_stops_every_receiver_and_survives_those_that_cannot_b
     ("facts", "how"),
     [
         ({"master_key": key("x")}, "b:3306 replicates from x:3306"),
-        ({"master_key": NO_KEY, "using_oracle_gtid": False}, "b:3306 is no replica any more"),
+        ({"master_key": NO_KEY, "using_oracle_gtid": False}, "b:3306 is no longer a replica"),
     ],
 )
 def test_rule_6_a_replica_that_somebody_else_moved_is_a_reason_to_refuse(

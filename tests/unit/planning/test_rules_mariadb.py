@@ -78,7 +78,7 @@ def test_rule_1_one_that_a_start_would_empty_is_not_promoted_and_what_it_alone_h
         "a", "0-1-5", "0-1-9", applier_state=ThreadState.STOPPED, semi_sync_replica_enabled=True
     )
     refused = refusal_of(master("0-1-9", **LOSSLESS), trapped, replica("b"), replica("c"))
-    assert "a start would throw its relay log away" in reasons(refused, "a")
+    assert "a start would discard its relay log" in reasons(refused, "a")
     assert "others hold transactions that it cannot get from them" in reasons(refused, "b")
     assert promotable(refused) == []
 

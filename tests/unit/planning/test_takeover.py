@@ -100,6 +100,7 @@ def test_of_several_the_one_with_the_best_promotion_rule_and_place_is_chosen() -
 
 def test_only_the_automatic_form_chooses() -> None:
     said = refusal(master(), working("a"), working("b"), policy=TakeoverPolicy())
+    assert said.startswith("GracefulMasterTakeover: target instance not indicated")
     assert "name the one to promote (a:3306, b:3306)" in said
     assert plan(master(), working("a"), policy=TakeoverPolicy()).successor == key("a")
 
@@ -109,13 +110,13 @@ def test_only_the_automatic_form_chooses() -> None:
     [
         ({"promotion_rule": "must_not"}, "promotion rule must_not"),
         ({"replication_lag_seconds": 21}, "lags by 21 s"),
-        ({"replication_lag_seconds": None}, "does not tell its replication lag"),
+        ({"replication_lag_seconds": None}, "reports no replication lag"),
         ({"applier_state": ThreadState.STOPPED, "last_sql_error": "duplicate key"}, "duplicate key"),
         ({"gtid_errant": "x:1"}, "transactions of its own"),
         ({"read_only": False}, "make it read-only first"),
         ({"log_replica_updates_enabled": False}, "log_replica_updates"),
         ({"sql_delay_seconds": 60}, "delayed by 60 s"),
-        ({"is_last_check_valid": False, "last_check_error": "refused"}, "does not answer: refused"),
+        ({"is_last_check_valid": False, "last_check_error": "refused"}, "is unreachable: refused"),
     ],
 )
 def test_a_server_that_cannot_take_over_is_refused_with_the_reason(facts: dict[str, Any], said: str) -> None:
@@ -133,7 +134,9 @@ def test_a_replica_that_could_not_follow_stops_it_unless_it_is_downtimed() -> No
 def test_the_master_must_be_up_but_may_be_read_only() -> None:
     assert plan(master(read_only=True), working("a")).switch.undo == ""
     assert "replaced by recover" in refusal(master(is_last_check_valid=False), working("a"))
-    assert "is not a direct replica" in refusal(master(), working("a"), designated=key("c"))
+    assert "c:3306 must be directly replicating from the master" in refusal(
+        master(), working("a"), designated=key("c")
+    )
     assert "has no replica" in refusal(master())
 
 

@@ -15,7 +15,7 @@ from services.publish.current_masters import CurrentMasters
 from services.publish.masters import PublishedMaster
 from services.topology.keys import InstanceKey
 from tests.support.mysql.servers import wait_until_async as until
-from tests.support.outside.proxysql import ADMIN, READERS, WRITERS, ProxySQLStandIn
+from tests.support.outside.proxysql import ADMIN, READERS, STICKY, WRITERS, ProxySQLStandIn
 
 A, B, C, X, Y = (InstanceKey("127.0.0.1", port) for port in range(1, 6))
 ORDERS = PublishedMaster(cluster_id="c1", alias="orders", key=A, names={A: A, B: B, C: C})
@@ -78,6 +78,7 @@ async def test_the_writer_moves_with_its_limits_and_the_old_one_reads_once_it_re
         leader.masters.reported([replace(ON_B, replicating=frozenset({A}))])
         await until(lambda: proxy.servers(READERS)[A] == "ONLINE")
         assert proxy.servers(READERS, "comment")[A] == "Zoë's \\"
+        assert proxy.servers(READERS) == {A: "ONLINE"}
         assert leader.said == [f"ProxySQL {proxy.address}: hostgroup 10 leads to {B} in place of {A}"]
 
 
@@ -148,13 +149,107 @@ async def test_the_proxys_names_are_kept(proxy) -> None:
         await until(lambda: proxy.servers() == {InstanceKey("localhost", B.port): "ONLINE"})
 
 
-async def test_only_one_of_the_two_moves_the_writer(proxy) -> None:
-    proxy.sql("INSERT INTO runtime_mysql_replication_hostgroups VALUES (10, 20)")
+@pytest.mark.parametrize(
+    "table", ["replication_hostgroups VALUES (10, 30)", "galera_hostgroups VALUES (10, 11, 20, 12, 1)"]
+)
+async def test_hostgroups_that_the_proxy_manages_by_other_rules_are_left_alone(proxy, table: str) -> None:
+    proxy.sql(f"INSERT INTO runtime_mysql_{table}")
     async with leading(proxy, ON_B) as leader:
         assert await is_left_alone(proxy)
         (said,) = leader.said
-        assert "remove it from mysql_replication_hostgroups there" in said
+        assert f"moves the servers of hostgroup 10 itself (mysql_{table.split(maxsplit=1)[0]})" in said
         assert leader.proxysql.problems == (said,)
+
+
+async def test_a_takeover_works_beside_the_monitor_and_keeps_the_old_master_out(proxy) -> None:
+    proxy.change(
+        f"INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (20, '127.0.0.1', {A.port})"
+    )
+    writable, checked = {A}, []
+    proxy.monitor(0.005, lambda key: checked.append(key) or key not in writable)
+
+    async def after_more_checks() -> tuple[dict, dict]:
+        checked.clear()
+        await until(lambda: checked.count(C) > 2)
+        return proxy.servers(), proxy.servers(READERS)
+
+    async with leading(proxy, ORDERS) as leader:
+        assert await is_left_alone(proxy)
+        async with leader.proxysql.held("c1", A, B, leader.note):
+            await after_more_checks()
+            writable.clear()
+            assert (await after_more_checks())[0] == {A: "OFFLINE_SOFT"}
+            writable.add(B)
+            await until(lambda: B in proxy.servers())
+        await until(lambda: proxy.servers(layer="disk_") == {B: "ONLINE"})
+        writable.add(A)  # restarted without read_only
+        assert await after_more_checks() == ({B: "ONLINE"}, {A: "OFFLINE_SOFT", B: "ONLINE", C: "ONLINE"})
+        writable.remove(A)
+        leader.masters.reported([replace(ON_B, replicating=frozenset({A, C}))])
+        await until(lambda: proxy.servers(READERS)[A] == "ONLINE")
+        assert not leader.proxysql.problems
+
+
+@pytest.mark.parametrize("status", ["OFFLINE_HARD", "SHUNNED"])
+async def test_an_administrators_rows_survive_a_move_of_the_writer(proxy, status: str) -> None:
+    proxy.fill(X, Y, first=30)
+    proxy.sql("INSERT INTO runtime_mysql_replication_hostgroups VALUES (30, 40)")
+    proxy.fill(X, first=50)
+    proxy.change(f"UPDATE mysql_servers SET status = '{status}' WHERE port = {C.port} OR hostgroup_id >= 40")
+    async with leading(proxy, replace(ON_B, replicating=frozenset({A, C}))):
+        await until(lambda: proxy.servers(layer="disk_") == {B: "ONLINE"})
+    for layer in ("", "disk_"):
+        assert proxy.servers(READERS, layer=layer) == {A: "ONLINE", C: status}
+        assert (proxy.servers(40, layer=layer), proxy.servers(50, layer=layer)) == ({Y: status}, {X: status})
+
+
+async def test_what_the_proxy_shunned_or_still_drains_is_not_made_permanent(proxy) -> None:
+    proxy.sql(f"UPDATE runtime_mysql_servers SET status = 'SHUNNED' WHERE port = {C.port}")
+    proxy.count_in_use(A, 1)
+    async with leading(proxy, ON_B) as leader:
+        await until(lambda: proxy.servers(layer="disk_") == {B: "ONLINE"})
+        assert proxy.servers() == {A: "OFFLINE_HARD", B: "ONLINE"}
+        assert proxy.servers(READERS, layer="disk_")[C] == "ONLINE"
+        proxy.statements.clear()
+        assert await is_left_alone(proxy)
+        assert not leader.proxysql.problems
+
+
+@pytest.mark.parametrize("was_reader", [False, True])
+async def test_the_new_master_is_a_reader_only_if_the_old_one_was(proxy, was_reader: bool) -> None:
+    if was_reader:
+        proxy.fill(A, first=READERS)
+    async with leading(proxy, replace(ON_B, replicating=frozenset({C}))):
+        await until(lambda: proxy.servers() == {B: "ONLINE"})
+        assert (B in proxy.servers(READERS)) == was_reader
+
+
+async def test_sticky_connections_are_a_warning(proxy) -> None:
+    proxy.set_variable(STICKY, 5)
+    async with leading(proxy, ORDERS) as leader:
+        (problem,) = await until(lambda: leader.proxysql.problems)
+        assert f"has {STICKY} = 5" in problem
+
+
+async def test_an_unnamed_cluster_member_follows_late_and_is_a_warning(proxy) -> None:
+    with ProxySQLStandIn() as other:
+        other.fill(A, B, C)
+        other.join(proxy, 0.05)
+        proxy.join(other, 0.05)
+        async with leading(proxy, ON_B) as leader:
+            (problem,) = await until(lambda: leader.proxysql.problems)
+            assert f"is in a ProxySQL Cluster with {other.address}," in problem
+            await until(lambda: other.servers() == {B: "ONLINE"})
+        async with leading(proxy, ON_B, ProxySQLAdminAddress=f"{proxy.address},{other.address}") as leader:
+            proxy.statements.clear()
+            assert await is_left_alone(proxy)
+            assert not leader.proxysql.problems
+
+
+async def test_an_observing_node_changes_no_proxy(proxy) -> None:
+    async with leading(proxy, ON_B, ObserveOnly=True) as leader:
+        assert "ObserveOnly is set" in (await until(lambda: leader.said))[0]
+        assert await is_left_alone(proxy)
 
 
 async def test_what_its_monitor_moved_in_other_hostgroups_stays(proxy) -> None:
@@ -196,7 +291,7 @@ async def test_a_proxy_that_hangs_delays_no_other_and_catches_up(proxy) -> None:
 
 
 async def test_a_transaction_that_does_not_end_is_waited_for_only_so_long(proxy) -> None:
-    proxy.sql("UPDATE stats_mysql_connection_pool SET ConnUsed = 1")
+    proxy.count_in_use(A, 1)
     async with leading(proxy, ORDERS, ProxySQLDrainMilliseconds=100) as leader:
         assert await is_left_alone(proxy)
         with pytest.raises(ZeroDivisionError):

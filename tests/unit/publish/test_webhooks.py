@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import hashlib
 import hmac
 import json
+import time
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -13,6 +15,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
+from services.host.ports import free_port
 from services.publish import webhooks
 from services.publish.webhook_messages import (
     Incident,
@@ -40,10 +43,13 @@ class Receiver:
     statuses: list[int] = field(default_factory=list)
     got: list[tuple[Mapping[str, str], bytes]] = field(default_factory=list)
     address: str = ""
+    headers: dict[str, str] = field(default_factory=dict)
 
     async def answer(self, request: web.Request) -> web.Response:
         self.got.append((request.headers, await request.read()))
-        return web.Response(status=self.statuses.pop(0) if self.statuses else 200, text="no\nthanks")
+        return web.Response(
+            status=self.statuses.pop(0) if self.statuses else 200, text="no\nthanks", headers=self.headers
+        )
 
     def messages(self) -> list[Any]:
         return [json.loads(body) for _, body in self.got]
@@ -153,3 +159,40 @@ async def test_nothing_is_sent_where_nothing_is_configured() -> None:
     assert not WebhookPolicy(addresses={"PagerDutyURL": "http://127.0.0.1:1/"}).is_used
     hooks.send(DETECTED)
     assert hooks._sending == {}
+
+
+async def test_retry_after_delays_the_next_try(receiver: Receiver) -> None:
+    receiver.statuses, receiver.headers = [429], {"Retry-After": "1"}
+    hooks, began = sender([], addresses={"WebhookURL": receiver.address}), time.monotonic()
+    hooks.send(DETECTED)
+    await receiver.until(2)
+    await hooks.stop()
+    assert time.monotonic() - began >= 1
+
+
+@pytest.mark.parametrize(("bypassed", "is_used"), [("", True), ("127.0.0.1", False)])
+async def test_https_goes_through_the_proxy_of_the_environment(
+    monkeypatch, bypassed: str, is_used: bool
+) -> None:
+    asked, reports = [], []
+
+    async def proxy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        asked.append(await reader.readline())
+        writer.close()
+
+    async with await asyncio.start_server(proxy, "127.0.0.1", 0) as server:
+        for name in ("https_proxy", "no_proxy"):
+            monkeypatch.delenv(name, raising=False)
+        monkeypatch.setenv("HTTPS_PROXY", f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}")
+        monkeypatch.setenv("NO_PROXY", bypassed)
+        target = f"127.0.0.1:{free_port()}"
+        hooks = sender(reports, addresses={"WebhookURL": f"https://{target}/"}, retry_seconds=0)
+        hooks.send(DETECTED)
+        await wait_until_async(lambda: reports)
+        await hooks.stop()
+    assert asked[:1] == [f"CONNECT {target} HTTP/1.1\r\n".encode()] * is_used
+
+
+def test_a_failure_that_ends_without_a_recovery_resolves_its_incident() -> None:
+    opened, ended = (as_pagerduty(one, "key") for one in (DETECTED, replace(DETECTED, stage=Stage.ENDED)))
+    assert (ended["event_action"], ended["dedup_key"]) == ("resolve", opened["dedup_key"])

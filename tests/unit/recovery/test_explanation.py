@@ -95,12 +95,12 @@ def test_the_same_is_decided_on_what_was_recorded(
 def test_steps_have_their_times_and_what_they_saw() -> None:
     record, step = RecoveryRecord(), plan_of(master(), replica("a")).steps[0]
     with record.running(step):
-        remark("no answer: refused")
+        remark("unreachable: refused")
     remark("outside of a step")
     with pytest.raises(OSError, match="gone"), record.running(step):
         raise OSError("gone")
     well, failed = record_from([entry(record_to_json(record))]).steps
-    assert (well.step.kind, well.saw, well.error) == (StepKind.DIAL_OLD_MASTER, ("no answer: refused",), "")
+    assert (well.step.kind, well.saw, well.error) == (StepKind.DIAL_OLD_MASTER, ("unreachable: refused",), "")
     assert (failed.saw, failed.error) == ((), "gone")
     assert 0 <= well.began <= failed.began
 

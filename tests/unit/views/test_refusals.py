@@ -16,7 +16,7 @@ NAMES = Names([InstanceKey(name, 3306) for name in "mab"])
 
 def test_who_may_hold_writes() -> None:
     refused = refusal_of(master(**LOSSLESS), replica("a"), gone=[acknowledging("b")])
-    sentence = "b cannot be reached and may hold writes that clients were told are safe"
+    sentence = "b cannot be reached and may hold acknowledged writes"
     assert refusal_in_words(replace(refused.cause, text="any wording"), refused.ranking, NAMES) == sentence
 
 
@@ -32,7 +32,7 @@ def test_who_may_not_be_promoted() -> None:
     ("reason", "words"),
     [
         ("a:3306 had retrieved x:1, and lost it", "a had retrieved x:1, and lost it"),
-        ("elsewhere:3306 does not answer.", "elsewhere:3306 does not answer"),
+        ("elsewhere:3306 is unreachable.", "elsewhere:3306 is unreachable"),
         ("x" * 5000, "x" * 239 + "…"),
     ],
 )  # fmt: skip

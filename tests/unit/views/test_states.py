@@ -10,6 +10,8 @@ from typing import Any
 
 import pytest
 
+from services.analysis.structure import STRUCTURE_PROBLEMS
+from services.analysis.structure_advice import ADVICE
 from services.recovery.outlooks import Outlooks
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.times import utc_now
@@ -17,6 +19,7 @@ from services.topology.instance import CheckOutcome, Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.records import AnalysisEntry, Recovery
 from services.topology.tree import ClusterIdentity, TreePolicy, derive
+from services.views.headline import headline_of
 from services.views.overview import ClusterLine, Overviews
 from tests.unit.api.app_client import memory_node
 from tests.unit.api.memory_node import NOW, R1, R2, M, MemoryNode, master, replica
@@ -72,12 +75,12 @@ def fleet(*, top: dict[str, Any] | None = None, **facts: Any) -> tuple[Instance,
         (
             {"last_check_outcome": CheckOutcome.SILENT, "last_seen_timestamp": "2026-01-02T03:04:05Z"},
             "Degraded",
-            "orders-3:3307 does not answer since 03:04:05 on 2026-01-02.",
+            "orders-3:3307 has been unreachable since 03:04:05 on 2026-01-02.",
         ),
         (
             {"last_check_outcome": CheckOutcome.DENIED},
             "Degraded",
-            "orders-3:3307 refuses the login of orchestray.",
+            "orders-3:3307 refuses orchestray's login.",
         ),
         ({"is_downtimed": True, "applier_state": ThreadState.STOPPED}, "Healthy", ""),
     ],
@@ -141,8 +144,8 @@ async def test_a_dead_master_until_its_recovery_is_acknowledged(node: MemoryNode
     node.global_recoveries_enabled = False
     line = await line_of(node, *dead)
     assert (line.state.word, line.state.tone, line.state.rank) == ("No master", "down", 0)
-    assert line.state.sentence.startswith("orders-1 does not answer since 20:46:24")
-    assert line.state.sentence.endswith("Nobody takes over: automatic recovery is switched off.")
+    assert line.state.sentence.startswith("orders-1 has been unreachable since 20:46:24")
+    assert line.state.sentence.endswith("No failover: automatic recovery is switched off.")
 
     entry = AnalysisEntry(
         analyzed_instance_key=M,
@@ -161,10 +164,11 @@ async def test_a_dead_master_until_its_recovery_is_acknowledged(node: MemoryNode
     outcome = RecoveryOutcome(is_successful=False, all_errors=(why,))
     await store.resolve("1:a", outcome, at=now, term=0, block_seconds=0)
     line = await line_of(node, *dead)
-    assert line.state.sentence == f"Nobody was promoted: {why}."
+    assert line.state.sentence == f"No replica was promoted: {why}."
     line = await line_of(node, *(replace(one, promotion_rule="must_not") for one in dead))
     assert (
-        line.state.sentence == "Nobody was promoted: orders-2 may not be promoted: promotion rule must_not."
+        line.state.sentence
+        == "No replica was promoted: orders-2 may not be promoted: promotion rule must_not."
     )
 
     await store.begin(Recovery(uid="2:b", analysis_entry=entry, recovery_start_timestamp=now, term=0))
@@ -199,5 +203,32 @@ async def test_an_old_master_that_was_left_behind_is_shown_with_its_cluster(node
     assert (line.state.word, [one.key for one in line.servers]) == ("Healthy", [M, R1, R2])
     assert (line.statuses[M].tone, line.statuses[M].brief) == (
         "left",
-        "Left behind, read-only at first contact",
+        "Old master, fenced if it returns",
     )
+
+
+@pytest.mark.parametrize(
+    ("top", "facts", "state", "headline"),
+    [
+        ({"maintenance": "disk"}, {"applier_state": ThreadState.STOPPED}, "Degraded", "orders is degraded."),
+        ({"maintenance": "disk"}, {}, "Downtime", "orders is in downtime."),
+        ({**LOSSLESS, "semi_sync_master_clients": 0}, {}, "Writes blocked", "orders cannot commit."),
+        (
+            {"last_check_outcome": CheckOutcome.DENIED},
+            {},
+            "Unknown",
+            "orders has a master that cannot be read.",
+        ),
+    ],
+)
+async def test_the_headline_does_not_call_it_well(
+    node: MemoryNode, top: dict[str, Any], facts: dict[str, Any], state: str, headline: str
+) -> None:
+    line = await line_of(node, *fleet(top=top, **facts))
+    found = headline_of([(line.cluster.name, "orders", line.state.rank, line.state.word)])
+    assert (line.state.word, found.text) == (state, headline)
+    assert not found.title.startswith("All")
+
+
+def test_every_structure_finding_has_advice() -> None:
+    assert {code for code, _ in STRUCTURE_PROBLEMS} == set(ADVICE)

@@ -71,16 +71,17 @@ def test_a_recovery_that_has_ended() -> None:
     found = timeline_of(
         ended, Explained(version="1", decisions=(decision,), steps=runs), (), lines, Names(())
     )
-    assert (found.state, found.sentence, found.lost) == ("done", "m died. a took over.", "Nothing")
+    assert (found.state, found.sentence, found.lost) == ("done", "m died. a took over.", "None")
     assert [step.phase for step in found.steps][:3] == ["Freeze", "Freeze", "Rank"]
     opened = next(step for step in found.steps if step.phase == "Open")
-    assert found.no_writes_ms == opened.end_ms
+    attached = next(step for step in found.steps if step.phase == "Re-point")
+    assert found.no_writes_ms == attached.end_ms > opened.end_ms, "commits wait for the first replica"
     assert [(one.after_ms, one.text) for one in found.evidence] == [(1, "m:3306 refuses connections")]
     assert [(hook.exit_code, hook.took_ms, hook.output) for hook in found.hooks] == [
         (0, 51, "vip\nwithdrawn"), (None, 1000, "killed after 1 s; "),
     ]  # fmt: skip
     assert [(one.name, one.source_key, one.note) for one in found.after] == [
-        ("a", NO_KEY, "master"), ("b", key("a"), ""), ("m", NO_KEY, "left behind"),
+        ("a", NO_KEY, "master"), ("b", key("a"), ""), ("m", NO_KEY, "deposed"),
     ]  # fmt: skip
     assert not any("(rule" in step.text for step in found.steps)
 
@@ -110,3 +111,23 @@ def test_a_refused_one_says_what_a_person_can_do() -> None:
     assert [(way.text, way.force_key) for way in found.ways_out] == [
         ("Bring m or a back.", NO_KEY), ("Force b.", key("b")),
     ]  # fmt: skip
+
+
+def test_a_forced_failover_is_never_shown_as_lossless_and_its_outage_starts_at_the_last_contact() -> None:
+    decision, runs = decided()
+    ended = replace(RECOVERY, recovery_end_timestamp=ENDED, is_successful=True, successor_key=key("a"))
+    forced = replace(decision, policy=replace(decision.policy, forced=True))
+    contact = JournalEntry(
+        recovery_uid="1:a", term=41, step_no=0, kind="facts", phase=JournalPhase.DONE, at=ENDED,
+        detail='[{"code": "last-contact", "after": 0, "fields": {"seconds": 88}}]',
+    )  # fmt: skip
+    found = timeline_of(ended, Explained(decisions=(forced,), steps=runs), (contact,), (), Names(()))
+    assert (found.lost, found.is_lossless) == ("Unknown (forced)", False)
+    assert (found.failed_at, found.no_writes_ms // 1000) == ("2026-03-14T01:39:39Z", 88)
+
+
+def test_no_warning_of_hanging_writes_if_the_candidates_own_replica_acknowledges() -> None:
+    alone = Frozen(cluster_id="c", failed=FAILED, reachable=REPLICAS[:1], unreachable=())
+    with_own = replace(alone, below=(replace(acknowledging("b", "m:1-5"), master_key=key("a")),))
+    warnings = [plan_promotion(one, PromotionPolicy(), first_step=1).warning for one in (alone, with_own)]
+    assert [bool(one) for one in warnings] == [True, False]

@@ -1,4 +1,4 @@
-"""The commands of ``orchestray -c``, those of orchestrator-client: a table for each subject.
+"""The commands of ``orchestray -c``, those of orchestrator and its client: a table for each subject.
 
 ``help``, ``which-api`` and ``api`` have no path of their own and are in ``api.cli.client.main``.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from api.cli.client.command import Command
+from api.cli.client.commands.composed import COMPOSED
 from api.cli.client.commands.outlooks import OUTLOOKS
 from api.cli.client.commands.raft import RAFT
 from api.cli.client.commands.recovery import RECOVERY
@@ -19,6 +20,6 @@ __all__ = ["COMMANDS"]
 
 COMMANDS: Mapping[str, Command] = {
     name: command
-    for command in (*TOPOLOGY, *RECOVERY, *OUTLOOKS, *REGISTRATIONS, *REPLICATION, *RAFT)
+    for command in (*TOPOLOGY, *RECOVERY, *OUTLOOKS, *REGISTRATIONS, *REPLICATION, *RAFT, *COMPOSED)
     for name in command.names
 }

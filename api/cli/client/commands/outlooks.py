@@ -13,7 +13,7 @@ OUTLOOKS = (
         "v2/clusters",
         outlook_printers.clusters,
         "",
-        "Show for each cluster who would take over if its master died now, or why nobody would",
+        "Show for each cluster which replica would be promoted if its master died now, or why none would",
     ),
     query(
         "rehearse",

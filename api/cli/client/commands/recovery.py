@@ -25,6 +25,20 @@ RECOVERY = (
         "Do auto-recovery given a dead instance, optionally to a candidate (-d)",
     ),
     change(
+        "recover-lite",
+        "recover-lite/{instance}{to}",
+        printers.details_key,
+        "instance",
+        "Recover a failed server without running hooks",
+    ),
+    change(
+        "end-deposal",
+        "end-deposal/{instance}",
+        printers.details_key,
+        "instance",
+        "Stop fencing a deposed master",
+    ),
+    change(
         "ack-cluster-recoveries",
         "ack-recovery/cluster/{hint}?comment={reason}",
         printers.details_text,
@@ -78,7 +92,7 @@ RECOVERY = (
         "graceful-master-takeover/{hint}{to}",
         printers.details_successor,
         HINT,
-        "Promote a replica in place of a master that lives, optionally a certain one (-d)",
+        "Promote a replica in place of a running master, optionally a certain one (-d)",
         plans=True,
         flags=("end-transactions",),
     ),
@@ -137,7 +151,7 @@ RECOVERY = (
         "cancel-operation/{uid}",
         printers.details_text,
         "uid",
-        "End an operation (--uid) before its next step, and put back what it has done",
+        "End an operation (--uid) before its next step, and roll it back",
     ),
     change(
         "submit-masters-to-kv-stores",

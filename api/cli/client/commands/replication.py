@@ -33,6 +33,13 @@ _MOVES = (
         "Relocate all replicas of an instance beneath another",
         printers.details_instances,
     ),
+    _below("relocate-below", "The same as relocate"),
+    _one("regroup-replicas", "Make one replica of a server the source of the others", printers.details_key),
+    _one(
+        "regroup-replicas-gtid",
+        "Make one replica of a server the source of the others, by GTID",
+        printers.details_key,
+    ),
     _below("match", "Match a replica beneath another instance by Pseudo-GTID"),
     _one("match-up", "Match a replica one level up by Pseudo-GTID", printers.details_relation),
     _one(
@@ -109,7 +116,11 @@ _CONTROL = (
 )
 
 _FORCIBLE = {one.names[0] for one in _MOVES} - {"rejoin"} | {"restart-replica"}
+_BY_PATTERN = {"relocate-replicas", "repoint-replicas", "move-up-replicas", "move-replicas-gtid"}
 
 REPLICATION = tuple(
-    replace(one, flags=("force",)) if one.names[0] in _FORCIBLE else one for one in (*_MOVES, *_CONTROL)
+    replace(
+        one, flags=("force",) * (one.names[0] in _FORCIBLE) + ("pattern",) * (one.names[0] in _BY_PATTERN)
+    )
+    for one in (*_MOVES, *_CONTROL)
 )

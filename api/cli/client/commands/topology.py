@@ -96,6 +96,28 @@ TOPOLOGY = (
         "Output a cluster's alias",
     ),
     query(
+        "which-cluster-domain",
+        "cluster-info/{hint}",
+        printers.field("ClusterDomain"),
+        HINT,
+        "Output a cluster's domain",
+    ),
+    query(
+        "resolve",
+        "resolve/{instance}",
+        printers.details_key,
+        "instance",
+        "Check that the node can connect to a server's port",
+    ),
+    query("bulk-instances", "bulk-instances", printers.bare_keys, "", "List all known servers"),
+    change(
+        "reset-hostname-resolve-cache",
+        "reset-hostname-resolve-cache",
+        printers.message,
+        "",
+        "Clear the cache of resolved host names",
+    ),
+    query(
         "which-cluster-master",
         "master/{hint}",
         printers.field("ClusterName"),
@@ -124,7 +146,11 @@ TOPOLOGY = (
     ),
     query("all-instances", "all-instances", printers.keys, "", "List all known instances"),
     query(
-        "downtimed", "downtimed/{hint}", printers.keys, "", "List downtimed instances, of one cluster or all"
+        "downtimed which-downtimed-instances",
+        "downtimed/{hint}",
+        printers.keys,
+        "",
+        "List downtimed instances, of one cluster or all",
     ),
     query(
         "dominant-dc", "masters", printers.dominant_data_center, "", "Name the data center of most masters"

@@ -32,7 +32,7 @@ export function AboutCluster({ tree: { cluster, servers }, plans, choose, center
     ${wrong.length > 0 && html`<section class="findings"><h3>What is wrong</h3>${wrong.slice(0, SHOWN).map((one) => html`<button key=${idOf(one.InstanceKey)} class=${`finding tone-${one.Tone}`} onClick=${() => choose(one)}><${Mark} name=${one.Tone} /><span><${Named} text=${one.Sentence || one.Brief} /></span></button>`)}
       ${wrong.length > SHOWN && html`<p class="note">${many(wrong.length - SHOWN, 'more server')}: they stand out in the tree.</p>`}</section>`}
     <section class="answer"><h3>${cluster.Rank < 2 ? 'Now' : 'If the master died now'}</h3><${Heir} cluster=${cluster} />
-      <${Link} class="more" to=${isOver ? path('recovery', cluster.RecoveryUID) : path('rehearsal', hintOf(cluster))}>${isOver ? 'See the recovery' : 'Who, why, and how'}</${Link}></section>
+      <${Link} class="more" to=${isOver ? path('recovery', cluster.RecoveryUID) : path('rehearsal', hintOf(cluster))}>${isOver ? 'See the recovery' : 'Details'}</${Link}></section>
     <${Group} title="Cluster" plans=${plans} rows=${[
       ['Protection', html`<span title=${Sentence}>${Word}${Detail && `, ${Detail}`}</span>`], ['Servers', cluster.CountInstances], ['Version', `${cluster.Flavor} ${cluster.Versions.join(', ')}`],
       ['Automatic recovery', whether(cluster, isOn), isOn && !cluster.RecoveriesOff && !cluster.HeldBackBy ? '' : 'warn'],

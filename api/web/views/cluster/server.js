@@ -9,7 +9,7 @@ import { clock, count, day, many, now, parse, span } from '../../words.js';
 import { Acts, Group } from './parts.js';
 
 /** @type {Record<string, string>} */
-const RUNS = { running: 'Yes', stopped: 'No, stopped', connecting: 'No, cannot connect', unknown: 'Not known', '': 'Not known' };
+const RUNS = { running: 'Running', stopped: 'Stopped', connecting: 'Connecting', unknown: 'Unknown', '': 'Unknown' };
 
 const AGAIN_MS = 5000;
 
@@ -49,18 +49,18 @@ export function AboutServer({ server, tree, plans, close }) {
     ${server.SourceKey.Port > 0 && html`<${Group} title="Replication" plans=${plans} actions=${of('replication')} rows=${[
       ['Source', html`<span title=${idOf(server.SourceKey)}>${source?.Name || idOf(server.SourceKey)}</span>`],
       ...server.Channels.filter((one) => idOf(one.SourceKey) !== idOf(server.SourceKey)).map((one) => /** @type {[string, any]} */ ([`Channel ${one.Name}`, idOf(one.SourceKey)])),
-      ['Receives', RUNS[server.Receiver] || server.Receiver, server.Receiver === 'running' ? '' : 'warn'], ['Executes', RUNS[server.Applier] || server.Applier, server.Applier === 'running' ? '' : 'warn'],
-      ['Behind', html`<span class="trend" title=${reasonable ? `Up to ${reasonable} s is reasonable` : null}>${server.LagTrend.length > 1 && html`<${Curve} values=${server.LagTrend} top=${Math.max(2, ...server.LagTrend.map(Number)) * 1.1} width=${72} height=${18} />`}${lagWords(server) || 'Not known'}</span>`, isLate(server) ? 'warn' : ''],
-      ['To execute', server.QueuedTransactions === null ? 'Not known' : count(server.QueuedTransactions)], server.DelaySeconds > 0 && ['Late on purpose', span(server.DelaySeconds)], ['Semi-sync', server.IsSemiSync ? 'Acknowledges' : 'Off']]} />`}
+      ['IO thread', RUNS[server.Receiver] || server.Receiver, server.Receiver === 'running' ? '' : 'warn'], ['SQL thread', RUNS[server.Applier] || server.Applier, server.Applier === 'running' ? '' : 'warn'],
+      ['Lag', html`<span class="trend" title=${reasonable ? `Up to ${reasonable} s is reasonable` : null}>${server.LagTrend.length > 1 && html`<${Curve} values=${server.LagTrend} top=${Math.max(2, ...server.LagTrend.map(Number)) * 1.1} width=${72} height=${18} />`}${lagWords(server) || 'Unknown'}</span>`, isLate(server) ? 'warn' : ''],
+      ['Queued transactions', server.QueuedTransactions === null ? 'Unknown' : count(server.QueuedTransactions)], server.DelaySeconds > 0 && ['Delayed', span(server.DelaySeconds)], ['Semi-sync', server.IsSemiSync ? 'Acknowledges' : 'Off']]} />`}
     <${Group} title="Data" plans=${plans} actions=${of('data')} rows=${[
-      ['Clients may', server.IsReachable ? (server.IsReadOnly ? 'Read' : 'Read and write') : 'Not known'], group && ['Group', `${group.Role.toLowerCase()}, ${group.State.toLowerCase()}`],
+      ['Access', server.IsReachable ? (server.IsReadOnly ? 'Read-only' : 'Writable') : 'Unknown'], group && ['Group', `${group.Role.toLowerCase()}, ${group.State.toLowerCase()}`],
       server.GtidMode && ['GTID', server.GtidMode.charAt(0) + server.GtidMode.slice(1).toLowerCase()],
       ['Errant', server.ErrantGtidSet ? html`<code title=${many(server.CountErrant, 'transaction')}>${server.ErrantGtidSet}</code>` : 'None', server.ErrantGtidSet ? 'warn' : ''],
       ['Binary log', server.HasBinlog ? html`<code>${moving.BinlogCoordinates || 'On'}</code>` : 'Off'], server.HasBinlog && server.BinlogFormat && ['Format', server.BinlogFormat]]} />
     <${Group} title="If the master dies" plans=${plans} actions=${of('rule')} rows=${[['Promotion rule', server.PromotionRule.replace('_', ' ')], ['Would be', server.IfMasterDied]]} />
     <${Group} title="Server" plans=${plans} actions=${first ? [first] : []} rows=${[
       ['Address', html`<code>${idOf(server.InstanceKey)}</code>`], ['Version', `${server.Flavor} ${server.Version}`], server.DataCenter && ['Data center', [server.DataCenter, server.Region, server.Environment].filter(Boolean).join(', ')],
-      server.IsReachable && moving.UptimeSeconds !== null && ['Up for', span(moving.UptimeSeconds)], ['Last seen', !seen ? 'Never' : server.IsReachable ? html`<${Live} read=${() => `${span((now() - seen) / 1000)} ago`} />` : html`<${Time} at=${seen} withDay />`],
+      server.IsReachable && moving.UptimeSeconds !== null && ['Uptime', span(moving.UptimeSeconds)], ['Last seen', !seen ? 'Never' : server.IsReachable ? html`<${Live} read=${() => `${span((now() - seen) / 1000)} ago`} />` : html`<${Time} at=${seen} withDay />`],
       server.Tags.length > 0 && ['Tags', server.Tags.join(', ')], server.Pools.length > 0 && ['Pools', server.Pools.join(', ')],
       downtime && ['Downtime', `until ${day(until) === 'Today' ? '' : `${day(until)} `}${clock(until, false)}, ${downtime.Owner}: ${downtime.Reason}`], server.Maintenance && ['Maintenance', server.Maintenance]]} />
     ${more.length > 0 && html`<div class="actions"><${Acts} plans=${plans} actions=${more} /></div>`}`;

@@ -1,0 +1,100 @@
+"""``orchestray check``: would a failover work on these servers? Starts no node and changes nothing."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from api.wire.rehearsals import cluster_outlook_to_wire
+from services.config import ConfigurationError, Settings, load
+from services.inventory.inventory import Inventory
+from services.node.startup_checks import refuse_unsupported
+from services.node.survey import survey
+from services.recovery.outlook import Holding, hindrances, suppose_death
+from services.topology.keys import InstanceKey
+from services.views.readiness import gaps_in, notes_on
+from services.views.words import many
+
+__all__ = ["run"]
+
+_NO_SEEDS = 'no server to start from: set "DiscoverySeeds": ["db1:3306"], or name a server after the options'
+
+
+def run(words: Sequence[str]) -> int:
+    """0: no problem; 1: problems; 2: a wrong command line."""
+    parser = argparse.ArgumentParser(
+        prog="orchestray check",
+        description="Read the servers and report whether a failover would work. Nothing is changed.",
+        epilog="Example: orchestray check --config orchestray.conf.json db1:3306",
+    )
+    parser.add_argument("--config", action="append", metavar="FILE", help="configuration file (JSON)")
+    parser.add_argument("--json", action="store_true", help="print the report as JSON")
+    parser.add_argument("servers", nargs="*", metavar="HOST:PORT", help="in addition to DiscoverySeeds")
+    given = parser.parse_args(words)
+    report = _report(given.config, given.servers)
+    sys.stdout.write(f"{json.dumps(report, indent=2)}\n" if given.json else "\n".join([*_lines(report), ""]))
+    return 1 if report["CountProblems"] else 0
+
+
+def _report(files: list[str] | None, servers: Sequence[str]) -> dict[str, Any]:
+    errors, warnings, clusters = list[str](), list[str](), list[dict[str, Any]]()
+    try:
+        loaded = load(files and [Path(file) for file in files])
+        settings, warnings = loaded.settings, list(loaded.warnings)
+        refuse_unsupported(settings)
+        seeds = [
+            InstanceKey.parse(one, settings.DefaultInstancePort)
+            for one in (*settings.DiscoverySeeds, *servers)
+        ]
+    except (ConfigurationError, ValueError) as error:
+        errors = str(error).splitlines()
+    else:
+        inventory = asyncio.run(survey(replace(settings, ObserveOnly=True), seeds))
+        clusters = list(_clusters(inventory, settings))
+        if not clusters:
+            errors = ["the discovery filters exclude every seed" if seeds else _NO_SEEDS]
+    problems = len(errors) + sum(len(one["Problems"]) for one in clusters)
+    return {"CountProblems": problems, "Errors": errors, "Warnings": warnings, "Clusters": clusters}
+
+
+def _clusters(inventory: Inventory, settings: Settings) -> Iterator[dict[str, Any]]:
+    now = time.monotonic()
+    topology, findings = inventory.topology(now), inventory.findings(now)
+    for cluster in sorted(topology.clusters, key=lambda one: one.alias):
+        outlook = hindrances(suppose_death(cluster, topology, settings), settings, Holding(acting="check"))
+        gaps, master = gaps_in(outlook, topology, findings.of(cluster.name)), outlook.supposed.master
+        summary: dict[str, Any] = {**cluster_outlook_to_wire(outlook)}
+        if master is None or not master.seen_at:
+            summary["Summary"] = "unknown, because the master cannot be read"
+        elif master.is_group_member:
+            summary["Summary"] = "the replication group elects its own primary"
+        yield {
+            **summary,
+            "Problems": [{"Message": gap.message, "Fixes": list(gap.fixes)} for gap in gaps],
+            "Notes": notes_on(outlook),
+        }
+
+
+def _lines(report: dict[str, Any]) -> Iterator[str]:
+    yield from (f"error: {text}" for text in report["Errors"])
+    yield from (f"warning: {text}" for text in report["Warnings"])
+    for cluster in report["Clusters"]:
+        name, alias = cluster["ClusterName"], cluster["ClusterAlias"]
+        yield f"{name if alias == name else f'{alias} ({name})'}, {many(cluster['CountInstances'], 'server')}"
+        yield f"  if the master died: {cluster['Summary']}"
+        for problem in cluster["Problems"]:
+            yield f"  problem: {problem['Message']}"
+            yield from (f"    fix: {fix}" for fix in problem["Fixes"])
+        yield from (f"  note: {note}" for note in cluster["Notes"])
+        yield ""
+    count = report["CountProblems"]
+    yield f"{many(count, 'problem')}." if count else "No problems."
+    if report["Clusters"]:
+        yield ("Registered downtimes and promotion rules are not included: see `orchestray -c outlook`.")

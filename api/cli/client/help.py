@@ -1,0 +1,67 @@
+"""Help for the client: the list of commands, and one command with an example."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from api.cli.client.command import Command
+from api.cli.client.commands import COMMANDS
+from api.cli.client.options import OPTION_HELP
+
+__all__ = ["BUILT_IN", "all_commands", "example", "one_command", "suggestion"]
+
+BUILT_IN = {
+    "help": "Show available commands",
+    "which-api": "Output the chosen API endpoint",
+    "api": "Invoke any API path (-P); output the JSON reply",
+}
+_EXAMPLES = {
+    "instance": "-i db1:3306",
+    "instance|alias": "-a orders",
+    "destination": "-d db2:3306",
+    "owner": "-o alice",
+    "reason": "-r 'ticket 123'",
+    "duration": "-u 2h",
+    "promotion_rule": "-R prefer",
+    "tag": "-t role=backup",
+    "pool": "-l readers",
+    "hostname": "-H db.example.com",
+    "binlog": "-n binlog.000042",
+    "seconds": "-S 3600",
+    "query": "-q 'SET GLOBAL replica_parallel_workers = 8'",
+    "uid": "--uid UID",
+    "pattern": "--pattern '^db'",
+}
+
+
+def all_commands() -> Iterator[str]:
+    yield OPTION_HELP
+    yield from (f'"{name}" {description}' for name, description in BUILT_IN.items())
+    for command in dict.fromkeys(COMMANDS.values()):
+        names = "|".join(f'"{name}"' for name in command.names)
+        yield f"{names} {command.description}"
+
+
+def example(command: Command) -> str:
+    return " ".join(["orchestray -c", command.names[0], *(_EXAMPLES[need] for need in command.needs)])
+
+
+def one_command(name: str) -> Iterator[str]:
+    command = COMMANDS.get(name)
+    yield f"{name}: {command.description if command else BUILT_IN[name]}."
+    yield ""
+    yield (
+        f"    {example(command)}" if command else f"    orchestray -c {name}{' -P health' * (name == 'api')}"
+    )
+    flags = (*command.flags, *(("dry-run",) if command.plans else ())) if command else ()
+    if lines := [line for line in OPTION_HELP.splitlines() if line.strip().partition(" ")[0][2:] in flags]:
+        yield from ("", *lines)
+    yield from ("", "For the options that all commands share: orchestray -c help")
+
+
+def suggestion(typed: str, names: Iterable[str]) -> str:
+    """The end of an error message; "" if no name is similar."""
+    from difflib import get_close_matches
+
+    found = get_close_matches(typed, list(names), n=3, cutoff=0.7)
+    return f"; did you mean {' or '.join(found)}?" if found else ""

@@ -1,0 +1,23 @@
+"""HTTP to a node with ``ListenSocket``. Its URL is ``http+unix://`` and the percent-encoded path."""
+
+from __future__ import annotations
+
+import http.client
+import socket
+from typing import Any
+from urllib.parse import unquote
+
+__all__ = ["SCHEME", "UnixConnection"]
+
+SCHEME = "http+unix"
+
+
+class UnixConnection(http.client.HTTPConnection):
+    def __init__(self, encoded_path: str, **options: Any) -> None:
+        super().__init__("localhost", **options)
+        self._path = unquote(encoded_path)
+
+    def connect(self) -> None:
+        self.sock = socket.socket(socket.AF_UNIX)
+        self.sock.settimeout(self.timeout)
+        self.sock.connect(self._path)

@@ -1,0 +1,50 @@
+"""After a failover in the sandbox: a summary, and what to try next."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import time
+from collections.abc import Mapping
+from typing import Any
+
+from api.cli.own_node import OwnNode
+from services.config import Settings
+
+__all__ = ["DemoSummary"]
+
+_QUIET_SECONDS = 1.5
+_REPLY_SECONDS = 2.0
+
+
+class DemoSummary:
+    """``event`` is called by the narrator's thread."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._node, self._url = OwnNode(settings), settings.own_url
+        self._due: float | None = None
+        self._told: set[str] = set()
+
+    def event(self, event: Mapping[str, Any]) -> None:
+        if self._due is not None or event["Kind"] == "recovery":
+            self._due = time.monotonic() + _QUIET_SECONDS
+
+    def lines(self) -> list[str]:
+        """Once for each failover, when the log has become quiet."""
+        if self._due is None or time.monotonic() < self._due:
+            return []
+        self._due = None
+        with contextlib.suppress(OSError, ValueError, http.client.HTTPException):
+            for last in self._node.get("api/v2/recoveries", _REPLY_SECONDS)["Recoveries"][:1]:
+                if last["NoWritesMs"] is not None and last["UID"] not in self._told:
+                    self._told.add(last["UID"])
+                    return self._summary(last)
+        return []
+
+    def _summary(self, recovery: Mapping[str, Any]) -> list[str]:
+        return [
+            f"Summary: {recovery['Sentence']} No writes for {recovery['NoWritesMs'] / 1000:.2f} s. "
+            f"Transactions lost: {recovery['Lost'].lower()}.",
+            f"  see each step:        {self._url}/web/recovery/{recovery['UID']}",
+            "  check your servers:   orchestray check --config FILE",
+        ]

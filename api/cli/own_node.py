@@ -1,0 +1,50 @@
+"""Requests to the node on this host, by its configuration: its port or socket, TLS and password."""
+
+from __future__ import annotations
+
+import base64
+import http.client
+import json
+import ssl
+import urllib.request
+from typing import Any
+
+from api.cli.client.unix_socket import SCHEME, UnixConnection
+from services.config import Settings
+
+__all__ = ["OwnNode"]
+
+_LONGEST_REPLY = 16 * 1024 * 1024
+
+
+class _UnixHandler(urllib.request.AbstractHTTPHandler):
+    def unknown_open(self, request: urllib.request.Request) -> http.client.HTTPResponse | None:
+        return self.do_open(UnixConnection, request) if request.type == SCHEME else None
+
+    handler_order = 0
+
+
+class OwnNode:
+    """Without the environment's proxy, which must not get the node's password."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._url = settings.own_url
+        self._headers = {}
+        if settings.AuthenticationMethod in ("basic", "multi"):
+            pair = f"{settings.HTTPAuthUser}:{settings.HTTPAuthPassword.reveal()}"
+            self._headers["Authorization"] = "Basic " + base64.b64encode(pair.encode()).decode()
+        handlers: list[urllib.request.BaseHandler] = [urllib.request.ProxyHandler({}), _UnixHandler()]
+        if settings.UseSSL:  # its certificate is known, and names another address than 127.0.0.1
+            context = ssl.create_default_context(cafile=settings.SSLCertFile)
+            context.check_hostname = False
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+            if settings.UseMutualTLS:
+                context.load_cert_chain(settings.SSLCertFile, settings.SSLPrivateKeyFile or None)
+            handlers.append(urllib.request.HTTPSHandler(context=context))
+        self._opener = urllib.request.build_opener(*handlers)
+
+    def get(self, path: str, timeout: float) -> Any:
+        """Raises OSError, ValueError or HTTPException."""
+        request = urllib.request.Request(f"{self._url}/{path}", headers=self._headers)  # noqa: S310
+        with self._opener.open(request, timeout=timeout) as reply:
+            return json.loads(reply.read(_LONGEST_REPLY))

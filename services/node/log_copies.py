@@ -1,0 +1,100 @@
+"""Copies of the log and the audit: ``EnableSyslog``, ``AuditToSyslog`` and ``AuditLogFile``."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import socket
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from services.config import Settings
+from services.store.audit import AuditStore
+from services.topology.keys import InstanceKey
+from services.topology.records import AuditEntry
+
+__all__ = ["LogCopies"]
+
+SYSLOG = "/dev/log"
+_INFO_OF_DAEMON = 3 * 8 + 6
+_SYSLOG_BYTES = 8000
+
+
+class LogCopies:
+    """Belongs to one event loop. The file ``position`` holds the id of the last copied audit entry."""
+
+    def __init__(
+        self,
+        audit: AuditStore,
+        settings: Callable[[], Settings],
+        position: Path,
+        cluster_of: Callable[[InstanceKey], str],
+    ) -> None:
+        self._audit, self._settings, self._position, self._cluster_of = audit, settings, position, cluster_of
+        self._last: int | None = None
+        self._problems: dict[str, str] = {}
+
+    @property
+    def problems(self) -> tuple[str, ...]:
+        return tuple(text for key, text in self._problems.items() if getattr(self._settings(), key))
+
+    def event(self, kind: str, message: str) -> None:
+        if self._settings().EnableSyslog:
+            self._to_syslog("EnableSyslog", f"{kind}: {message}")
+
+    async def copy_audit(self) -> None:
+        """Call it regularly. Raises StoreError."""
+        settings = self._settings()
+        if not settings.AuditLogFile and not settings.AuditToSyslog:
+            return
+        if self._last is None:
+            self._last = await asyncio.to_thread(self._read_position)
+        entries = await self._audit.after(self._last)
+        lines = [self._line(entry) for entry in entries]
+        if not lines or not await asyncio.to_thread(
+            self._append, settings.AuditLogFile, lines, entries[-1].id
+        ):
+            return
+        self._last = entries[-1].id
+        for line in lines if settings.AuditToSyslog else ():
+            self._to_syslog("AuditToSyslog", line)
+
+    def _line(self, entry: AuditEntry) -> str:
+        """As orchestrator's: time, type, host, port, [cluster], message."""
+        at, key = entry.at.replace("T", " ").removesuffix("Z"), entry.instance
+        fields = at, entry.type, key.hostname, str(key.port), f"[{self._cluster_of(key)}]", entry.message
+        return "\t".join(" ".join(field.split()) for field in fields)
+
+    def _read_position(self) -> int:
+        with contextlib.suppress(OSError, ValueError):
+            return int(self._position.read_text())
+        return 0
+
+    def _append(self, file: str, lines: Sequence[str], last: int) -> bool:
+        """The file is opened each time, so that it can be rotated."""
+        try:
+            if file:
+                descriptor = os.open(file, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK, 0o640)
+                with os.fdopen(descriptor, "a", encoding="utf-8", errors="replace") as opened:
+                    opened.writelines(f"{line}\n" for line in lines)
+        except OSError as error:
+            self._problems["AuditLogFile"] = f"AuditLogFile: {file}: {error.strerror}; make it writable"
+            return False
+        self._problems.pop("AuditLogFile", None)
+        with contextlib.suppress(OSError):  # then a restart copies some entries again
+            self._position.write_text(str(last))
+        return True
+
+    def _to_syslog(self, key: str, text: str) -> None:
+        """Never waits: the standard library's clients do if the daemon hangs."""
+        line = f"<{_INFO_OF_DAEMON}>orchestray: {' '.join(text.splitlines())}".encode(errors="replace")
+        try:
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as daemon:
+                daemon.sendto(line[:_SYSLOG_BYTES], socket.MSG_DONTWAIT, SYSLOG)
+        except OSError as error:
+            self._problems[key] = (
+                f"{key}: {SYSLOG}: {error.strerror}; start a syslog daemon, or remove the key"
+            )
+        else:
+            self._problems.pop(key, None)

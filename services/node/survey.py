@@ -1,0 +1,81 @@
+"""Reads topologies once, without a node and without changing anything: for ``orchestray check``."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Collection
+
+from services.config import Settings
+from services.inventory.inventory import Inventory
+from services.mysql.watcher import Watcher
+from services.node.hostnames import keep_names
+from services.policies.polling import inventory_policy, login, watch_policy
+from services.store.times import utc_now
+from services.topology.instance import CheckOutcome, Observation
+from services.topology.keys import InstanceKey
+
+__all__ = ["survey"]
+
+_LIMIT_SECONDS = 60.0
+_QUERIES_SECONDS = 1.0
+_POLL_SECONDS = 0.01
+
+
+async def survey(settings: Settings, seeds: Collection[InstanceKey]) -> Inventory:
+    """A server that was not read within a minute is in the result without an outcome."""
+    walk = _Walk(settings)
+    try:
+        with contextlib.suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(walk.run(seeds), _LIMIT_SECONDS)
+    finally:
+        await asyncio.gather(*(watcher.stop() for watcher in walk.watchers.values()))
+    return walk.inventory
+
+
+class _Walk:
+    def __init__(self, settings: Settings) -> None:
+        self.inventory = Inventory(inventory_policy(settings))
+        self.watchers: dict[InstanceKey, Watcher] = {}
+        self._login, self._policy = login(settings), watch_policy(settings)
+        self._awaited: set[InstanceKey] = set()
+
+    async def run(self, seeds: Collection[InstanceKey]) -> None:
+        for key in seeds:
+            self.inventory.add(key, time.monotonic(), explicit=True)
+        await self._discover()
+        deadline = time.monotonic() + _QUERIES_SECONDS
+        while any(one.is_classifying for one in self.watchers.values()):
+            if time.monotonic() > deadline:
+                break
+            await asyncio.sleep(_POLL_SECONDS)
+        # Errant transactions show only if a source is read after its replicas.
+        depths = self.inventory.topology(time.monotonic()).instances
+        for depth in sorted({one.replication_depth for one in depths.values()}, reverse=True):
+            for key, one in depths.items():
+                if (
+                    one.replication_depth == depth
+                    and one.last_check_outcome is CheckOutcome.OK
+                    and key in self.watchers
+                ):
+                    self._awaited.add(key)
+                    self.watchers[key].check_now()
+            await self._discover()
+
+    async def _discover(self) -> None:
+        """Until every known server has been read."""
+        while True:
+            if not self._awaited or self.inventory.names.names_to_look_up(time.monotonic()):
+                await keep_names(self.inventory, lambda: self._login)
+            for key in set(self.inventory.watched) - self.watchers.keys():
+                self._awaited.add(key)
+                self.watchers[key] = Watcher(key, self._login, self._policy, self._report)
+                self.watchers[key].start()
+            if not self._awaited and not self.inventory.names.names_to_look_up(time.monotonic()):
+                return
+            await asyncio.sleep(_POLL_SECONDS)
+
+    def _report(self, seen: Observation) -> None:
+        self._awaited.discard(seen.key)
+        self.inventory.observe([seen], now=time.monotonic(), utc=utc_now())

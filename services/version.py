@@ -1,0 +1,36 @@
+"""The version, with the build: ``0.2.0+g1a2b3c4`` in a git checkout, else a digest of the source."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+from pathlib import Path
+
+__all__ = ["RELEASE", "VERSION", "build_of"]
+
+RELEASE = "0.2.0"
+"""The same as in pyproject.toml."""
+
+
+def build_of(root: Path) -> str:
+    """``root`` holds the source packages. Reads files only: every process calls this at its start."""
+    with contextlib.suppress(OSError, StopIteration):
+        return f"g{_commit(root / '.git')[:7]}"
+    digest = hashlib.sha256()
+    for package in ("actors", "api", "services"):
+        for file in sorted((root / package).rglob("*.py")):
+            digest.update(file.read_bytes())
+    return f"s{digest.hexdigest()[:7]}"
+
+
+def _commit(git: Path) -> str:
+    head = (git / "HEAD").read_text().strip()
+    if not head.startswith("ref: "):
+        return head
+    name = head.removeprefix("ref: ")
+    if (git / name).exists():
+        return (git / name).read_text().strip()
+    return next(line for line in (git / "packed-refs").read_text().splitlines() if line.endswith(f" {name}"))
+
+
+VERSION = f"{RELEASE}+{build_of(Path(__file__).resolve().parent.parent)}"

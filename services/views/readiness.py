@@ -1,0 +1,141 @@
+"""Whether a cluster would fail over, and each gap with its fix: the report of ``orchestray check``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+
+from services.analysis import AnalysisCode, ReplicationAnalysis
+from services.planning.plan import Plan, Refusal
+from services.recovery.outlook import Effect, Outlook
+from services.topology.instance import CheckOutcome, Instance
+from services.topology.lossless import shortcomings
+from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES
+from services.topology.tree import Topology
+from services.topology.versions import Version
+
+__all__ = ["Gap", "gaps_in", "notes_on"]
+
+_FIXES = {
+    CheckOutcome.DENIED: "check MySQLTopologyUser and MySQLTopologyPassword, or create the account "
+    "(docs/servers.md)",
+    CheckOutcome.UNRESOLVED: "correct the name in DiscoverySeeds, in DNS, or in the server's report_host",
+    CheckOutcome.NOT_MYSQL: "correct the port",
+}
+_UNREACHABLE = "start it, let this host reach it, or exclude it with DiscoveryIgnoreHostnameFilters"
+_SAID_OTHERWISE = ("privileges", "replicas", "unknown")
+
+
+@dataclass(frozen=True, slots=True)
+class Gap:
+    """``fixes`` is empty if the message names the fix."""
+
+    message: str
+    fixes: tuple[str, ...] = ()
+
+
+def gaps_in(outlook: Outlook, topology: Topology, findings: Iterable[ReplicationAnalysis]) -> list[Gap]:
+    """``findings`` are those of its cluster."""
+    supposed = outlook.supposed
+    servers = topology.instances_of(supposed.cluster)
+    found = [gap for server in servers for gap in _of_server(server)]
+    if supposed.master is not None and supposed.master.seen_at:
+        found += _of_failover(outlook, supposed.master)
+        found += _of_durability(outlook, supposed.master, topology)
+    found += (gap for finding in findings for gap in _of_finding(finding))
+    return list(dict.fromkeys(found))
+
+
+def notes_on(outlook: Outlook) -> list[str]:
+    """Limits that need no action."""
+    rehearsal = outlook.supposed.rehearsal
+    delays = [one.why.text for one in outlook.hindrances if one.effect is Effect.DELAYS]
+    return [*delays, *(rehearsal.caveats if rehearsal is not None else ())]
+
+
+def _of_server(server: Instance) -> Iterator[Gap]:
+    key, outcome, error = server.key, server.last_check_outcome, server.last_check_error
+    if outcome is not CheckOutcome.OK:
+        fix = _FIXES.get(outcome, "" if outcome.is_answer else _UNREACHABLE)
+        yield Gap(f"{key} cannot be read: {error or 'timeout'}", (fix,) if fix else ())
+        return
+    if error:
+        yield Gap(f"{key}: {error}")
+    if server.lacking_privileges:
+        yield Gap(f"failover may fail: on {key} the account lacks {server.lacking_privileges}")
+    if server.is_replica and not server.replication_running:
+        why = server.last_sql_error or server.last_io_error or "it was stopped"
+        yield Gap(
+            f"{key} is not replicating: {why}", (f"on {key}, once the cause is fixed: {_start(server)};",)
+        )
+
+
+def _of_failover(outlook: Outlook, master: Instance) -> Iterator[Gap]:
+    if master.is_group_member:
+        return
+    for why in outlook.prevented_by:
+        if why.kind not in _SAID_OTHERWISE:
+            yield Gap(why.text, (why.fix,) if why.fix else ())
+    rehearsal = outlook.supposed.rehearsal
+    if rehearsal is None:
+        yield Gap(f"{master.key} has no replicas", ("add one; if it has some, set report_host on them",))
+    elif isinstance(rehearsal.decided, Refusal):
+        yield Gap(f"no replica would be promoted: {rehearsal.decided}")
+    elif isinstance(rehearsal.decided, Plan):
+        yield from (Gap(f"{key} would be lost: {why}") for key, why in sorted(rehearsal.decided.lost.items()))
+        if rehearsal.decided.warning:
+            yield Gap(f"after a failover, {rehearsal.decided.warning}")
+
+
+def _of_durability(outlook: Outlook, master: Instance, topology: Topology) -> Iterator[Gap]:
+    replicas = [one for one in topology.replicas_of(master.key) if one.is_last_check_valid]
+    wrong = list(shortcomings(master))
+    if (
+        master.is_group_member
+        or not replicas
+        or not wrong
+        or outlook.supposed.durability_policy != "unmanaged"
+    ):
+        return
+    without = [one for one in (master, *replicas) if not one.semi_sync_available]
+    fixes = [f"on {one.key}: {_installing(one)}" for one in without]
+    # Replicas first: without them the master's commits would hang.
+    fixes += (
+        f"on {one.key}: {_acknowledging(one)}"
+        for one in replicas
+        if one.semi_sync_available
+        and not (one.semi_sync_replica_status or one.sql_delay_seconds or one.has_replication_filters)
+    )
+    statements = " ".join(f"{one.fix};" for one in reversed(wrong) if one.fix)
+    if without:
+        fixes.append("then run this check again")
+    elif statements:
+        fixes.append(f"on {master.key}: {statements}")
+    fixes.append('or let orchestray manage semi-sync: "DurabilityPolicy": "lossless" (docs/durability.md)')
+    why = "semi-sync is not installed" if master in without else wrong[0].text
+    yield Gap(f"a failover can lose acknowledged writes: {why}", tuple(fixes))
+
+
+def _acknowledging(replica: Instance) -> str:
+    names, start = NEW_NAMES if replica.semi_sync_replica_new_names else OLD_NAMES, _start(replica)
+    stop = start.replace("START", "STOP")
+    return f"SET GLOBAL {names.replica_enabled} = ON; {stop} IO_THREAD; {start} IO_THREAD;"
+
+
+def _installing(server: Instance) -> str:
+    sides = (
+        ("source", "replica") if Version.parse(server.version).numbers >= (8, 0, 26) else ("master", "slave")
+    )
+    return " ".join(f"INSTALL PLUGIN rpl_semi_sync_{side} SONAME 'semisync_{side}.so';" for side in sides)
+
+
+def _start(server: Instance) -> str:
+    is_new = not server.is_mariadb and Version.parse(server.version).numbers >= (8, 0, 22)
+    return f"START {'REPLICA' if is_new else 'SLAVE'}"
+
+
+def _of_finding(finding: ReplicationAnalysis) -> Iterator[Gap]:
+    said = (AnalysisCode.MISSING_PRIVILEGES, AnalysisCode.SEMI_SYNC_NOT_LOSSLESS)
+    yield from (Gap(text) for code, text in finding.advice if code not in said)
+    if finding.analysis is not AnalysisCode.NO_PROBLEM and finding.last_check_valid:
+        yield Gap(f"{finding.analysis} of {finding.analyzed_instance_key}: {finding.description}")

@@ -1,0 +1,85 @@
+"""``orchestray check`` on real servers: its advice is followed literally until it finds no problem."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import pytest
+
+from services.host.ports import free_port
+from services.sandbox.topology import TopologySpec
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import orchestray, settings_of
+
+
+def check(tmp_path, settings: dict, *words: str) -> tuple[int, str]:
+    file = tmp_path / "orchestray.json"
+    file.write_text(
+        json.dumps({"BackendDB": "sqlite", "SQLite3DataFile": str(tmp_path / "s.db"), **settings})
+    )
+    file.chmod(0o600)
+    done = orchestray("check", "--config", str(file), *words)
+    assert done.stderr == ""
+    assert [one.name for one in tmp_path.iterdir()] == [file.name]
+    return done.returncode, done.stdout
+
+
+@pytest.mark.parametrize("flavour", ["stage", "mariadb_stage"])
+def test_its_advice_makes_a_cluster_lossless(request, flavour: str, tmp_path) -> None:
+    topology = request.getfixturevalue(flavour).topology(TopologySpec(replicas=2))
+    account, (stopped, other) = topology.accounts.orchestray, topology.replicas
+    servers = {str(one.key): one for one in topology.servers}
+    stopped.execute("STOP REPLICA")
+    grants = other.query(
+        f"SELECT CONCAT('`', user, '`@`', host, '`') AS a FROM mysql.user WHERE user = '{account.user}'"
+    )
+    read_only = topology.flavour.read_only.replace("-", "_")
+    other.execute(
+        f"SET GLOBAL {read_only} = 0",
+        "SET sql_log_bin = 0",
+        f"REVOKE RELOAD ON *.* FROM {grants[0]['a']}",
+        f"SET GLOBAL {read_only} = 1",
+    )
+    settings = settings_of(account, stopped, other, DetectClusterAliasQuery="SELECT 'orders'")
+
+    status, text = check(tmp_path, {**settings, "RecoverMasterClusterFilters": []})
+    assert status == 1
+    assert f"orders ({topology.master.key}), 3 servers" in text
+    for gap in ("RecoverMasterClusterFilters", "is not replicating", "GRANT RELOAD", "can lose acknowledged"):
+        assert gap in text
+    assert account.password not in text
+
+    def follow_advice() -> dict | None:
+        status, text = check(tmp_path, settings, "--json")
+        (cluster,) = json.loads(text)["Clusters"]
+        for fix in (fix for problem in cluster["Problems"] for fix in problem["Fixes"]):
+            if found := re.fullmatch(r"on ([\d.:]+)(?:, [^:]+)?: (.+);", fix):
+                servers[found[1]].execute(*found[2].split("; "))
+        return None if status else cluster
+
+    assert "lossless" in wait_until(follow_advice, 60, lambda: check(tmp_path, settings)[1])["Summary"]
+
+
+def test_mistakes_before_any_server_is_read_name_their_fix(tmp_path) -> None:
+    login = {"MySQLTopologyUser": "u", "MySQLTopologyPassword": "p"}
+    for settings, words, said in (
+        ({"InstancePollSeconds": "soon"}, (), "InstancePollSeconds"),
+        (login, (), '"DiscoverySeeds"'),
+        (login, (f"127.0.0.1:{free_port()}",), "cannot be read: connection refused"),
+    ):
+        status, text = check(tmp_path, settings, *words)
+        assert (status, said in text) == (1, True), text
+
+
+def test_a_grant_takes_effect_without_a_restart_of_the_node(stage, make_node) -> None:
+    topology = stage.topology(TopologySpec(replicas=1))
+    master, account = topology.master, topology.accounts.orchestray
+    (host,) = (
+        row["h"] for row in master.query(f"SELECT host AS h FROM mysql.user WHERE user = '{account.user}'")
+    )
+    master.execute(f"REVOKE RELOAD ON *.* FROM '{account.user}'@'{host}'")
+    node = make_node(settings_of(account, master)).start()
+    master.execute(node.wait_said(r"GRANT RELOAD ON \*\.\* TO `[^`]+`@`[^`]+`", 30)[0])
+    for server in topology.servers:
+        node.wait_said(f"{server.key}: the account has all privileges now", 30)
