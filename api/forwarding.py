@@ -84,8 +84,8 @@ async def forward_change(request: Request, node: Node, prefix: str) -> Response:
     acting = node.acting()
     if caller.front:
         raise NotLeaderError(
-            f"Unauthorized: {caller.front} forwarded this to {acting.me}, which is not the leader either; "
-            f"nothing was done, and the leader is {acting.node or 'not elected yet'}"
+            f"Unauthorized: {caller.front} forwarded this to {acting.me}, which is not the leader either, "
+            f"nothing was done; the leader is {acting.node or 'not elected yet'}"
         )
     target = _target(node, acting, prefix)
     body = await read_body(request.receive, request.headers)

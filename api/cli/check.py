@@ -46,7 +46,7 @@ def run(words: Sequence[str]) -> int:
 def _report(files: list[str] | None, servers: Sequence[str]) -> dict[str, Any]:
     errors, warnings, clusters = list[str](), list[str](), list[dict[str, Any]]()
     try:
-        loaded = load(files and [Path(file) for file in files])
+        loaded = load([Path(file) for file in files] if files else None)
         settings, warnings = loaded.settings, list(loaded.warnings)
         refuse_unsupported(settings)
         seeds = [

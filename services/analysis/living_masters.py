@@ -91,7 +91,7 @@ _ROWS = (
         _VAGUE | _NOT_REPLICATING | _OR_DEAD,
         lambda f: (
             f"{_waiting(f)} in their commits, and no transaction was added meanwhile: its disk is full or "
-            "is unreachable, or a transaction is very large; its error log says which"
+            "hangs, or a transaction is very large; its error log says which"
         ),
     ),
     _Row(

@@ -92,7 +92,7 @@ async def forward(
         if not challenge.acts:
             raise UnavailableError(
                 f"nothing was done: {target.node} is not the leader, though {change.front} takes it for the "
-                "acting node"
+                "leader"
             )
         claims = Claims(
             request=digest_of(change.method, change.path, change.body),

@@ -105,7 +105,7 @@ def _sentence(alias: str, owner: str, others: Iterable[str]) -> str:
     return (
         f"alias {alias} is suggested for several clusters: {owner} has it, {listed} "
         f"{'has' if len(names) == 1 else 'have'} none. Set another alias: "
-        f'orchestray -c api -P "set-cluster-alias/{names[0]}?alias=NAME", or change what '
+        f'`orchestray -c api -P "set-cluster-alias/{names[0]}?alias=NAME"`, or change what '
         "DetectClusterAliasQuery or ClusterNameToAlias returns for it"
     )
 

@@ -1,6 +1,6 @@
 """The store on a MySQL or MariaDB server that several nodes may share.
 
-The rules it keeps, beside those of ``engine``:
+The rules it keeps, beside those of ``database``:
 
 - Every write begins by incrementing a counter in one row, the guard. On one server that is a lock: writes
   follow one another, and each sees all earlier ones. Where several servers accept writes (Galera, Group

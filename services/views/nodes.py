@@ -157,7 +157,7 @@ def _outlook(status: NodeStatus, nodes: Sequence[NodeState]) -> tuple[str, str]:
     gone = [one.name for one in nodes if one.tone == "down"]
     if status.raft is not None:
         spare = len(nodes) - (len(nodes) // 2 + 1) - len(gone)
-        lost = f"{listed(gone)} {'is' if len(gone) == 1 else 'are'} not reached. " if gone else ""
+        lost = f"{listed(gone)} {'is' if len(gone) == 1 else 'are'} unreachable. " if gone else ""
         if spare > 0:
             return (
                 "warn" if gone else "ok",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
@@ -9,6 +10,7 @@ from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.planning.plan import Plan, Refusal
 from services.recovery.outlook import Effect, Outlook
 from services.topology.instance import CheckOutcome, Instance
+from services.topology.keys import InstanceKey
 from services.topology.lossless import shortcomings
 from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.topology.tree import Topology
@@ -23,6 +25,7 @@ _FIXES = {
     CheckOutcome.NOT_MYSQL: "correct the port",
 }
 _UNREACHABLE = "start it, let this host reach it, or exclude it with DiscoveryIgnoreHostnameFilters"
+_GRANT = re.compile(r": (GRANT .+? TO [^\s;]+)")
 _SAID_OTHERWISE = ("privileges", "replicas", "unknown")
 
 
@@ -38,7 +41,7 @@ def gaps_in(outlook: Outlook, topology: Topology, findings: Iterable[Replication
     """``findings`` are those of its cluster."""
     supposed = outlook.supposed
     servers = topology.instances_of(supposed.cluster)
-    found = [gap for server in servers for gap in _of_server(server)]
+    found = [gap for server in servers for gap in _of_server(server, supposed.cluster.master_key)]
     if supposed.master is not None and supposed.master.seen_at:
         found += _of_failover(outlook, supposed.master)
         found += _of_durability(outlook, supposed.master, topology)
@@ -53,7 +56,7 @@ def notes_on(outlook: Outlook) -> list[str]:
     return [*delays, *(rehearsal.caveats if rehearsal is not None else ())]
 
 
-def _of_server(server: Instance) -> Iterator[Gap]:
+def _of_server(server: Instance, master: InstanceKey) -> Iterator[Gap]:
     key, outcome, error = server.key, server.last_check_outcome, server.last_check_error
     if outcome is not CheckOutcome.OK:
         fix = _FIXES.get(outcome, "" if outcome.is_answer else _UNREACHABLE)
@@ -62,7 +65,12 @@ def _of_server(server: Instance) -> Iterator[Gap]:
     if error:
         yield Gap(f"{key}: {error}")
     if server.lacking_privileges:
-        yield Gap(f"failover may fail: on {key} the account lacks {server.lacking_privileges}")
+        grants = _GRANT.findall(server.lacking_privileges)  # they replicate from the master
+        lacking = _GRANT.sub("", server.lacking_privileges)
+        yield Gap(
+            f"failover may fail: on {key} the account lacks {lacking}",
+            tuple(f"on {master}: {grant};" for grant in grants),
+        )
     if server.is_replica and not server.replication_running:
         why = server.last_sql_error or server.last_io_error or "it was stopped"
         yield Gap(
@@ -126,7 +134,10 @@ def _installing(server: Instance) -> str:
     sides = (
         ("source", "replica") if Version.parse(server.version).numbers >= (8, 0, 26) else ("master", "slave")
     )
-    return " ".join(f"INSTALL PLUGIN rpl_semi_sync_{side} SONAME 'semisync_{side}.so';" for side in sides)
+    sql = " ".join(f"INSTALL PLUGIN rpl_semi_sync_{side} SONAME 'semisync_{side}.so';" for side in sides)
+    if server.super_read_only:
+        return f"SET GLOBAL super_read_only = OFF; {sql} SET GLOBAL super_read_only = ON;"
+    return sql
 
 
 def _start(server: Instance) -> str:

@@ -125,7 +125,12 @@ def _unread(server: Instance, name: str, about: Context) -> ServerStatus:
         what = whats.get(outcome, "is reachable, but cannot be read")
         return ServerStatus("warn", capital(what), f"{name} {what}.", stops=True)
     since = f" since {clock(seen, about.now, seconds=True)}" if seen else ""
-    return ServerStatus("down", f"Unreachable{since}", f"{name} is unreachable{since}.", stops=True)
+    return ServerStatus(
+        "down",
+        f"Unreachable{since}",
+        f"{name} {'has been' if since else 'is'} unreachable{since}.",
+        stops=True,
+    )
 
 
 def _replication(server: Instance, name: str, about: Context) -> Iterator[ServerStatus]:

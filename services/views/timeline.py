@@ -249,8 +249,7 @@ def _with_ranking(
 
 
 def _is_forced(recovery: Recovery, decision: RecordedDecision | None) -> bool:
-    names = (recovery.type, recovery.analysis_entry.command_hint)
-    return not FORCED_TAKEOVERS.isdisjoint(names) or (decision is not None and decision.policy.forced)
+    return recovery.type in FORCED_TAKEOVERS or (decision is not None and decision.policy.forced)
 
 
 def _lost(recovery: Recovery, decision: RecordedDecision | None) -> tuple[str, bool]:

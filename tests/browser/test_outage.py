@@ -11,7 +11,7 @@ from services.sandbox.topology import TopologySpec
 from tests.browser.conftest import ALIAS, name_cluster
 from tests.browser.test_page import card, confirm
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import watching
+from tests.support.nodes.node import ask, watching
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -52,7 +52,7 @@ def test_from_a_refusal_to_a_forced_failover_and_a_blocked_one(mysqld, open_page
         page = open_page(shown, f"recovery/{forced['UID']}")
         expect(page.locator(".figures")).to_contain_text("At least 5 transactions (forced)")
         expect(page.locator(".verdict.safe")).to_have_count(0)
-        wait_until(lambda: "orchestray_write_outage_seconds_count 1" in node.get("../metrics")[1], 20)
+        wait_until(lambda: "orchestray_write_outage_seconds_count 1" in ask(f"{node.url}/metrics")[1], 20)
 
         (new,) = (one for one in behind if one.variable("read_only") == "0")
         page = open_page(shown, f"cluster/{ALIAS}", width=390)

@@ -1,4 +1,4 @@
-"""A master that was replaced has transactions of its own: what docs/operations.md offers for it.
+"""A master that was replaced has transactions of its own: what docs/administration.md offers for it.
 
 A replica has to be able to follow afterwards, and the new master never takes over what only the old one had.
 """

@@ -1,4 +1,4 @@
-"""The statements by which docs/operations.md has an old master made a replica of the new one."""
+"""The statements by which docs/administration.md has an old master made a replica of the new one."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.conftest import MakeTopology
 from tests.support.changes.recovery_world import World
 from tests.support.nodes.live_node import live_node
 
-PAGE = Path(__file__).parents[2] / "docs" / "operations.md"
+PAGE = Path(__file__).parents[2] / "docs" / "administration.md"
 
 
 def documented(first_word: str, topology: MySQLTopology, source: MySQLServer) -> list[str]:

@@ -22,7 +22,7 @@ from services.topology.keys import InstanceKey
 from tests.support.mysql.servers import short_directory
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def fleet(mariadbd: Mysqld) -> Iterator[Fleet]:
     folder = short_directory()
     topology, templates = start_templates(mariadbd, folder / "t", Accounts.random())

@@ -22,8 +22,6 @@ EVERYTHING = {
     "RecoverIntermediateMasterClusterFilters": ["*"],
     "RecoverNonWriteableMaster": True,
     "RecoverLockedSemiSyncMaster": True,
-    "EnforceExactSemiSyncReplicas": True,
-    "DurabilityPolicy": "lossless",
     "OnLastReplicaLost": "continue",
     "RejoinPolicy": "rebuild",
 }
@@ -58,6 +56,7 @@ def test_an_observer_changes_nothing_and_follows_a_failover_by_hand(any_stage, m
     with consul(tmp_path) as address, ProxySQLStandIn() as proxy:
         proxy.fill(master.key, new.key)
         outside = {
+            "ReplicationCredentialsQuery": topology.account_query,
             "ConsulAddress": address,
             "ProxySQLAdminAddress": proxy.address,
             "ProxySQLAdminUser": ADMIN.user,
@@ -81,6 +80,12 @@ def test_an_observer_changes_nothing_and_follows_a_failover_by_hand(any_stage, m
         master.execute("SET GLOBAL read_only = 1")
         node.wait_said(f"NoWriteableMaster.* of {master.key} .*would now", 30)
         master.execute("SET GLOBAL read_only = 0")
+        node.configure(EnforceExactSemiSyncReplicas=True)
+        node.api("reload-configuration")
+        node.wait_said("MasterWithTooManySemiSyncReplicas of .*would now", 30)
+        node.configure(DurabilityPolicy="lossless")
+        node.api("reload-configuration")
+        node.wait_said("DurabilityPolicy: .*would now", 30)
         stop_acknowledging(middle)
         sent = logged(middle, account.user)
         middle.kill()

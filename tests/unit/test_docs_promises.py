@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
 
 from tests.unit.docs_tests import cited_tests, missing_tests, page
 
 PAGE = page("promises")
+TESTS = (Path(__file__).parents[1] / "promises.md").read_text(encoding="utf-8")
 
 
 def test_each_promise_names_its_tests() -> None:
     rows = re.findall(r"^\| ([A-Z]|\d+) \| ", PAGE, re.MULTILINE)
-    behind = cited_tests(PAGE)
+    behind = cited_tests(TESTS)
     assert rows == list(behind)
     assert len(rows) > 20
     assert all(behind.values())
 
 
 def test_the_tests_that_are_named_exist() -> None:
-    assert missing_tests(PAGE) == []
+    assert missing_tests(TESTS) == []

@@ -186,6 +186,6 @@ def test_no_holder_of_the_lease_is_a_problem(tmp_path: Path, clock: Clock) -> No
     for _ in range(6):
         clock.now += 1.0
         me.update(Lead(holder=spec.node_id))
-    assert "no acting node" in me.status([]).error
+    assert "no leader" in me.status([]).error
     me.update(Lead(holder=IT.node_id))
     assert me.status([]).healthy

@@ -36,7 +36,7 @@ def test_a_silent_master_with_a_receiver_in_a_network_error_may_be_replaced(outc
     entry = finding("m", master, server("a", "m", CANNOT_CONNECT), server("b", "m", RECEIVER_STOPPED))
     assert entry.actionable
     assert entry.reasons == (
-        f"m:3306: last check {outcome.value}: nobody listens",
+        "m:3306: nobody listens",
         "replicas: 2, valid 2, replicating 0, failing to connect 1",
         "IO thread in a network error (2003): a:3306",
     )
@@ -64,7 +64,7 @@ def test_a_receiver_that_was_answered_is_evidence_of_nothing(errno: int) -> None
     entry = finding("m", server("m", "", LOST), server("a", "m", CANNOT_CONNECT, last_io_errno=errno))
     assert entry.analysis.value == "DeadMaster"
     assert not entry.actionable
-    assert "not acted upon: no replica seen since has its IO thread in a network error" in entry.reasons[-2]
+    assert "not acted upon: no replica's IO thread reports a network error" in entry.reasons[-2]
 
 
 @pytest.mark.parametrize("misfortune", [RECEIVER_STOPPED, APPLIER_STOPPED])
@@ -144,7 +144,7 @@ def test_a_master_that_answers_with_an_error_is_unreachable_not_dead(
     entry = finding("m", *servers)
     assert entry.analysis.value == "UnreachableMaster"
     assert not entry.actionable
-    assert entry.reasons[0] == f"m:3306: last check {outcome.value}: (1040) Too many connections"
+    assert entry.reasons[0] == "m:3306: (1040) Too many connections"
     assert "alive" in entry.description
 
 
@@ -236,7 +236,7 @@ def test_nothing_in_a_fragment_is_acted_upon() -> None:
     entry = finding("m", *servers, identities=(identity,))
     assert not entry.actionable
     assert entry.cluster_details.is_fragment
-    assert "left behind" in entry.reasons[-1]
+    assert "fragment" in entry.reasons[-1]
 
 
 def test_a_failure_under_maintenance_is_shown_and_not_acted_upon() -> None:

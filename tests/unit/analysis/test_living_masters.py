@@ -46,7 +46,7 @@ def test_commits_that_do_not_end_are_a_failure_that_may_be_acted_upon(check: dic
     entry = finding("m", server("m", "", check, stuck()), server("a", "m"))
     assert entry.analysis.value == "MasterWithStuckCommits"
     assert (entry.actionable, entry.is_detected) == (True, True)
-    assert "2 session(s) wait in their commits" in entry.reasons[-1]
+    assert "2 connections wait in their commits" in entry.reasons[-1]
 
 
 def test_so_they_are_if_nothing_replicates_either() -> None:

@@ -105,7 +105,7 @@ def test_the_facts_say_who_saw_what_and_when() -> None:
     assert judge("abc", views).facts == (
         "a reports dead at 10:00:01: refused (nobody listens); it can reach replicas",
         "b reports alive at 10:00:02: ok",
-        "c did not answer",
+        "c did not respond",
     )
 
 

@@ -40,8 +40,8 @@ def test_semi_sync_that_is_on_at_the_replicas_and_off_at_the_master() -> None:
     servers = server("m", semi_sync_master_new_names=True), *replicas(**WILLING)
     assert structure(*servers) == {"m": [CODE]}
     assert gap(*servers) == (
-        "a failover from m:3306 can lose committed writes: rpl_semi_sync_source_enabled is OFF, although 2 "
-        "replica(s) have semi-sync enabled (fix: SET GLOBAL rpl_semi_sync_source_enabled = ON)"
+        "a failover from m:3306 can lose committed writes: rpl_semi_sync_source_enabled is OFF, although "
+        "semi-sync is enabled on 2 replicas (fix: SET GLOBAL rpl_semi_sync_source_enabled = ON)"
     )
     assert finding("m", *servers).description == gap(*servers), "there is no problem that is worse"
 
@@ -53,7 +53,11 @@ def test_semi_sync_that_is_on_at_the_replicas_and_off_at_the_master() -> None:
         ({"semi_sync_master_wait_point": "AFTER_COMMIT"}, "wait_point is AFTER_COMMIT", "= 'AFTER_SYNC'"),
         ({"semi_sync_master_wait_no_replica": False}, "wait_no_slave is OFF", "wait_no_slave = ON"),
         ({"semi_sync_master_status": False}, "status was OFF", ""),
-        ({"semi_sync_master_wait_count": 3}, "wait for 3 replica(s), but only 2 have", "on 1 more"),
+        (
+            {"semi_sync_master_wait_count": 3},
+            "wait for 3 replicas, but semi-sync is enabled on 2",
+            "on 1 more",
+        ),
     ],
 )
 def test_each_setting_that_falls_short_is_named_with_its_mend(

@@ -50,4 +50,4 @@ def test_the_version_names_the_build(capsys, tmp_path) -> None:
     (tmp_path / ".git").mkdir()
     (tmp_path / ".git" / "HEAD").write_text("ref: refs/heads/main\n")
     (tmp_path / ".git" / "packed-refs").write_text("# pack\n1a2b3c4d5e refs/heads/main\n")
-    assert build_of(tmp_path) == "g1a2b3c"
+    assert build_of(tmp_path) == "g1a2b3c4"

@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from api.cli.narrator import Narrator
+from api.cli.own_node import OwnNode
 from services.config.loading import from_mapping
 
 _EVENT = {"Seq": 7, "At": "2026-11-22T20:46:24Z", "Kind": "leader", "Message": "leads with term 1"}
@@ -40,12 +40,16 @@ def test_a_proxy_of_the_environment_is_not_used(monkeypatch: pytest.MonkeyPatch)
         monkeypatch.setenv(name, f"http://127.0.0.1:{proxy.server_port}")
     monkeypatch.delenv("no_proxy", raising=False)
     settings = from_mapping(
-        {"AuthenticationMethod": "basic", "HTTPAuthUser": "u", "HTTPAuthPassword": "p"}, "x"
+        {
+            "AuthenticationMethod": "basic",
+            "HTTPAuthUser": "u",
+            "HTTPAuthPassword": "p",
+            "ListenAddress": f"127.0.0.1:{node.server_port}",
+        },
+        "x",
     ).settings
-    said: queue.Queue[str] = queue.Queue()
-    narrator = Narrator(f"http://127.0.0.1:{node.server_port}", settings, said.put)
     try:
-        events = narrator._get("events?since=0", 5)
+        events = OwnNode(settings).get("api/events?since=0", 5)
     finally:
         for server in (node, proxy):
             server.shutdown()

@@ -21,7 +21,7 @@ MOVE = f"/api/relocate/{R1.hostname}/{R1.port}/{R2.hostname}/{R2.port}"
 async def test_the_overview_has_each_cluster_with_its_state(http: httpx.AsyncClient) -> None:
     found = (await http.get("/api/v2/overview")).json()
     states = {one["ClusterAlias"]: (one["State"], one["Rank"]) for one in found["Clusters"]}
-    assert states == {str(ALONE): ("No successor", 2), "orders": ("Healthy", 9)}
+    assert states == {str(ALONE): ("No successor", 2), "orders": ("No failover", 5)}, "no filter matches it"
     assert found["Standing"]["Headline"] == f"{ALONE} has no successor."
 
 
@@ -129,7 +129,7 @@ async def test_a_confirmed_plan_is_refused_once_it_is_another_one(
     node: MemoryNode, http: httpx.AsyncClient
 ) -> None:
     plan = (await http.post(f"{MOVE}?dry-run=true", headers=PAGE)).json()["Details"]
-    assert (plan["Title"], plan["Verb"]) == ("Move orders-2 below orders-3:3307", "Move")
+    assert (plan["Title"], plan["Verb"]) == ("Move orders-2 to replicate from orders-3:3307", "Move")
     assert (await http.post(f"{MOVE}?plan={plan['Id']}", headers=PAGE)).status_code == 200
     reply = await http.post(f"{MOVE}?plan={'0' * 32}", headers=PAGE)
     assert (reply.status_code, reply.json()["Message"]) == (500, PLAN_CHANGED)
@@ -163,5 +163,5 @@ async def test_a_user_who_may_only_look_is_told_so(tmp_path: Path) -> None:
         assert (await http.get("/web/nodes")).status_code == 401
         found = (await http.get("/api/v2/session", auth=("readonly", "any"))).json()
         assert (found["User"], found["MayChange"]) == ("readonly", False)
-        assert found["WhyNot"] == "readonly may look, and not change anything"
+        assert found["WhyNot"] == "readonly has read-only access: log in as HTTPAuthUser"
         assert (await http.get("/api/v2/session", auth=("dba", "x"))).json()["MayChange"]

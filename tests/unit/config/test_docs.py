@@ -20,8 +20,10 @@ FORMER_NAMES = {
 """services.config.rules gives their values to the keys that replaced them."""
 SHOWN = {"InstanceWriteBufferSize", "InstanceFlushIntervalMilliseconds"}
 """Without effect, but metrics of the API repeat them."""
-REFUSED = {"ListenSocket"}
-"""Without effect: a node that has one set does not start."""
+BY_PATTERN = {
+    f"{store}SSL{file}File" for store in ("Consul", "Etcd") for file in ("CA", "Cert", "PrivateKey")
+}
+"""services.policies.key_values composes their names."""
 
 
 def test_the_page_has_the_tables_of_the_code() -> None:
@@ -49,7 +51,7 @@ def _read_keys() -> set[str]:
 
 
 def test_exactly_the_keys_that_nothing_reads_are_without_effect() -> None:
-    read = (_read_keys() | FORMER_NAMES) - SHOWN - REFUSED
+    read = (_read_keys() | FORMER_NAMES | BY_PATTERN) - SHOWN
     effective = {key.name for key in KEYS.values() if not key.never}
     assert effective - read == set(), "documented with an effect, but nothing reads them"
     assert (set(KEYS) - effective) & read == set(), "documented without effect, but something reads them"

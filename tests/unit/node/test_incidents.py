@@ -153,7 +153,9 @@ async def test_a_failure_that_ends_by_itself_is_closed_and_opened_again_when_it_
     async def view_of(_key: InstanceKey) -> ClusterView:
         finding = SimpleNamespace(analyzed_instance_key=A, actionable=True)
         server = Instance(key=A, is_last_check_valid=not is_dead)
-        return ClusterView(SimpleNamespace(is_fragment=False), (server,), (finding,) * is_dead)
+        return ClusterView(
+            cluster=SimpleNamespace(is_fragment=False), instances=(server,), findings=(finding,) * is_dead
+        )
 
     async def types_after(number: int) -> list[str]:
         async def arrived() -> bool:

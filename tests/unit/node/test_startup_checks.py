@@ -49,7 +49,6 @@ def test_a_new_member_has_none(tmp_path: Path) -> None:
         ("AuthenticationMethod", "oauth"),
         ("UseMutualTLS", True),
         ("UseSSL", True),
-        ("ListenSocket", "/run/orchestray.sock"),
     ],
 )
 def test_what_is_not_supported_is_refused_by_name(tmp_path: Path, key: str, value: object) -> None:

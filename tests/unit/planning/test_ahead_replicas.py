@@ -18,11 +18,11 @@ def ahead(*replicas: Any, **of_master: Any) -> dict[str, str]:
 
 def test_one_that_is_away_and_was_seen_with_more_is_worth_waiting_for() -> None:
     found = ahead(replica("a", "m:1-5"), replica("b", "m:1-9", **AWAY))
-    assert found == {"b": "4 transaction(s)"}
+    assert found == {"b": "4 transactions"}
 
 
 def test_what_it_had_only_retrieved_counts_too() -> None:
-    assert ahead(replica("a", "m:1-5"), replica("b", "m:1-5", "m:6-7", **AWAY)) == {"b": "2 transaction(s)"}
+    assert ahead(replica("a", "m:1-5"), replica("b", "m:1-5", "m:6-7", **AWAY)) == {"b": "2 transactions"}
 
 
 def test_nobody_is_awaited_who_has_nothing_more_than_the_others_together() -> None:
@@ -45,7 +45,7 @@ def test_under_lossless_semi_sync_rule_3_decides() -> None:
 def test_of_a_master_that_was_never_seen_the_replicas_tell_whose_transactions_they_are() -> None:
     unseen = Instance(key=key("m"))
     found = seen_ahead(unseen, [replica("a", "m:1-5"), replica("b", "m:1-9 b:1", **AWAY)])
-    assert [(one.key, one.what) for one in found] == [(key("b"), "4 transaction(s)")]
+    assert [(one.key, one.what) for one in found] == [(key("b"), "4 transactions")]
 
 
 def test_without_gtid_places_in_the_binary_log_are_compared() -> None:

@@ -353,7 +353,7 @@ def test_rule_3_a_loss_that_cannot_be_told_is_not_called_none() -> None:
     refusal = refusal_of(master("m:1-5", **LOSSLESS), acknowledging("a"), gone=[acknowledging("b")])
     assert "what it executed since is not known" in refusal.loss
     unknown = refusal_of(master("", **LOSSLESS), acknowledging("a"), gone=[acknowledging("b")])
-    assert "is not known" in unknown.loss
+    assert "is unknown" in unknown.loss
 
 
 def test_rule_3_with_a_wait_count_of_two_one_unreachable_is_not_enough() -> None:

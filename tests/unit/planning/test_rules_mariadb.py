@@ -68,7 +68,7 @@ def test_rule_1_what_a_relay_log_holds_is_drained_first() -> None:
     plan = plan_of(master("0-1-9"), replica("a", "0-1-5", "0-1-9"), replica("b", "0-1-5", "0-1-8"))
     assert plan.candidate == key("a")
     assert one(plan, StepKind.DRAIN).gtid_set == "0-1-9"
-    assert "execute the 4 transactions" in one(plan, StepKind.DRAIN).what
+    assert "apply the 4 transactions" in one(plan, StepKind.DRAIN).what
 
 
 def test_rule_1_one_that_a_start_would_empty_is_not_promoted_and_what_it_alone_holds_is_not_given_up() -> (

@@ -112,7 +112,7 @@ def test_only_the_automatic_form_chooses() -> None:
         ({"replication_lag_seconds": 21}, "lags by 21 s"),
         ({"replication_lag_seconds": None}, "reports no replication lag"),
         ({"applier_state": ThreadState.STOPPED, "last_sql_error": "duplicate key"}, "duplicate key"),
-        ({"gtid_errant": "x:1"}, "transactions of its own"),
+        ({"gtid_errant": "x:1"}, "errant transactions"),
         ({"read_only": False}, "make it read-only first"),
         ({"log_replica_updates_enabled": False}, "log_replica_updates"),
         ({"sql_delay_seconds": 60}, "delayed by 60 s"),
@@ -133,7 +133,7 @@ def test_a_replica_that_could_not_follow_stops_it_unless_it_is_downtimed() -> No
 
 def test_the_master_must_be_up_but_may_be_read_only() -> None:
     assert plan(master(read_only=True), working("a")).switch.undo == ""
-    assert "replaced by recover" in refusal(master(is_last_check_valid=False), working("a"))
+    assert "use recover" in refusal(master(is_last_check_valid=False), working("a"))
     assert "c:3306 must be directly replicating from the master" in refusal(
         master(), working("a"), designated=key("c")
     )

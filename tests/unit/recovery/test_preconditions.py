@@ -331,7 +331,7 @@ def test_a_replica_that_was_seen_ahead_is_given_time_to_come_back(clock: Clock) 
     before = replace(view, instances=(view.instances[0], stale, away))
     assert why_not(checks, before) == "waiting for a poll of its replicas"
     why = why_not(checks, view)
-    assert f"{other} was last seen with 50 transaction(s) that no reachable replica has" in why
+    assert f"{other} was last seen with 50 transactions that no reachable replica has" in why
     assert "waiting up to 20 s for it (AheadReplicaWaitSeconds)" in why
     assert why.endswith(f"start it, or recover without it: `orchestray -c recover -i {MASTER}`")
     back = replace(away, is_last_check_valid=True)

@@ -163,6 +163,7 @@ CALLS: tuple[tuple[str, tuple[Any, ...], dict[str, Any]], ...] = (
     ),  # MasterChangedError
     ("clusters.seen_again", ("c1", MASTER, LATER), {}),
     ("clusters.rejoined", ("c1", MASTER), {}),
+    ("clusters.follow_failover", (_deposed(),), {"expected": REPLICA, "master": REPLICA}),
     ("clusters.rejoined", ("c1", MASTER), {}),
     ("clusters.follow", ("c1",), {"expected": REPLICA, "master": OTHER, "at": LATER}),
     ("clusters.follow", ("c1",), {"expected": MASTER, "master": OTHER, "at": LATER}),

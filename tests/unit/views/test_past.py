@@ -64,19 +64,22 @@ def test_polls_are_counted_by_the_minute() -> None:
     ("ranks", "text", "detail", "title"),
     [
         ([], "No servers are known yet.", "", "No servers"),
-        ([9, 9], "All is well.", "2 of 2 clusters are fine.", "All is well"),
-        ([4, 9], "a was recovered.", "1 of 2 clusters is fine.", "All masters up"),
-        ([3, 5, 9], "a is degraded. b lags.", "1 of 3 clusters is fine.", "All masters up"),
-        ([3, 3, 4, 9], "3 clusters to look at.", "1 of 4 clusters is fine.", "All masters up"),
-        ([1, 9], "a is recovering.", "1 of 2 are fine.", "(…) a: recovering"),
-        ([0, 0, 1, 4, 9], "a and b have no master.", "c is recovering. 1 more to look at, 1 fine.",
+        ([9, 9], "All is well.", "2 of 2 clusters are healthy.", "All is well"),
+        ([4, 9], "a has failed over.", "1 of 2 clusters is healthy.", "a has failed over"),
+        ([3, 5, 9], "a is degraded. b is lagging.", "1 of 3 clusters is healthy.",
+         "a is degraded. b is lagging"),
+        ([3, 3, 4, 9], "3 clusters need attention.", "1 of 4 clusters is healthy.",
+         "3 clusters need attention"),
+        ([1, 9], "a is recovering.", "1 of 2 are healthy.", "(…) a: recovering"),
+        ([0, 0, 1, 4, 9], "a and b have no master.",
+         "c is recovering. Needing attention: 1 more. Healthy: 1.",
          "(!) a and b: no master"),
     ],
 )  # fmt: skip
 def test_the_sentence_on_top(ranks: list[int], text: str, detail: str, title: str) -> None:
     found = headline_of(
         [
-            (f"{alias}:3306", alias, rank, WORDS.get(rank, ""))
+            (f"{alias}:3306", alias, rank, WORDS.get(rank, "Healthy"))
             for alias, rank in zip("abcde", ranks, strict=False)
         ]
     )

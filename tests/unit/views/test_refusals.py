@@ -33,7 +33,7 @@ def test_who_may_not_be_promoted() -> None:
     [
         ("a:3306 had retrieved x:1, and lost it", "a had retrieved x:1, and lost it"),
         ("elsewhere:3306 is unreachable.", "elsewhere:3306 is unreachable"),
-        ("x" * 5000, "x" * 239 + "…"),
+        ("x" * 500 + ": the remedy", "x" * 500 + ": the remedy"),
     ],
 )  # fmt: skip
 def test_others_are_told_with_short_names(reason: str, words: str) -> None:

@@ -11,6 +11,7 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen
 from services.planning.master_recovery import plan_freeze, plan_promotion
 from services.planning.plan import Cause, Plan, RefusalCode, StepKind
+from services.topology.instance import ThreadState
 from services.topology.keys import NO_KEY
 from services.topology.records import AnalysisEntry, JournalEntry, JournalPhase, Recovery, RecoveryStep
 from services.views.timeline import timeline_of
@@ -128,6 +129,8 @@ def test_a_forced_failover_is_never_shown_as_lossless_and_its_outage_starts_at_t
 
 def test_no_warning_of_hanging_writes_if_the_candidates_own_replica_acknowledges() -> None:
     alone = Frozen(cluster_id="c", failed=FAILED, reachable=REPLICAS[:1], unreachable=())
-    with_own = replace(alone, below=(replace(acknowledging("b", "m:1-5"), master_key=key("a")),))
+    with_own = replace(
+        alone, below=(replace(acknowledging("b"), master_key=key("a"), receiver_state=ThreadState.RUNNING),)
+    )
     warnings = [plan_promotion(one, PromotionPolicy(), first_step=1).warning for one in (alone, with_own)]
     assert [bool(one) for one in warnings] == [True, False]
