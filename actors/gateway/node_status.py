@@ -74,7 +74,7 @@ class StatusTracker:
         if since < _NO_ACTING_SECONDS:
             return ""
         why = f" ({'; '.join(raft.notes)})" if raft and raft.notes else ""
-        return f"no leader for {since:.0f} s: a failed master would not be recovered{why}"
+        return f"no acting node for {since:.0f} s: a failed master would not be recovered{why}"
 
     def acting(self) -> ActingNode:
         raft = self.raft()

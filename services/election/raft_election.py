@@ -221,7 +221,7 @@ class RaftElection:
         for peer in self.node.peers():
             if not (peer.can_send and peer.can_receive):
                 notes.append(
-                    f"{peer.member} is unreachable: {peer.error or 'it cannot connect to this node'}"
+                    f"{peer.member} is not reached: {peer.error or 'it cannot connect to this node'}"
                 )
         notes.extend(self.node.connection_problems())
         if any("another secret" in note for note in notes):

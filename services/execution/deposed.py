@@ -55,7 +55,7 @@ async def fence_deposed(
         finally:
             await session.close()
     except (MySQLError, MandateOverError) as error:
-        return f"{instance.key} is deposed and reachable again, but could not be set read-only: {error}"
+        return f"{instance.key} is deposed and reachable again, but could not be made read-only: {error}"
     if not first:
         return f"{instance.key} is deposed and was writable: made read-only again"
     if instance.is_mariadb or instance.gtid_mode == "ON":

@@ -122,7 +122,7 @@ class ProxySQLAdmin:
                 return await self._run(sql, may_be_missing=may_be_missing)  # it was restarted
             raise ProxySQLError(_why_not_reached(error)) from None
         except OSError as error:
-            raise ProxySQLError(f"is unreachable: {error} (ProxySQLAdminSSLCAFile)") from None
+            raise ProxySQLError(f"is not reached: {error} (ProxySQLAdminSSLCAFile)") from None
 
     def _login(self) -> Login:
         settings = self._settings()
@@ -138,7 +138,7 @@ def _why_not_reached(error: MySQLError) -> str:
             f"refuses the login: {error.text}; check ProxySQLAdminUser and ProxySQLAdminPassword "
             "(the user admin may log in from the proxy's own host only)"
         )
-    return f"is unreachable: {error.text}"
+    return f"is not reached: {error.text}"
 
 
 def _server_of(row: Row) -> ServerRow:

@@ -97,4 +97,4 @@ async def call_json(
         text = f"its certificate is not accepted ({error.certificate_error}): name its CA (…SSLCAFile)"
         raise KeyValueError(text) from None
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        raise KeyValueError(f"is unreachable: {str(error) or type(error).__name__}") from None
+        raise KeyValueError(f"is not reached: {str(error) or type(error).__name__}") from None

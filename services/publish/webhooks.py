@@ -138,7 +138,7 @@ async def _post(address: str, message_id: str, body: bytes, policy: WebhookPolic
     except asyncio.TimeoutError:
         return f"{host} did not respond within {_TRY_SECONDS:g} s", 0.0
     except aiohttp.ClientConnectorError as error:
-        return f"{host} is unreachable: {error.os_error.strerror or type(error).__name__}", 0.0
+        return f"{host} is not reached: {error.os_error.strerror or type(error).__name__}", 0.0
     except (aiohttp.ClientError, OSError, ValueError) as error:
         return f"{host}: {type(error).__name__}", 0.0  # its text may have the address
 

@@ -68,7 +68,7 @@ class ZooKeeper:
         except (KazooException, KazooTimeoutError, OSError) as error:
             with contextlib.suppress(KazooException):
                 self._discard_client()
-            raise KeyValueError(f"is unreachable: {str(error) or type(error).__name__}") from None
+            raise KeyValueError(f"is not reached: {str(error) or type(error).__name__}") from None
 
     def _discard_client(self) -> None:
         """A client whose thread does not stop is kept, so that there is never a second one."""

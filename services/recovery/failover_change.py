@@ -191,7 +191,7 @@ def _conclusion(
 def _summary_of(result: RecoveryResult, key: InstanceKey, took: float) -> str:
     """The result in one line, for the audit and the events."""
     if not result.succeeded:
-        return f"no replica was promoted in place of {key}: {'; '.join(result.errors)}"
+        return f"nobody was promoted in place of {key}: {'; '.join(result.errors)}"
     message = f"promoted {result.successor} in place of {key} in {took:.3f} s"
     message += "" if result.opened else ", and left it read-only"
     if result.warning:

@@ -205,7 +205,7 @@ def test_no_secret_is_anywhere(exposed: Watched) -> None:
     places = {"takeover": str(node.api(f"graceful-master-takeover/orders/{new.host}/{new.port}"))}
     node.wait_settled(new, [old, other])
     new.kill()
-    for said in ("promoted ", "Consul is unreachable", "ProxySQL .* is unreachable", "hook .*Slack"):
+    for said in ("promoted ", "Consul is not reached", "ProxySQL .* is not reached", "hook .*Slack"):
         node.wait_said(said, 30)
     node.config.write_text(node.config.read_text().replace('",\n "HTTPReadOnly', '\n "HTTPReadOnly'))
     places["refused reload"] = _get(node, "/api/reload-configuration")

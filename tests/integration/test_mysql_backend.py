@@ -90,7 +90,7 @@ async def test_a_server_that_is_down_fails_every_call_at_once(own: StandaloneSer
         with pytest.raises(StoreUnavailableError, match=f"{own.port}/orchestray .*(not reached|was lost)"):
             await call
         assert time.monotonic() - began < LIMIT
-    assert "is unreachable" in store.database.last_error
+    assert "is not reached" in store.database.last_error
     own.start()
     await store.database.write(write)
     assert await names(store) == ["a"]

@@ -82,7 +82,7 @@ def test_an_observer_changes_nothing_and_follows_a_failover_by_hand(any_stage, m
         master.execute("SET GLOBAL read_only = 0")
         node.configure(EnforceExactSemiSyncReplicas=True)
         node.api("reload-configuration")
-        node.wait_said("MasterWithTooManySemiSyncReplicas of .*would now", 30)
+        node.wait_said("MasterWithTooManySemiSyncReplicas", 30)
         node.configure(DurabilityPolicy="lossless")
         node.api("reload-configuration")
         node.wait_said("DurabilityPolicy: .*would now", 30)

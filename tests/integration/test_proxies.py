@@ -181,7 +181,7 @@ def test_a_proxy_that_hangs_is_a_warning(behind: Behind) -> None:
     first = behind.proxies[0]
     first.answers.clear()
     try:
-        assert f"ProxySQL {first.address} is unreachable" in behind.node.get("proxysql/test")[1]["Message"]
+        assert f"ProxySQL {first.address} is not reached" in behind.node.get("proxysql/test")[1]["Message"]
         wait_until(lambda: first.address in str(behind.node.api("health")["Warnings"]), 20)
     finally:
         first.answers.set()

@@ -208,7 +208,7 @@ async def test_leadership_is_not_handed_to_who_is_not_there(setup: Setup) -> Non
         return not all(peer["can_send"] for peer in await leader.ask("peers"))
 
     await wait_until_async(is_missed, 5)
-    with pytest.raises(RuntimeError, match=f"{gone.name} is unreachable and cannot lead now"):
+    with pytest.raises(RuntimeError, match=f"{gone.name} is not reached and cannot lead now"):
         await leader.ask("yield", gone.name)
     assert (await leader.ask("leadership"))[0] == held[0], "it goes on in its term"
     await gone.start()

@@ -214,7 +214,7 @@ def test_a_minority_serves_reads_and_does_not_act(setup: RaftNodes) -> None:
     promise.kept(lambda: not last.leads, setup.story)
     wait_until(lambda: last.get("raft-health")[0] == 500, 5)
     assert last.api("raft-state") == "Candidate"
-    assert "is unreachable" in last.get("raft-health")[1]["Message"]
+    assert "is not reached" in last.get("raft-health")[1]["Message"]
     assert len(last.api("all-instances")) == 3
     status, reply = wait_until(lambda: (said := last.get("health"))[0] == 500 and said, 15, setup.story)
     assert "no acting node" in reply["Message"]

@@ -138,7 +138,7 @@ class TestThatCannotStart:
         node = make_node({"BackendDB": "mysql", **backend, **account})
         node.configure(NodeDirectory=str(node.folder / "node"))
         said = fails(node, 30)
-        assert f"127.0.0.1:{backend['MySQLOrchestratorPort']}/orc is unreachable" in said
+        assert f"127.0.0.1:{backend['MySQLOrchestratorPort']}/orc is not reached" in said
 
     def test_the_port_is_taken(self, make_node: MakeNode) -> None:
         node = make_node()

@@ -1,5 +1,7 @@
 """Unit tests start no database server, so that ``scripts/test --quick`` needs none."""
 
+from pathlib import Path
+
 import pytest
 
 
@@ -11,3 +13,20 @@ def mysqld():
 @pytest.fixture(scope="session")
 def mariadbd(mysqld):
     """As ``mysqld``."""
+
+
+_SLOW = (
+    "api/test_app*.py", "api/test_client*.py", "api/test_forwarding.py", "api/test_openapi.py",
+    "api/test_page*.py",
+    "api/test_prometheus.py", "actors/test_node_in_process.py", "publish/test_hooks.py", "raft/test_*.py",
+    "replicated_store/test_*.py", "planning/test_properties.py", "test_advised_commands.py",
+)  # fmt: skip
+"""Files that start applications or wait on real time; ``--quick`` leaves them out."""
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    slow = {path for pattern in _SLOW for path in Path(__file__).parent.glob(pattern)}
+    for item in items:
+        if item.path in slow:
+            item.add_marker(pytest.mark.slow)

@@ -72,8 +72,10 @@ class ManyServers:
         """What a probe sends of a poll of these."""
         for key in keys:
             self.sender.add(self._polled(key), self.now)
-        reports = self.sender.take(self.now)
-        self.sender.taken_over(())
+        reports = []
+        while batch := self.sender.take(self.now):
+            reports += batch
+            self.sender.taken_over(())
         return encoded(reports)
 
     def _polled(self, key: InstanceKey) -> Observation:

@@ -32,21 +32,21 @@ def test_a_member_that_is_cut_off_reports_no_acting_node(clock: list[float]) -> 
     events, leading = ElectionEvents("node"), replace(ME, state=LEADER, leader="a:1")
     assert events.of(Lead(term=3, raft=leading)) == (("leader", "leads with term 3"),)
     alone = replace(
-        ME, state=CANDIDATE, leader="", notes=("raft has no leader: nobody acts", "b:1 is unreachable: x")
+        ME, state=CANDIDATE, leader="", notes=("raft has no leader: nobody acts", "b:1 is not reached: x")
     )
     assert events.of(Lead(raft=alone)) == (
         ("leader", "does not lead any more: no other node has taken over yet"),
     )
     assert events.of(Lead(raft=alone)) == ()
     clock[0] += 2.0
-    assert events.of(Lead(raft=replace(alone, notes=(*alone.notes[:1], "b:1 is unreachable: y")))) == (
+    assert events.of(Lead(raft=replace(alone, notes=(*alone.notes[:1], "b:1 is not reached: y")))) == (
         ("raft", "raft has no leader: nobody acts"),
-        ("raft", "b:1 is unreachable: y"),
+        ("raft", "b:1 is not reached: y"),
     )
     assert events.of(Lead(raft=alone)) == ()
     assert events.of(Lead(holder="b:1", holder_term=4, raft=ME)) == (
         ("leader", "b:1 leads, with term 4"),
-        ("raft", "over: b:1 is unreachable"),
+        ("raft", "over: b:1 is not reached"),
         ("raft", "over: raft has no leader"),
     )
 

@@ -64,7 +64,7 @@ async def test_an_actor_that_does_not_exist(monkeypatch: pytest.MonkeyPatch) -> 
 @pytest.mark.parametrize(
     ("answer", "raised"),
     [
-        (ActorUnavailableError("its node is unreachable", None), RequestUnconfirmedError),
+        (ActorUnavailableError("its node is not reached", None), RequestUnconfirmedError),
         (RayTaskError("stand", "its traceback", RefusedError("by a rule")), RefusedError),
         (None, NoAnswerError),
     ],

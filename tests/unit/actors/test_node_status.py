@@ -164,7 +164,7 @@ def test_health_shows_that_no_node_can_act_and_why(tmp_path: Path, clock: Clock)
         RaftNodes=["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"],
     )
     led = MemberStatus(bind="127.0.0.1:1", advertise="127.0.0.1:1", state=FOLLOWER, leader="127.0.0.1:2")
-    alone = replace(led, state=CANDIDATE, leader="", notes=("127.0.0.1:2 is unreachable: refused",))
+    alone = replace(led, state=CANDIDATE, leader="", notes=("127.0.0.1:2 is not reached: refused",))
     me.update(Lead(holder="127.0.0.1:2", raft=led))
     for _ in range(4):
         clock.now += 1.0
@@ -175,7 +175,7 @@ def test_health_shows_that_no_node_can_act_and_why(tmp_path: Path, clock: Clock)
     status = me.status([])
     assert not status.healthy
     assert status.error == (
-        "no leader for 5 s: a failed master would not be recovered (127.0.0.1:2 is unreachable: refused)"
+        "no acting node for 5 s: a failed master would not be recovered (127.0.0.1:2 is not reached: refused)"
     )
     me.update(Lead(holder="127.0.0.1:2", raft=led))
     assert me.status([]).healthy
@@ -186,6 +186,6 @@ def test_no_holder_of_the_lease_is_a_problem(tmp_path: Path, clock: Clock) -> No
     for _ in range(6):
         clock.now += 1.0
         me.update(Lead(holder=spec.node_id))
-    assert "no leader" in me.status([]).error
+    assert "no acting node" in me.status([]).error
     me.update(Lead(holder=IT.node_id))
     assert me.status([]).healthy

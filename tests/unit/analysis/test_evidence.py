@@ -145,7 +145,7 @@ def test_a_master_that_answers_with_an_error_is_unreachable_not_dead(
     assert entry.analysis.value == "UnreachableMaster"
     assert not entry.actionable
     assert entry.reasons[0] == "m:3306: (1040) Too many connections"
-    assert "alive" in entry.description
+    assert "is up" in entry.description
 
 
 def test_an_answer_does_not_make_noise_about_a_master_with_happy_replicas() -> None:

@@ -22,7 +22,7 @@ async def test_the_overview_has_each_cluster_with_its_state(http: httpx.AsyncCli
     found = (await http.get("/api/v2/overview")).json()
     states = {one["ClusterAlias"]: (one["State"], one["Rank"]) for one in found["Clusters"]}
     assert states == {str(ALONE): ("No successor", 2), "orders": ("No failover", 5)}, "no filter matches it"
-    assert found["Standing"]["Headline"] == f"{ALONE} has no successor."
+    assert found["Standing"]["Headline"] == f"{ALONE} has no successor. orders has no automatic failover."
 
 
 async def test_a_tree_says_what_is_wrong_and_with_whom(node: MemoryNode, http: httpx.AsyncClient) -> None:

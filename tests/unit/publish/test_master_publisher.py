@@ -151,7 +151,7 @@ async def test_a_store_that_is_down_delays_no_other_and_is_reported_once(
         await _until(lambda: consul.data["fra"] and len(running.said) == 2)
         await asyncio.sleep(0.4)
         about_etcd, about_ams = sorted(running.said, key=lambda text: "Consul" in text)
-        assert about_etcd.startswith("etcd http://127.0.0.1:1 is unreachable: ")
+        assert about_etcd.startswith("etcd http://127.0.0.1:1 is not reached: ")
         assert about_ams.startswith("Consul of other data centres ams answered 500: No path to datacenter: ")
         consul.unreachable.clear()
         await _until(lambda: consul.data["ams"] == consul.data["fra"])

@@ -79,7 +79,7 @@ def test_polls_are_counted_by_the_minute() -> None:
 def test_the_sentence_on_top(ranks: list[int], text: str, detail: str, title: str) -> None:
     found = headline_of(
         [
-            (f"{alias}:3306", alias, rank, WORDS.get(rank, "Healthy"))
+            (f"{alias}:3306", alias, rank, WORDS.get(rank, "Healthy" if rank == 9 else ""))
             for alias, rank in zip("abcde", ranks, strict=False)
         ]
     )

@@ -179,6 +179,8 @@ async def test_a_dead_master_until_its_recovery_is_acknowledged(node: MemoryNode
     assert (line.state.word, line.state.recovery_uid) == ("Recovered", "2:b")
     assert line.state.sentence.endswith("orders-2 took over. Not acknowledged yet.")
     await store.acknowledge(RecoveryFilter(), owner="me", comment="read", at=now)
+    assert (await line_of(node, *well)).state.word == "No failover"
+    node.global_recoveries_enabled = True
     assert (await line_of(node, *well)).state.word == "Healthy"
 
 
