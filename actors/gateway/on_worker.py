@@ -43,7 +43,7 @@ class _Part:
             try:
                 return await self._head.read(self._part, method, arguments, named)
             except NodeError as error:
-                raise StoreUnavailableError(f"the head has the store, and is unreachable: {error}") from None
+                raise StoreUnavailableError(f"the head has the store, and is not reached: {error}") from None
 
         return read
 

@@ -35,6 +35,7 @@ from services.mysql.session import ActingSession, MandateOverError
 from services.planning.plan import EVEN_IF_STALLED, START_APPLIER, SemiSync, Step, StepKind
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
+from services.topology.plurals import many
 from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.topology.transactions import TransactionSet
 
@@ -124,7 +125,7 @@ async def dial_old_master(step: Step, env: Environment) -> None:
             )
         ahead = executed - read_text(session, step.gtid_set)
         if ahead:
-            reason = f"it is reachable again and has {ahead.count} extra transactions: {ahead}"
+            reason = f"it is reachable again and has {many(ahead.count, 'extra transaction')}: {ahead}"
             raise MasterAnswersError(step, reason, surplus=str(ahead) if is_read_only else "")
         text = f"{step.instance} is reachable again: it is now read-only and has no extra transactions"
         await env.journal.note(text)

@@ -16,6 +16,7 @@ from services.store.times import utc_now
 from services.topology.gtid import GtidSyntaxError
 from services.topology.gtid_text import parse_gtids
 from services.topology.instance import Instance
+from services.topology.plurals import many
 from services.topology.records import DeposedMaster
 from services.topology.transactions import TransactionSet
 
@@ -102,4 +103,4 @@ async def _loss(
         return f"; it could not be compared with {master}: {error}"
     if not lost:
         return f"; it has no transaction that {master} lacks"
-    return f"; it has {lost.count} transactions that {master} lacks: {lost}"
+    return f"; it has {many(lost.count, 'transaction')} that {master} lacks: {lost}"

@@ -11,6 +11,7 @@ from services.execution.relay_logs import channel_and_executed, executed_on, rea
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
 from services.topology.keys import InstanceKey
+from services.topology.plurals import many
 from services.topology.rejoining import forgotten
 from services.topology.transactions import TransactionSet
 
@@ -29,7 +30,9 @@ async def rejoin(step: Step, env: Environment) -> None:
     theirs = await _logged_on(await env.sessions.on(step.source))
     own = executed - theirs
     if own:
-        raise StepFailedError(step, f"it has {own.count} transactions that {step.source} lacks: {own}")
+        raise StepFailedError(
+            step, f"it has {many(own.count, 'transaction')} that {step.source} lacks: {own}"
+        )
     reason = forgotten(read_text(session, step.gtid_set), executed, theirs)
     if reason:
         raise StepFailedError(step, reason)

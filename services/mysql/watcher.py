@@ -49,7 +49,7 @@ _FULL_AFTER_SECONDS = 1.0
 
 _STUCK_REPORT_SECONDS = 1.0
 
-_REGRANT_SECONDS = 4.0
+_REGRANT_SECONDS = 15.0
 """The lifetime of a connection that lacks privileges: a global GRANT applies only to new connections."""
 
 _URGENT_FIELDS = (

@@ -12,6 +12,7 @@ from services.topology.instance import Instance
 from services.topology.log_prefix import LogPrefix
 from services.topology.lossless import lossless_settings
 from services.topology.mariadb_gtid import MariadbGtidSet
+from services.topology.plurals import many
 
 __all__ = ["Loss", "known_loss", "loss_of"]
 
@@ -58,7 +59,8 @@ def known_loss(failed: Instance, candidates: Sequence[Candidate]) -> str:
     seen = f"was last seen to have ({failed.last_seen_timestamp or 'at an unknown time'})"
     if not missing:
         return f"all that {failed.key} {seen} is on reachable replicas; what it executed since is not known"
-    return f"at least {missing.count} transactions that {failed.key} {seen} are on no replica: {missing}"
+    count = many(missing.count, "transaction")
+    return f"at least {count} that {failed.key} {seen} would be lost: {missing}"
 
 
 def _loss_by_position(failed: Instance, left: LogPrefix) -> str:

@@ -234,7 +234,7 @@ class RaftNode:
         peer = self._peers.members.get(member)
         if core.role is Role.LEADER and peer is not None and not peer.connected:
             raise RaftError(
-                f"{member} is unreachable and cannot lead now: {peer.error or 'not connected yet'}"
+                f"{member} is not reached and cannot lead now: {peer.error or 'not connected yet'}"
             )
         self._command(lambda: core.transfer(member, self._clock()))
         deadline = self._clock() + _YIELD_SECONDS + round_trips.allowance(6)

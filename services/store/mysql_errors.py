@@ -119,7 +119,7 @@ _TEXTS: dict[int, tuple[type[StoreError], str]] = {
         (
             StoreUnavailableError,
             (
-                "the store {path} is unreachable ({error}): start it, or see MySQLOrchestratorHost and "
+                "the store {path} is not reached ({error}): start it, or see MySQLOrchestratorHost and "
                 "MySQLOrchestratorPort"
             ),
         ),

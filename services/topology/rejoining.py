@@ -7,6 +7,7 @@ from services.topology.gtid import GtidSyntaxError
 from services.topology.gtid_text import parse_gtids
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
+from services.topology.plurals import many
 from services.topology.transactions import TransactionSet
 
 __all__ = ["forgotten", "own_transactions", "rebuild_advice", "way_back", "why_not_comparable"]
@@ -66,7 +67,7 @@ def way_back(deposed: Instance, master: Instance) -> str:
         command = f"`orchestray -c rejoin -i {key}`"
         return f"{key} has no transaction that {new} lacks: {command} makes it a replica of {new}"
     choices = _choices(key, new, deposed)
-    return f"{key} has {own.count} transactions that {new} lacks: {_shown(own)}; {choices}"
+    return f"{key} has {many(own.count, 'transaction')} that {new} lacks: {_shown(own)}; {choices}"
 
 
 def _shown(own: TransactionSet) -> str:

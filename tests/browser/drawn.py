@@ -64,6 +64,7 @@ def cluster(name: str, master: str = "db1", **more: object) -> State:
         "LagTrend": [0] * 30,
         "Protection": {"Kind": "lossless", "Word": "Lossless", "Detail": "1 ack", "Sentence": ""},
         "Successor": successor | {"Reason": ""}, "HeldBackBy": "", "RecoveriesOff": "", "RecoveryUID": "",
+        "CandidateKey": successor["InstanceKey"], "CandidateName": successor["Name"], "IsBlocked": False,
         "Flavor": "MySQL", "Versions": ["8.4.6"],
     }  # fmt: skip
     return state | more

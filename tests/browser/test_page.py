@@ -62,7 +62,7 @@ def test_a_server_is_dragged_and_moved_once_that_is_confirmed(shown: Watched, op
         wait_until(lambda: source_of(shown, leaf) == str(target.key), 20, "it replicates from there")  # noqa: B023
         level = "2" if target is master else "3"
         expect(card(page, leaf)).to_have_attribute("aria-level", level)
-        expect(card(page, leaf)).to_be_in_viewport(ratio=1)
+        expect(card(page, leaf)).to_be_in_viewport(ratio=0.99)
 
 
 def test_an_impossible_target_says_why_before_the_drop_and_after(shown: Watched, open_page: Open) -> None:

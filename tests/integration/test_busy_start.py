@@ -38,4 +38,4 @@ def test_three_nodes_started_at_once_on_a_busy_machine_all_come_up(make_node: Ma
         )
         assert not any(node.exited for node in nodes), [node.said for node in nodes]
         wait_until(lambda: all(node.leads for node in nodes), 60)
-    assert "ended, Ray restarts it" not in "".join(node.said for node in nodes)
+    assert "was killed; Ray restarts it" not in "".join(node.said for node in nodes)

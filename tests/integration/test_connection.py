@@ -168,7 +168,7 @@ async def test_a_name_that_no_host_has(name: str, login: Login) -> None:
 async def test_a_port_at_which_nobody_listens(login: Login) -> None:
     error = await _refusal(InstanceKey("127.0.0.1", free_port()), login)
     assert error.outcome is CheckOutcome.REFUSED
-    assert "nothing listens there" in str(error)
+    assert "connection refused" in str(error)
 
 
 async def test_a_paused_server_is_silent(stage: Stage) -> None:

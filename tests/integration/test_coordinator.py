@@ -545,8 +545,8 @@ async def test_rule_12_a_deposed_master_is_fenced_at_first_contact_and_the_loss_
     world.master.execute("SET GLOBAL rpl_semi_sync_source_enabled = 0", "INSERT INTO app.t VALUES (99)")
     client = connect(world.master, world.topology.accounts.application)
     said = await fence_deposed(await world.poll(world.master), login, node.mandate, node.store)
-    assert "it is read-only now" in said
-    assert f"it has 1 transactions that {promoted.key} lacks" in said
+    assert "it is now read-only" in said
+    assert f"it has 1 transaction that {promoted.key} lacks" in said
     assert world.writable() == [promoted]
     assert world.master.variable("super_read_only") == "1"
     with pytest.raises(Exception, match=r"Lost connection|gone away|closed"), client.cursor() as cursor:

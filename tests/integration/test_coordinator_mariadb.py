@@ -116,8 +116,8 @@ async def test_rule_12_a_deposed_master_is_fenced_at_first_contact_and_the_loss_
     world.master.execute("SET GLOBAL rpl_semi_sync_master_enabled = 0", "INSERT INTO app.t VALUES (99)")
     client = connect(world.master, world.topology.accounts.application)
     said = await fence_deposed(await world.poll(world.master), login, node.mandate, node.store)
-    assert "it is read-only now" in said
-    assert f"it has 1 transactions that {promoted.key} lacks" in said
+    assert "it is now read-only" in said
+    assert f"it has 1 transaction that {promoted.key} lacks" in said
     assert world.writable() == [promoted]
     with pytest.raises(pymysql.MySQLError), client.cursor() as cursor:
         cursor.execute("SELECT 1")

@@ -113,7 +113,7 @@ async def assert_fenced(node: LiveNode, world: World, client: Client, moment: fl
     waited in a socket. Then the new master has it.
     """
     await node.until(lambda: world.master.variable("super_read_only") == "1")
-    await node.until(lambda: node.heard("answers again: it is read-only now"))
+    await node.until(lambda: node.heard("reachable again: it is now read-only"))
     before = client.refused
     await node.until(lambda: client.refused > before)
     promoted = world.server(node.promoted_to[0])
@@ -150,7 +150,7 @@ async def test_rule_12_one_that_is_opened_again_is_closed_again(world: World, tm
         world.master.kill()
         promoted, _ = await promotion(node, world)
         await asyncio.to_thread(world.master.start)
-        await node.until(lambda: node.heard("answers again: it is read-only now"))
+        await node.until(lambda: node.heard("reachable again: it is now read-only"))
         for number in (1, 2):
             world.master.execute("SET GLOBAL read_only = 0")
             told = "was writable: made read-only again"
@@ -217,7 +217,7 @@ async def test_what_a_failover_left_behind_is_never_recovered(
         promoted, _ = await promotion(node, world)
         lost.resume()
         await asyncio.to_thread(world.master.start)
-        await node.until(lambda: node.heard("answers again: it is read-only now"))
+        await node.until(lambda: node.heard("reachable again: it is now read-only"))
         await node.until(lambda: follows(lost, world.master))
         await node.until(lambda: node.seen(lost.key).is_last_check_valid)
         world.master.kill()
@@ -242,7 +242,7 @@ async def test_a_deposed_master_that_was_made_a_replica_is_left_alone(world: Wor
         world.master.kill()
         promoted, _ = await promotion(node, world)
         await asyncio.to_thread(world.master.start)
-        await node.until(lambda: node.heard("answers again: it is read-only now"))
+        await node.until(lambda: node.heard("reachable again: it is now read-only"))
         account = world.topology.accounts.replication
         world.master.execute(
             f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{promoted.host}', SOURCE_PORT = {promoted.port},"

@@ -48,7 +48,7 @@ async def test_an_old_master_rejoins(flavour: str, request: pytest.FixtureReques
         await node.until(lambda: not node.coordinator.busy_clusters)
         new = world.server(node.promoted_to[0])
         await asyncio.to_thread(old.start)
-        await node.until(lambda: node.heard("answers again: it is read-only now"))
+        await node.until(lambda: node.heard("reachable again: it is now read-only"))
         new.execute("INSERT INTO app.t VALUES (2)")
         kind = "CHANGE REPLICATION SOURCE" if is_mysql else "CHANGE MASTER"
         old.execute(*documented(kind, world.topology, new))

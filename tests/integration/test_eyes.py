@@ -219,7 +219,7 @@ async def test_members_are_asked_as_soon_as_the_master_is_in_doubt_and_once(setu
     agreement = await setup.views.agree(setup.view(), setup.master)
     assert agreement.is_dead
     assert setup.asked == 1
-    assert "c did not answer" in agreement.facts
+    assert "c did not respond" in agreement.facts
     setup.views.ask_early(setup.view(CheckOutcome.OK))
     setup.views.ask_early(setup.view())
     await wait_until_async(lambda: setup.asked == 2, 2, "it has answered meanwhile: another doubt")
@@ -231,7 +231,7 @@ async def test_who_does_not_answer_holds_nothing_up_beyond_half_a_second(setup: 
     agreement = await setup.views.agree(setup.view(), setup.master)
     assert time.monotonic() - began < ASK_SECONDS + SLACK
     assert not agreement.is_dead
-    assert agreement.facts[1:] == ("b did not answer", "c did not answer")
+    assert agreement.facts[1:] == ("b did not respond", "c did not respond")
 
 
 async def test_without_the_key_nobody_is_asked_and_a_dispute_ends(setup: Setup) -> None:

@@ -384,4 +384,4 @@ async def test_a_promotion_that_is_not_applied_moves_the_cluster_and_says_so(
     assert recovery.is_successful
     assert recovery.blocked_until
     said = await node.said()
-    assert any(line.startswith(f"promoted {promoted} ") and "without opening it [+" in line for line in said)
+    assert any(line.startswith(f"promoted {promoted} ") and "left it read-only [+" in line for line in said)

@@ -268,7 +268,7 @@ async def test_a_master_that_is_back_after_a_long_hook_is_not_replaced(world: Wo
     await h.until("pre")
     await asyncio.to_thread(world.master.start)
     (h.folder / "go").touch()
-    with pytest.raises(ChangeRefusedError, match="answers again"):
+    with pytest.raises(ChangeRefusedError, match="is reachable again"):
         await recovering
     assert world.writable() == [world.master]
 

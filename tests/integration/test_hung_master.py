@@ -134,7 +134,7 @@ async def test_an_aborted_recovery_has_all_receivers_running_again(world: World)
     world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, wake_up_with_more)
     outcome = await world.recover()
     assert not outcome.succeeded
-    assert "it is reachable again and has 1 transactions more" in outcome.errors[0]
+    assert "it is reachable again and has 1 extra transaction" in outcome.errors[0]
     assert world.state(*world.replicas) == before
     assert world.writable() == [world.master]
     for server in world.replicas:
@@ -180,7 +180,7 @@ async def test_rule_12_one_that_wakes_before_the_opening_is_fenced_before_it(wor
     world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, wake_up)
     outcome = await world.recover()
     promoted = world.assert_sound(outcome, rows=(1,))
-    assert any("it is read-only now and has nothing of its own" in line for line in world.journal.said)
+    assert any("it is now read-only and has no extra transactions" in line for line in world.journal.said)
     assert world.writable() == [promoted]
 
 

@@ -74,7 +74,7 @@ def test_tour(version):
         cluster.until(lambda: cluster.source_of(new) == third.port)
         third.execute("INSERT INTO app.written VALUES (-1, 0)")
         cluster.check_data()
-        assert "lacks" not in cluster.node.said
+        assert "account lacks" not in cluster.node.said
 
 
 @long

@@ -84,7 +84,7 @@ async def test_why_a_registered_name_cannot_be_used(mysql_server: StandaloneServ
 
     assert await why("localhost") == ""
     assert await why("no host name..") == "no host name.. does not resolve here"
-    assert "did not respond" in await why("localhost", free_port())
+    assert "is unreachable" in await why("localhost", free_port())
 
 
 async def test_a_watcher_tells_where_its_server_wants_to_be_known(mysql_server: StandaloneServer) -> None:

@@ -420,7 +420,7 @@ async def test_rule_9_an_abort_undoes_what_was_done(world: World) -> None:
     assert not outcome.succeeded
     assert StepKind.COVER.value in world.journal.kinds()
     assert StepKind.SEMI_SYNC_SOURCE.value in world.journal.kinds()
-    assert "has 1 transactions more" in " ".join(outcome.errors)
+    assert "has 1 extra transaction" in " ".join(outcome.errors)
     assert world.state(*world.replicas) == before
     assert world.writable() == [world.master]
 
@@ -439,7 +439,7 @@ async def test_rule_10_the_forced_variant_promotes_with_the_loss_that_was_shown(
     ahead.kill()
     refused = await world.recover()
     assert refused.refusal is not None
-    assert "at least 1 transactions" in refused.refusal.loss
+    assert "at least 1 transaction" in refused.refusal.loss
     outcome = await world.recover(PromotionPolicy(forced=True))
     world.assert_sound(outcome, rows=(1,), lost=(ahead,))
 
@@ -537,7 +537,7 @@ async def test_rule_12_an_old_master_that_is_back_with_nothing_of_its_own_is_fen
     assert promoted is not world.master
     sessions = world.master.query("SELECT USER AS user FROM information_schema.processlist")
     assert not [row for row in sessions if row["user"] == world.topology.accounts.application.user]
-    assert any("it is read-only now and has nothing of its own" in line for line in world.journal.said)
+    assert any("it is now read-only and has no extra transactions" in line for line in world.journal.said)
     client[0].close()
 
 
@@ -576,7 +576,7 @@ async def test_rule_12_a_commit_that_waits_for_an_acknowledgement_leaves_it_the_
     outcome = await world.recover()
     await asyncio.wait_for(hanging[0], 10)
     assert not outcome.succeeded, "what hung is in its binary log: it has more than the candidate"
-    assert "it is reachable again and has 1 transactions more" in " ".join(outcome.errors)
+    assert "it is reachable again and has 1 extra transaction" in " ".join(outcome.errors)
     assert world.state(*world.replicas) == before
     assert world.writable() == [world.master]
     wait_until(lambda: all(3 in world.rows(server) for server in world.topology.servers), 15)
@@ -629,7 +629,7 @@ async def test_rule_12_a_fenced_old_master_is_opened_again_when_nobody_can_be_pr
     _comes_back(world)
     outcome = await world.recover()
     assert not outcome.succeeded
-    assert any("it is read-only now" in line for line in world.journal.said), "it was fenced"
+    assert any("it is now read-only" in line for line in world.journal.said), "it was fenced"
     assert world.writable() == [world.master]
 
 

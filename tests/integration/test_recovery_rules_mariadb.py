@@ -482,7 +482,7 @@ async def test_rule_9_an_abort_undoes_what_was_done(world: World) -> None:
     assert not outcome.succeeded
     assert StepKind.COVER.value in world.journal.kinds()
     assert StepKind.SEMI_SYNC_SOURCE.value in world.journal.kinds()
-    assert "has 1 transactions more" in " ".join(outcome.errors)
+    assert "has 1 extra transaction" in " ".join(outcome.errors)
     assert world.state(*world.replicas) == before
     assert world.writable() == [world.master]
 
@@ -501,7 +501,7 @@ async def test_rule_10_the_forced_variant_promotes_with_the_loss_that_was_shown(
     ahead.kill()
     refused = await world.recover()
     assert refused.refusal is not None
-    assert "at least 1 transactions" in refused.refusal.loss
+    assert "at least 1 transaction" in refused.refusal.loss
     outcome = await world.recover(PromotionPolicy(forced=True))
     world.assert_sound(outcome, rows=(1,), lost=(ahead,))
 
@@ -658,7 +658,7 @@ async def test_a_replica_is_detached_once_it_has_executed_what_it_retrieved(worl
         failures = await Executor(env).run([step(replica), step(torn)])
     finally:
         await env.sessions.close()
-    assert {key: "has not executed all" in why for key, why in failures.items()} == {torn.key: True}
+    assert {key: "unapplied relay log" in why for key, why in failures.items()} == {torn.key: True}
     assert (_channel(torn)["Source_Host"], _channel(replica)["Source_Host"]) == (
         world.master.host,
         f"//{world.master.host}",

@@ -72,7 +72,7 @@ async def test_rule_1_what_is_in_relay_logs_is_executed_by_all_and_then_all_can_
     assert all(world.rows(server) == set() for server in world.replicas), "they are in relay logs only"
     outcome = await world.recover()
     world.assert_sound(outcome, rows=range(1, 21))
-    assert any("cannot be recognised" in line for line in world.journal.said)
+    assert any("cannot be detected" in line for line in world.journal.said)
 
 
 async def test_rule_2_the_most_advanced_is_promoted_its_equals_follow_and_the_others_are_said_to_be_lost(

@@ -79,7 +79,7 @@ async def test_one_with_a_transaction_of_its_own_is_only_reported(
     old.execute(f"SET GLOBAL {semi_sync} = 0", "INSERT INTO app.t VALUES (666)")
     async with live_node(world.topology, tmp_path, **settings_of(world, "auto")) as node:
         await node.until(lambda: node.heard("save what you need of them"))
-        assert "1 transactions that" in node.heard("save what you need of them")[0]
+        assert "1 transaction that" in node.heard("save what you need of them")[0]
 
         def reasons() -> list[str]:
             found = (one for view in node.views() for one in view.findings)
@@ -88,7 +88,7 @@ async def test_one_with_a_transaction_of_its_own_is_only_reported(
         await node.until(lambda: any("save what you need of them" in text for text in reasons()))
         entries = await node.store.audit.page(instance=old.key)
         assert any("save what you need of them" in entry.message for entry in entries)
-        with pytest.raises(ChangeRefusedError, match="has 1 transactions"):
+        with pytest.raises(ChangeRefusedError, match="has 1 transaction"):
             await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.mandate)
         await asyncio.sleep(3)  # more attempts would have been due
         assert old.query("SHOW REPLICA STATUS") == []

@@ -176,7 +176,7 @@ async def test_a_leader_that_dies_while_nobody_is_writable(world: World, client:
         await taking
     assert world.writable() == []
     outcome = await resume(world, FakeMandate(term=8))
-    assert "interrupted before the new master was open" in outcome.error
+    assert "interrupted before the new master was writable" in outcome.error
     candidate.execute("START REPLICA SQL_THREAD")
     assert_whole(world, client, world.master)
 

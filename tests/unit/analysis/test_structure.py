@@ -215,7 +215,7 @@ def test_a_deposed_master_that_answers_is_a_finding_where_that_is_to_be_reported
     )
     assert not entry.actionable
     (entry,) = found("1-6")
-    assert any(f"m:3306 has 1 transactions that a:3306 lacks: {gtid}:6" in one for one in entry.reasons)
+    assert any(f"m:3306 has 1 transaction that a:3306 lacks: {gtid}:6" in one for one in entry.reasons)
     assert found("1-5", AnalysisPolicy()) == ()
 
 

@@ -93,7 +93,7 @@ def test_on_mariadb_states_are_compared_and_the_account_has_to_be_queried() -> N
     assert steps(*servers("0-1-5"), queries_account=True)[-1] == "rejoin m b:3306"
     assert "MariaDB keeps it in no table" in refusal(*servers("0-1-5"))
     reason = refusal(*servers("0-1-6"), queries_account=True)
-    assert "m:3306 has 1 transactions that a:3306 lacks: 0-1-6" in reason
+    assert "m:3306 has 1 transaction that a:3306 lacks: 0-1-6" in reason
     assert "inject" not in reason, "MariaDB cannot"
 
 

@@ -343,7 +343,7 @@ def test_rule_3_an_unreachable_acknowledging_replica_is_a_reason_to_refuse() -> 
     assert refusal.rule == "rule 3"
     assert "b:3306 may hold or still acknowledge" in refusal.reason
     assert "`orchestray -c force-master-failover -i m:3306 --accept-loss`" in str(refusal)
-    assert "at least 1 transactions" in refusal.loss
+    assert "at least 1 transaction" in refusal.loss
     assert "2026-11-23T08:00:00Z" in refusal.loss, "the age of the bound"
     assert shown(refusal.loss).endswith("m:6")
     assert refusal.loss in str(refusal)
