@@ -18,6 +18,7 @@ from services.planning.eligibility import PromotionPolicy, rule_order
 from services.planning.holdings import none_of
 from services.planning.plan import Ranked
 from services.topology.instance import Instance
+from services.topology.plurals import many
 from services.topology.transactions import TransactionSet
 from services.topology.versions import Version
 
@@ -46,7 +47,7 @@ class Option:
         if self.abandoned & self.missing:
             reasons.append("others hold transactions that it cannot get from them")
         elif self.missing:
-            reasons.append(f"catches up {self.missing.count} transactions from others first")
+            reasons.append(f"catches up {many(self.missing.count, 'transaction')} from others first")
         else:
             reasons.append("holds everything that any reachable replica holds")
         if candidate.undrained:

@@ -72,7 +72,7 @@ async def test_the_rehearsed_steps_are_those_of_the_recovery(
         done = [run.step.number for run in explained.steps]
         assert sorted(done) == sorted(step.number for step in await planned(node))
         assert all(run.took >= 0 and not run.error for run in explained.steps)
-        assert any("no answer" in text for run in explained.steps for text in run.saw), (
+        assert any("unreachable" in text for run in explained.steps for text in run.saw), (
             "the master was dialled"
         )
 

@@ -143,7 +143,7 @@ def test_the_recovery_is_explained_and_replayed(live: Watched) -> None:
     uid, one = live.node.api("audit-recovery")[0]["UID"], str(live.topology.replicas[0].key)
     status, lines, _ = client(live, "explain", "--uid", uid)
     assert (status, f"Decided: promote {one}" in lines) == (0, True), lines
-    assert any("no answer" in line for line in lines), "the old master was dialled"
+    assert any("unreachable" in line for line in lines), "the old master was dialled"
     assert client(live, "replay", "--uid", uid)[1][-1] == "Decided again: the same, step by step."
 
 

@@ -87,7 +87,7 @@ async def test_a_co_master_begins_to_acknowledge_unless_the_takeover_is_rolled_b
         world.write(1)
 
     world.journal.at(StepKind.SWITCH, JournalPhase.INTENT, fall_behind)
-    assert "has not executed" in (await take_over(world)).error
+    assert "has not caught up" in (await take_over(world)).error
     new.execute("START REPLICA SQL_THREAD")
     assert world.state() == before
     with clients_of(world) as client:

@@ -34,7 +34,7 @@ async def test_one_that_fails_and_one_that_succeeds(world: World) -> None:
         wait_until(lambda: len(client.acknowledged_at) > 50)
         world.journal.at(StepKind.SWITCH, JournalPhase.INTENT, hold_back)
         outcome = await take_over(world, new.key)
-        assert f"it has not executed what {old.key} had" in outcome.error
+        assert f"it has not caught up with {old.key}" in outcome.error
         assert world.writable() == [old]
         new.execute("START REPLICA SQL_THREAD")
         wait_until(lambda: follows(third, old), describe="the other replica is back where it was")

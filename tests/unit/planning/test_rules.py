@@ -180,7 +180,7 @@ def test_rule_2_what_two_replicas_have_is_not_errant_of_either() -> None:
     plan = plan_of(master(), replica("a", "m:1-5 x:1"), replica("b", "m:1-5 x:1"), replica("c", "m:1-5"))
     assert plan.candidate == key("a")
     assert all(not ranked.errant for ranked in plan.ranking)
-    assert "catches up 1 transactions" in reasons(plan, "c")
+    assert "catches up 1 transaction" in reasons(plan, "c")
 
 
 @pytest.mark.parametrize(
