@@ -255,8 +255,8 @@ def _entry(
     advice = {code: gaps.get(code) or advice_for(code, facts) for code in structure}
     if way or instance.master_key.is_detached:  # `way` says more; a detached replica must stay read-only
         advice.pop(AnalysisCode.NO_WRITEABLE_MASTER, None)
-    # A failure's reasons go into its recovery's log, where advice on its structure would distract.
-    texts = advice.values() if problem is NO_PROBLEM else gaps.values()
+    # Advice on the structure would distract from a failure, or from the way out of an outage.
+    texts = advice.values() if problem is NO_PROBLEM and not way else gaps.values()
     return ReplicationAnalysis(
         analyzed_instance_key=instance.key,
         analyzed_instance_master_key=instance.master_key,

@@ -214,7 +214,7 @@ async def test_lost_replicas_are_detached_as_far_as_they_can_be_reached(world: W
     world.register(promoted, promotion_rule="prefer")
     world.master.kill()
 
-    world.journal.at(StepKind.REPOINT, JournalPhase.INTENT, partial(_lose, lost))
+    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, partial(_lose, lost))
     outcome = await recover(world, detach_lost=True)
     assert outcome.successor == promoted.key
     assert set(outcome.lost) == {lost.key}
@@ -247,7 +247,7 @@ async def test_one_that_has_another_name_for_the_master_is_detached_also_by_a_la
     world.register(lost, master_key=world.master.key)  # as the inventory resolves it
     world.register(chosen, promotion_rule="prefer")
     world.master.kill()
-    world.journal.at(StepKind.REPOINT, JournalPhase.INTENT, partial(_lose, lost))
+    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, partial(_lose, lost))
 
     async def run(mandate: FakeMandate, *, resumed: bool) -> None:
         env = replace(world.environment(mandate), detach_lost=True)

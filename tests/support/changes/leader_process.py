@@ -240,6 +240,9 @@ def end_at(order: Order, store: Store) -> None:
             return any(which in sql for sql in statements) and next(numbers) == 1
 
         ActingSession._guarded = around(ActingSession._guarded, is_first_such)  # type: ignore[method-assign]
+        ActingSession.act_and_read = around(
+            ActingSession.act_and_read, lambda session, sql, *_, **__: is_first_such(session, [sql])
+        )
 
 
 async def lead(order: Order) -> Report:
