@@ -190,7 +190,7 @@ class Findings:
                 )
                 if is_replaced:
                     message = f"{key} is up again, but has been replaced as the master"
-                if finding is not None and AnalysisCode.NO_WRITEABLE_MASTER in finding.structure_analysis:
+                elif finding is not None and AnalysisCode.NO_WRITEABLE_MASTER in finding.structure_analysis:
                     message = f"{key} is reachable, but read-only{reasons}"
             self._event("analysis", message, key, cluster.name)
 

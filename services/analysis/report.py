@@ -253,7 +253,7 @@ def _entry(
     way = way_out(facts) if is_top and not verdict.actionable and not facts.is_group_member else ""
     is_replicas_downtimed = problem.is_skipped_with_replicas and facts.count_downtimed == facts.count_replicas
     advice = {code: gaps.get(code) or advice_for(code, facts) for code in structure}
-    if way or instance.master_key.is_detached:  # `way` says more; a detached replica must stay read-only
+    if not details.is_fragment:  # only `way` knows whether a server may be made writable
         advice.pop(AnalysisCode.NO_WRITEABLE_MASTER, None)
     # Advice on the structure would distract from a failure, or from the way out of an outage.
     texts = advice.values() if problem is NO_PROBLEM and not way else gaps.values()

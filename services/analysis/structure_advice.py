@@ -36,7 +36,7 @@ ADVICE = {
         "`orchestray -c gtid-errant-inject-empty -i {errant}`"
     ),
     AnalysisCode.NO_WRITEABLE_MASTER: (
-        "the master {key} is read-only: unless that is intended, run `orchestray -c set-writeable -i {key}`"
+        "{key} was replaced as the master and must stay read-only: run `orchestray -c rejoin -i {key}`"
     ),
     AnalysisCode.NOT_ENOUGH_VALID_SEMI_SYNC_REPLICAS: (
         "{key} has too few semi-sync replicas and commits without them: run "

@@ -165,8 +165,9 @@ def _model(old: Instance, new: Instance, servers: Servers, *, queries_account: b
         raise RefusedError(f"the replicas of {new.key} do not replicate by GTID: make {old.key} one by hand")
     if not queries_account and (old.is_mariadb or not by_gtid):
         why = "MariaDB keeps it in no table" if old.is_mariadb else f"{new.key} has no reachable replica"
+        other_way = "" if old.is_mariadb else "attach another replica first, or "
         raise RefusedError(
-            f"the account by which {old.key} would replicate is not known, because {why}: set "
+            f"the account by which {old.key} would replicate is not known, because {why}: {other_way}set "
             "ReplicationCredentialsQuery"
         )
     return max(by_gtid, key=lambda one: one.semi_sync_replica_enabled, default=new)

@@ -239,6 +239,15 @@ def test_nothing_in_a_fragment_is_acted_upon() -> None:
     assert "fragment" in entry.reasons[-1]
 
 
+def test_a_deposed_master_is_never_advised_to_be_made_writable() -> None:
+    identity = ClusterIdentity(id="one", master_key=key("new"), deposed=frozenset({key("m")}))
+    servers = (server("new"), server("m", read_only=True), server("a", "m"))
+    entry = finding("m", *servers, identities=(identity,))
+    texts = " ".join([*entry.reasons, *dict(entry.advice).values()])
+    assert "set-writeable" not in texts
+    assert "`orchestray -c rejoin -i m:3306`" in texts
+
+
 def test_a_failure_under_maintenance_is_shown_and_not_acted_upon() -> None:
     servers = (server("m", "", LOST, maintenance="me: new disk"), server("a", "m", CANNOT_CONNECT))
     entry = finding("m", *servers)
