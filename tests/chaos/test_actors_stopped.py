@@ -31,7 +31,7 @@ def test_leader(watched: Watched) -> None:
     promise = Promise(REPLACED_SECONDS)
     wait_until(lambda: node.get("leader-check")[0] == 404, 10)  # its right to act has run out by itself
     promise.kept(lambda: not victim.is_alive and node.leads, lambda: node.said)
-    node.wait_said(r"supervision +leader did not answer for 5 s: ended")
+    node.wait_said(r"supervision +leader did not respond for 5 s and was killed")
 
 
 @pytest.mark.long
@@ -48,7 +48,7 @@ def test_topology(watched: Watched) -> None:
         )
 
     promise.kept(lambda: not victim.is_alive and fresh(), lambda: node.said)
-    node.wait_said(r"supervision +topology did not answer for 5 s: ended")
+    node.wait_said(r"supervision +topology did not respond for 5 s and was killed")
 
 
 @pytest.mark.long
@@ -58,7 +58,7 @@ def test_gateway(watched: Watched) -> None:
     stop(victim)
     promise = Promise(REPLACED_SECONDS)
     promise.kept(lambda: not victim.is_alive and node.answers("all-instances"), lambda: node.said)
-    node.wait_said(r"supervision +gateway:head did not answer for 5 s: ended")
+    node.wait_said(r"supervision +gateway:head did not respond for 5 s and was killed")
 
 
 @pytest.mark.long
