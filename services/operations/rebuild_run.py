@@ -29,6 +29,7 @@ from services.operations.donors import Donors
 from services.operations.rebuild_planner import RebuildPlanner
 from services.planning.operation import OperationPlan
 from services.planning.plan import Step, StepKind, in_sequence
+from services.planning.rebuild import BY_HOOK
 from services.recovery.downtimes import begin_downtime, end_downtime
 from services.topology.aliases import REBUILDING
 from services.topology.records import JournalEntry, JournalPhase
@@ -37,6 +38,7 @@ __all__ = ["RebuildRun"]
 
 _ATTEMPTS = 3
 _PAUSE_SECONDS = 1.0
+_RESTART_SECONDS = 60.0
 _LOOK_SECONDS = 0.05
 _FAILOVER_SECONDS = 1.0
 """A failover that takes longer may be waiting for the donor, so the copy is stopped and begun again later."""
@@ -96,6 +98,8 @@ class RebuildRun:
 
     async def _attempt(self) -> None:
         if not self._is_copied:
+            if self._has_left and self._step(StepKind.COPY_DATA).argument != BY_HOOK:
+                await self._await_target()
             await self._await_donor()  # while it still replicates
             async with self._holding_cluster():
                 await self._leave()
@@ -106,6 +110,19 @@ class RebuildRun:
         await self._planner.await_poll()
         async with self._holding_cluster():
             await self._join()
+
+    async def _await_target(self) -> None:
+        """A clone that was completed unnoticed restarts its server. If it stays down, the plan says so."""
+        deadline = time.monotonic() + _RESTART_SECONDS
+        while time.monotonic() < deadline:
+            if why := self._run.lock.stop_reason() or self._term_is_over():
+                raise ChangeRefusedError(why)
+            with suppress(MySQLError):
+                await self._env.sessions.close()
+                await self._env.sessions.on(self._planner.target)
+                await self._planner.await_poll()
+                return
+            await asyncio.sleep(_PAUSE_SECONDS)
 
     async def _await_donor(self) -> None:
         """The copy that it waits for has a time limit."""

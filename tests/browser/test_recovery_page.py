@@ -39,7 +39,7 @@ def test_it_is_read_and_acknowledged(recovered: Watched, open_page: Open) -> Non
     row.get_by_role("link", name=ALIAS).click()
     expect(page.locator(".verdict")).to_contain_text("took over")
     expect(page.locator(".step.phase-open")).to_have_count(1)
-    expect(page.locator(".opened")).to_contain_text("writes resume")
+    expect(page.locator(".opened")).to_contain_text("writable")
     expect(page.locator(".small-tree")).to_have_count(2)
     expect(page.locator(".hook code")).to_contain_text(_HOSTILE)
     assert page.locator("img").count() == 0

@@ -1,6 +1,7 @@
 """Rebuilds on real servers: by CLONE on MySQL, by the shipped example on MariaDB."""
 
 import signal
+from contextlib import suppress
 
 import pytest
 
@@ -171,6 +172,24 @@ def test_the_next_leader_completes_a_rebuild_and_restores_the_delay(mysqld):
             1,
             7,
         )
+
+
+@long
+def test_the_next_leader_waits_for_a_server_that_is_restarting_after_its_clone(mysqld):
+    with healing(mysqld, options=WITH_PROGRESS) as cluster:
+        master, donor, target = cluster.servers
+        cluster.watch().settled()
+        slow_rebuild(cluster, target, donor)
+        leader = cluster.node.actor("leader")
+        leader.signal(signal.SIGSTOP)
+        target.execute("SET GLOBAL clone_max_data_bandwidth = 0")
+        cluster.until(lambda: not target.is_running)
+        with suppress(ProcessLookupError):  # the supervisor may have killed it already
+            leader.signal(signal.SIGKILL)
+        cluster.node.wait_said("leads with term 2")
+        cluster.supervise(target, delay=5)  # longer than all attempts together
+        assert ended(cluster)["State"] == "done", cluster.operations("rebuild")
+        assert cluster.source_of(target) == master.port
 
 
 @long

@@ -61,7 +61,7 @@ function Chart({ timeline, shown, total, hasCursor }) {
       phase = step.Phase;
       return html`<${Row} key=${i} step=${step} isFirst=${isFirst} shown=${shown} total=${total} />`;
     })}
-    ${begin !== null && (isOpen || hasCursor) && html`<div class="moment" aria-hidden="true"><span class="track"><i class=${`${isOpen ? 'opened' : 'cursor'}${at / total > 0.82 ? ' late' : ''}`} style=${{ '--x': part(at) }}>${at / total > 0.12 && html`<b>no writes</b>`}<span>${isOpen ? 'writes resume' : 'now'}</span></i></span></div>`}</div>`;
+    ${begin !== null && (isOpen || hasCursor) && html`<div class="moment" aria-hidden="true"><span class="track"><i class=${`${isOpen ? 'opened' : 'cursor'}${at / total > 0.82 ? ' late' : ''}`} style=${{ '--x': part(at) }}>${at / total > 0.12 && html`<b>no writes</b>`}<span>${isOpen ? 'writable' : 'now'}</span></i></span></div>`}</div>`;
 }
 
 /** @param {{ step: TimelineStep, isFirst: boolean, shown: number, total: number }} props */

@@ -121,6 +121,9 @@ def start_templates(mysqld: Mysqld, folder: Path, accounts: Accounts) -> tuple[M
     topology.accounts = accounts
     topology.start()
     try:
+        # A MariaDB replica that stops kills its former connection by id, which a restarted master reuses.
+        for replica in topology.replicas:
+            replica.execute("STOP REPLICA")
         for number, server in enumerate(topology.servers):
             name = f"fleet-template-{mysqld.flavour.name}-{number}"
             server.options |= {"server-id": str(_FIRST_ID + number), "report-host": name}
