@@ -35,7 +35,8 @@ def slow_rebuild(cluster, target, donor):
 
 
 def is_cloning(server):
-    return any("CLONE" in str(row["Info"]) for row in server.query("SHOW PROCESSLIST"))
+    """The process list stops showing the statement partway through."""
+    return bool(server.query("SELECT 1 FROM performance_schema.clone_status WHERE STATE = 'In Progress'"))
 
 
 def test_a_master_that_crashed_under_load_is_rebuilt(program, tmp_path):
