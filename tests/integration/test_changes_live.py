@@ -250,7 +250,11 @@ def test_a_long_operation_is_shown_keeps_others_out_and_can_be_cancelled(live: W
     wait_until(lambda: operations_of(live)[0]["State"] == "failed", 20, lambda: operations_of(live)[0])
     assert follows(leaf, live.topology.replicas[1]), "what it had stopped is started again"
     assert asked(live, "operations")[1][0].split()[1:3] == ["failed", "stop-replica-nice"]
-    assert asked(live, "operation", "--uid", uid)[1][-1] == f"  cancelled by {host}"
+    # The step is named if it notices the cancellation before the table's lock is released.
+    assert asked(live, "operation", "--uid", uid)[1][-1] in (
+        f"  cancelled by {host}",
+        f"  execute-retrieved {leaf.key}: cancelled by {host}",
+    )
     assert asked(live, "cancel-operation", "--uid", uid)[0] == 1
 
 

@@ -86,7 +86,7 @@ _DIGITS = "9" * 6000
         ("stop-replica/{nobody}", "127.0.0.1:1"),
         ("set-writeable/127.0.0.1/0", "Invalid port: 0"),
         ("relocate/{leaf}/{leaf}", "or one of its replicas"),
-        ("relocate/{two}/{leaf}", "is below"),
+        ("relocate/{two}/{leaf}", "or one of its replicas"),
         ("relocate/{leaf}/{nobody}", "Cannot read instance: 127.0.0.1:1"),
         ("relocate-replicas/{two}/{master}?pattern=(", "is not a regular expression"),
         ("move-up/{one}", "master is not a replica itself"),
