@@ -36,7 +36,7 @@ def test_leader_and_then_the_master_and_then_topology_and_the_next(watched: Watc
     preferred = topology.replicas[0]
     node.api(f"register-candidate/127.0.0.1/{preferred.port}/prefer")
     wait_until(lambda: node.instances()[str(preferred.key)]["PromotionRule"] == "prefer", 10)
-    term = int(re.findall(r"leads with term (\d+)", node.said)[-1])
+    term = node.api("v2/nodes")["Term"]  # the log may not show it yet
     promise = kill(node.actor("leader"))
     topology.master.kill()
     assert promise.kept(lambda: writable(topology.replicas), lambda: node.said) == [preferred]

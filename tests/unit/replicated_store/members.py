@@ -11,6 +11,7 @@ from pathlib import Path
 from services.consensus.state import Timing
 from services.election.raft_election import RaftElection
 from services.host.ports import free_port
+from services.raft.cancellation import cancel_and_wait
 from services.raft.config import Address, RaftConfig
 from services.replicated_store.store import agreed_store
 from services.store.backend import Backend, SQLiteBackend
@@ -50,8 +51,7 @@ class Member:
         """As if it had died. Once more does no harm."""
         if self._turning.done():
             return
-        self._turning.cancel()
-        await asyncio.gather(self._turning, return_exceptions=True)
+        await cancel_and_wait([self._turning])
         await self.seat.node.stop()
         await self.local.close()
 
