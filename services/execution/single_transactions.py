@@ -21,6 +21,7 @@ from services.mysql.connection import Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.literals import quoted_file, quoted_text
 from services.mysql.session import ActingSession
+from services.mysql.worker_errors import STOPPED_BY_ANOTHER_WORKER
 from services.planning.plan import Step
 from services.topology.gtid import GtidSet
 from services.topology.mariadb_gtid import MariadbGtidSet
@@ -31,8 +32,6 @@ __all__ = ["forget_errant", "inject_empty", "skip_transaction"]
 _GTID = re.compile(r"GTID_NEXT= *'([^']+)'|GTID ([0-9]+-[0-9]+-[0-9]+)")
 _EVENTS, _PAGES = 500, 40
 _FAILS_WITHIN_SECONDS = 10.0
-_STOPPED_BY_ANOTHER = 3030
-"""MySQL's error for a worker that stopped because an earlier one failed: it may hide that one's."""
 _AT = "at "
 """Before the place of a transaction that has no GTID."""
 _WORKERS = "workers "
@@ -110,7 +109,7 @@ async def _fail_with_one_worker(step: Step, env: Environment, session: ActingSes
     finally:
         await session.act(f"SET GLOBAL {workers} = {count}", step=number)
     seen = int(before["Last_SQL_Errno"])
-    if channel and seen != _STOPPED_BY_ANOTHER and int(channel["Last_SQL_Errno"]) not in (0, seen):
+    if channel and seen != STOPPED_BY_ANOTHER_WORKER and int(channel["Last_SQL_Errno"]) not in (0, seen):
         errors = f"{channel['Last_SQL_Errno']}, before {seen}"
         reason = f"it fails for another reason now (error {errors}): {channel['Last_SQL_Error']}"
         raise StepFailedError(step, reason)

@@ -124,7 +124,7 @@ class PolledServer:
         if self._readers_moved and not with_readers:
             await self._update([each for each in self._queries if each.follows_readers], timeout)
         if channels := self._answers.get(Topic.CHANNELS):
-            self._answers[Topic.CHANNELS] = await self._worker_errors.told(
+            self._answers[Topic.CHANNELS] = await self._worker_errors.resolve(
                 channels, self.connection, timeout=timeout
             )
         if everything:
@@ -178,7 +178,10 @@ class PolledServer:
         if with_status:
             known = apply_semi_sync(known, answers[Topic.PLUGINS], answers[Topic.STATUS])
         instance = apply_variables(known, answers[Topic.VARIABLES][0])
-        instance = apply_replica_status(instance, answers[Topic.CHANNELS])
+        channels = await self._worker_errors.resolve(
+            answers[Topic.CHANNELS], self.connection, timeout=timeout
+        )
+        instance = apply_replica_status(instance, channels)
         instance = apply_gtid_assignment(
             instance, {one.name for one in known.channels if one.numbers_anonymous}
         )

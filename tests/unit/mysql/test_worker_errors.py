@@ -27,7 +27,7 @@ class Answers:
 
 
 async def told(rows: list[Row], answers: Answers, errors: WorkerErrors | None = None) -> list[Row]:
-    return await (errors or WorkerErrors()).told(rows, cast(Connection, answers), timeout=1)
+    return await (errors or WorkerErrors()).resolve(rows, cast(Connection, answers), timeout=1)
 
 
 async def test_the_error_of_its_channel_is_told_and_read_once() -> None:
@@ -36,7 +36,9 @@ async def test_the_error_of_its_channel_is_told_and_read_once() -> None:
         {"Channel_Name": "other", "Last_SQL_Error": "", "Last_SQL_Errno": "0"},
     ]
     answers, errors = (
-        Answers({"name": "", "message": WORKER}, {"name": "other", "message": "x"}),
+        Answers(
+            {"name": "", "errno": "1062", "message": WORKER}, {"name": "other", "errno": "1", "message": "x"}
+        ),
         WorkerErrors(),
     )
     for _ in range(3):
@@ -52,3 +54,14 @@ async def test_without_such_an_error_or_the_privilege_nothing_changes() -> None:
     rows: list[Row] = [{"Channel_Name": "", "Last_SQL_Error": POINTS}]
     assert await told(rows, Answers(refuses=True)) == rows
     assert await told(rows, Answers()) == rows
+
+
+async def test_a_worker_that_stopped_because_of_another_does_not_hide_the_cause() -> None:
+    rows: list[Row] = [{"Channel_Name": "", "Last_SQL_Error": POINTS, "Last_SQL_Errno": "3030"}]
+    answers = Answers(
+        {"name": "", "errno": "3030", "message": "stopped because a previous worker failed"},
+        {"name": "", "errno": "1062", "message": WORKER},
+    )
+    assert await told(rows, answers) == [
+        {"Channel_Name": "", "Last_SQL_Error": WORKER, "Last_SQL_Errno": "1062"}
+    ]
