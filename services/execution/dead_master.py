@@ -347,7 +347,10 @@ class DeadMasterRecovery:
     async def _abandon(self, *, refusal: Refusal | None = None, error: str = "") -> RecoveryResult:
         if error:
             await self._env.journal.note(error)
-        failures = await self._executor.roll_back(self._touched)
+        untouched = [
+            one.key for one in self._frozen.unreachable if not self._env.sessions.has_reached(one.key)
+        ]
+        failures = await self._executor.roll_back(self._touched, untouched)
         complaints = [f"could not roll back {key}: {why}" for key, why in sorted(failures.items())]
         for complaint in complaints:
             await self._env.journal.note(complaint)

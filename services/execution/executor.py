@@ -33,6 +33,11 @@ _REPEATABLE_AFTER_LOSS = frozenset(StepKind) - {StepKind.OPEN} - NOT_REPEATED
 _NAMED_AT_MOST = 5
 
 
+def _reason(step: Step, error: StepFailedError | MySQLError) -> str:
+    """Names a server only if it is not the step's own."""
+    return str(error) if isinstance(error, MySQLError) and error.key != step.instance else error.reason
+
+
 class Executor:
     """Runs stages of steps in one environment and remembers what is not journalled yet."""
 
@@ -75,8 +80,7 @@ class Executor:
             if step.required or not isinstance(result, (StepFailedError, MySQLError)):
                 fatal = fatal or self._as_step_failure(step, result)
             else:
-                reason = result.reason if isinstance(result, StepFailedError) else str(result)
-                self.failures[step.instance] = reason
+                self.failures[step.instance] = _reason(step, result)
         if fatal is not None:
             await self.flush()
             raise fatal
@@ -98,7 +102,7 @@ class Executor:
 
     @staticmethod
     def _as_step_failure(step: Step, error: BaseException) -> BaseException:
-        return ServerFailedError(step, str(error)) if isinstance(error, MySQLError) else error
+        return ServerFailedError(step, _reason(step, error)) if isinstance(error, MySQLError) else error
 
     def announce(self, entry: JournalEntry) -> None:
         """Have ``entry`` journalled together with the intents of the next stage."""

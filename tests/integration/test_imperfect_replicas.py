@@ -100,6 +100,15 @@ async def test_a_refusal_keeps_the_only_copy_until_its_sql_thread_is_started(wor
     world.assert_sound(await world.recover(), rows=(1,))
 
 
+async def test_a_refusal_does_not_roll_back_a_replica_that_was_dead_all_along(world):
+    dead, _ = world.replicas
+    await kill_master(world)
+    dead.kill()
+    outcome = await world.recover()
+    assert outcome.errors == (str(outcome.refusal),)
+    assert f"{dead.key}: {dead.key}" not in "".join(world.journal.said)
+
+
 async def test_an_unacknowledged_surplus_of_a_delayed_replica_is_discarded(world):
     late, other = world.replicas
     stop_acknowledging(late)
