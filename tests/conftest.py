@@ -6,6 +6,7 @@ killed pytest leaves none; its folders are removed by the next run.
 
 from __future__ import annotations
 
+import gc
 import os
 from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager
@@ -57,6 +58,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if config.getoption("--reverse"):
         items[:] = [item for _, file in groupby(items, lambda one: one.path) for item in reversed(list(file))]
+
+
+def pytest_collection_finish() -> None:
+    """Under load, scanning the collected tests for garbage takes so long that servers end our sessions."""
+    gc.collect()
+    gc.freeze()
 
 
 MakeTopology = Callable[..., MySQLTopology]

@@ -205,6 +205,13 @@ async def depose(step: Step, env: Environment) -> None:
 
 async def open_for_writes(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
+    try:
+        await session.prepare_opening(timeout=env.timing.statement)
+    except LostError as error:
+        if error.timed_out:
+            raise
+        # The server ends the session when this process pauses for a second. A newer term refuses the new one.
+        session = await env.sessions.on(step.instance)
     for key in env.ahead.with_opening:
         env.ahead.channels[key] = asyncio.ensure_future(_follower_channel(key, env))
     await session.set_writable(step=str(step.number), timeout=env.timing.statement)

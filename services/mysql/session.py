@@ -329,6 +329,11 @@ class ActingSession:
         async with self._using():
             await self._read_clock(timeout)
 
+    async def prepare_opening(self, *, timeout: float) -> None:
+        """Do the reading that ``set_writable`` needs. After a LostError here, the server is unchanged."""
+        async with self._using():
+            await self._server_deadline(timeout, max_age=_OPENING_CLOCK_SECONDS)
+
     async def _read_clock(self, timeout: float) -> None:
         self._set_clock((await self._connection.query(f"SELECT {_SERVER_TIME}", timeout=timeout))[0][0])
 

@@ -438,6 +438,22 @@ async def test_a_candidate_that_hangs_at_its_opening_and_wakes_gets_no_rival_and
     world.assert_sound(await world.recover(), rows=(1,))
 
 
+async def test_a_pause_of_the_leader_before_the_opening_does_not_interrupt_the_failover(
+    make_each_topology: MakeTopology,
+) -> None:
+    world = World(make_each_topology(replicas=1, semi_sync=None))
+    await world.look()
+    (replica,) = world.replicas
+    world.master.kill()
+
+    async def pause() -> None:  # it blocks the event loop, so no ping keeps the session alive
+        wait_until(lambda: replica.query("SELECT IS_USED_LOCK('orchestray:test') AS id") == [{"id": None}])
+
+    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, pause)
+    assert (await world.recover()).succeeded
+    assert world.writable() == [replica]
+
+
 async def test_a_candidate_that_dies_at_its_opening_counts_as_gone(
     make_topology: MakeTopology, monkeypatch: pytest.MonkeyPatch
 ) -> None:
