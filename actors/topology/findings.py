@@ -35,6 +35,9 @@ _UNCOVERED_SECONDS = 10.0
 _LOSSLESS = "lossless"
 _PASSING = frozenset({"FirstTierReplicaFailingToConnectToMaster", "LockedSemiSyncMasterHypothesis"})
 """Codes without an event of their own: the master's code is more exact, or they are not certain yet."""
+_WHILE_CONNECTING = frozenset({"MasterSingleReplicaNotReplicating", "AllMasterReplicasNotReplicating"})
+"""Codes that a new master has for a moment, until its replicas have connected."""
+_CONNECTING_SECONDS = 1.0
 
 
 class Lasting:
@@ -84,7 +87,8 @@ class Findings:
         self._urgent_since: dict[str, float] = {}
         self._codes: dict[InstanceKey, str] = {}
         self._semi_sync = Lasting(_GAP_SECONDS)
-        self._waiting: set[str] = set()  # clusters whose semi-sync has changed a moment ago
+        self._waiting: set[str] = set()  # clusters with a change that has not lasted long enough yet
+        self._connecting_since: dict[InstanceKey, float] = {}
         self._reported = -1  # up to which number of the inventory's log of findings
         self._uncovered_at: float | None = None  # when to report excluded clusters; 0.0: done
 
@@ -124,7 +128,8 @@ class Findings:
         wrong: tuple[ReplicationAnalysis, ...],
         now: float,
     ) -> None:
-        self._report_codes(cluster, wrong)
+        self._waiting.discard(cluster.name)
+        self._report_codes(cluster, wrong, now)
         master = topology.instances.get(cluster.master_key)
         of_master = next((f for f in wrong if f.analyzed_instance_key == cluster.master_key), None)
         is_managed = inventory.policy.analysis.durability(cluster.name, cluster.alias).is_managed
@@ -167,12 +172,17 @@ class Findings:
             if message:
                 self._event("analysis", message, NO_KEY, "")
 
-    def _report_codes(self, cluster: Cluster, wrong: tuple[ReplicationAnalysis, ...]) -> None:
+    def _report_codes(self, cluster: Cluster, wrong: tuple[ReplicationAnalysis, ...], now: float) -> None:
         """One event when a server gets another code; the reasons may change with every check."""
         findings = {finding.analyzed_instance_key: finding for finding in wrong}
         for key in cluster.instance_keys:
             finding = findings.get(key)
             code = finding.analysis if finding is not None else _NO_PROBLEM
+            if code not in _WHILE_CONNECTING:
+                self._connecting_since.pop(key, None)
+            elif now - self._connecting_since.setdefault(key, now) < _CONNECTING_SECONDS:
+                self._waiting.add(cluster.name)
+                continue
             if code in _PASSING or self._codes.get(key, _NO_PROBLEM) == code:
                 continue
             self._codes[key] = code
@@ -203,7 +213,6 @@ class Findings:
         is_managed: bool,
     ) -> None:
         """Report when the master's semi-sync settings begin to lose writes, and when that is fixed."""
-        self._waiting.discard(cluster.name)
         if master is None or not master.is_last_check_valid:
             return
         gap = finding.semi_sync_gap if finding is not None else ""

@@ -78,7 +78,7 @@ def _clusters(inventory: Inventory, settings: Settings) -> Iterator[dict[str, An
         yield {
             **summary,
             "Problems": [{"Message": gap.message, "Fixes": list(gap.fixes)} for gap in gaps],
-            "Notes": notes_on(outlook),
+            "Notes": notes_on(outlook, topology),
         }
 
 

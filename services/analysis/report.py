@@ -17,6 +17,7 @@ from services.analysis.problems import NO_PROBLEM, Problem, as_disputed, problem
 from services.analysis.severity import Severity, severity_of
 from services.analysis.structure import structure_problems_of
 from services.analysis.structure_advice import advice_for
+from services.topology.aliases import REBUILDING
 from services.topology.ancestry import is_unread
 from services.topology.coordinates import BinlogCoordinates
 from services.topology.fast_pickle import fast_pickle
@@ -202,6 +203,10 @@ def analyze_instances(
         if policy.reduce_analysis_count and not gaps and _is_reduced_away(facts):
             continue
         problem, structure = more_exact(problem_of(facts), facts), structure_problems_of(facts)
+        if instance.is_downtimed and instance.downtime_reason == REBUILDING and not replicas:
+            # It has no source and restarts during the copy, which makes it look like a failed master.
+            problem, structure = NO_PROBLEM, ()
+            gaps = {code: text for code, text in gaps.items() if code is AnalysisCode.DEPOSED_MASTER}
         if instance.key in disputed:
             problem = as_disputed(problem, disputed[instance.key])
         if AnalysisCode.DEPOSED_MASTER in gaps:  # it is read-only on purpose

@@ -188,7 +188,11 @@ class Sessions:
         for task in self._stopping.values():
             task.cancel()
         sessions, self._open = list(self._open.values()), {}
-        await asyncio.gather(*(session.close() for session in sessions), return_exceptions=True)
+        try:
+            await asyncio.gather(*(session.close() for session in sessions), return_exceptions=True)
+        finally:  # after a cancellation some closes never began, and those sessions would keep their locks
+            for session in sessions:
+                session.abort()
 
 
 async def _is_not(_key: InstanceKey) -> bool:

@@ -408,6 +408,13 @@ class ActingSession:
         return self._connection.closed
 
     async def close(self) -> None:
+        self._stop_pings()
+        await self._connection.close()
+
+    def abort(self) -> None:
+        self._stop_pings()
+        self._connection.abort()
+
+    def _stop_pings(self) -> None:
         if self._keeper is not None:
             self._keeper.cancel()
-        await self._connection.close()

@@ -49,11 +49,22 @@ def gaps_in(outlook: Outlook, topology: Topology, findings: Iterable[Replication
     return list(dict.fromkeys(found))
 
 
-def notes_on(outlook: Outlook) -> list[str]:
-    """Limits that need no action."""
+def notes_on(outlook: Outlook, topology: Topology) -> list[str]:
+    """Limits that do not affect a failover's success."""
     rehearsal = outlook.supposed.rehearsal
     delays = [one.why.text for one in outlook.hindrances if one.effect is Effect.DELAYS]
-    return [*delays, *(rehearsal.caveats if rehearsal is not None else ())]
+    replicas = topology.replicas_of(outlook.supposed.cluster.master_key)
+    return [*delays, *(rehearsal.caveats if rehearsal is not None else ()), *_of_account(replicas)]
+
+
+def _of_account(replicas: Iterable[Instance]) -> Iterator[str]:
+    for replica in replicas:
+        if replica.is_last_check_valid and not replica.replication_credentials_available:
+            fix = "set ReplicationCredentialsQuery"
+            if not replica.is_mariadb:
+                fix = f"grant SELECT ON mysql.slave_master_info (docs/servers.md), or {fix}"
+            yield f"takeovers and rejoins cannot read the replication account on {replica.key}: {fix}"
+            return
 
 
 def _of_server(server: Instance, master: InstanceKey) -> Iterator[Gap]:

@@ -1,5 +1,5 @@
 """Two nodes on an active-active pair of MariaDB servers behind HAProxy, all as the documentation has it: the
-loss of the database in use is survived. The tests go on from what the one before left."""
+loss of the database in use is survived."""
 
 from __future__ import annotations
 

@@ -454,6 +454,19 @@ async def test_a_pause_of_the_leader_before_the_opening_does_not_interrupt_the_f
     assert world.writable() == [replica]
 
 
+async def test_sessions_release_their_locks_even_if_closing_them_is_cancelled(
+    make_mariadb_topology: MakeTopology,
+) -> None:
+    world = World(make_mariadb_topology(replicas=1))
+    sessions = world.environment().sessions
+    session = await sessions.on(world.master.key)
+    closing = asyncio.ensure_future(sessions.close())
+    await asyncio.sleep(0)
+    closing.cancel()
+    await asyncio.wait({closing})
+    assert session.closed
+
+
 async def test_a_candidate_that_dies_at_its_opening_counts_as_gone(
     make_topology: MakeTopology, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -128,7 +128,7 @@ async def test_without_gtid_those_of_a_busy_one_are_named(by_position: MySQLTopo
     dead, behind = moves.servers["b"], moves.servers["d"]
     async with live_node(by_position, tmp_path, **SETTINGS) as node:
         behind.execute("STOP REPLICA SQL_THREAD")
-        moves.world.write(1, 2)
+        moves.world.write(-1, -2)  # assert_sound counts up from 1
         await node.until(lambda: node.seen(dead.key).binlog_coordinates_stale_seconds > 0)
         dead.kill()
         await recovered(node)

@@ -343,4 +343,4 @@ async def test_a_master_that_only_its_replicas_cannot_reach_is_closed_before_it_
                 await node.until(lambda: not node.coordinator.busy_clusters)
                 (recovery,) = await node.recoveries()
                 steps = "; ".join(one.message for one in await node.store.journal.steps(recovery.uid))
-                assert steps.index(f"{topology.master.key} is closed") < steps.index("is writable")
+                assert steps.index(f"{topology.master.key} is read-only") < steps.index("is writable")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -33,12 +32,11 @@ def topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
         yield topology
 
 
-async def _sequence(topology: MySQLTopology, seed: int, seconds: float) -> int:
-    """While a client writes. Returns how many operations changed something."""
+async def _sequence(topology: MySQLTopology, seed: int, count: int) -> None:
+    """Run ``count`` operations that change something, while a client writes."""
     moves, chance, done = Moves.fresh(topology), random.Random(seed), list[str]()
-    ends = time.monotonic() + seconds
     with writing(topology.servers, topology.accounts.application) as client:
-        while time.monotonic() < ends:
+        while len(done) < count:
             words = chance.choice(_NAMES)
             servers = chance.sample(sorted(moves.servers), 1 if words in _WITHOUT_OTHER else 2)
             words = " ".join([words, *servers])
@@ -54,16 +52,10 @@ async def _sequence(topology: MySQLTopology, seed: int, seconds: float) -> int:
             moves.assert_sound()
     for server in topology.servers:
         wait_until(lambda server=server: not client.missing_on(server), 20, f"rows on {server}; {story}")
-    return len(done)
-
-
-@pytest.mark.long
-async def test_a_short_random_sequence(topology: MySQLTopology) -> None:
-    assert await _sequence(topology, seed=14, seconds=5) > 3
 
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", range(3))
 async def test_long_random_sequences(topology: MySQLTopology, seed: int) -> None:
-    assert await _sequence(topology, seed, seconds=60) > 20
+    await _sequence(topology, seed, count=25)

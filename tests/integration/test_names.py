@@ -140,7 +140,7 @@ def test_servers_are_known_under_their_own_names_and_stay_one_cluster(renamed: W
 
     wait_until(settled, 30, lambda: str({k: v["ClusterName"] for k, v in node.instances().items()}))
     assert [one["ClusterName"] for one in node.api("clusters-info")] == [master]
-    found = node.api(f"instance/127.0.0.1/{topology.master.port}")
+    found = wait_until(lambda: node.answers(f"instance/127.0.0.1/{topology.master.port}"), 30)
     assert found["Key"] == {"Hostname": "localhost", "Port": topology.master.port}, (
         "found under its other name"
     )

@@ -1,5 +1,4 @@
-"""Two nodes on one SQLite file: one acts, both show the same; the other takes over. The tests go on from
-what the one before left; the last ends the acting node."""
+"""Two nodes on one SQLite file: one acts, both show the same; the other takes over."""
 
 from __future__ import annotations
 
@@ -18,7 +17,7 @@ from tests.support.hosts.promises import Promise
 from tests.support.mysql.servers import Stage, short_directory, wait_until
 from tests.support.nodes.node import Node, key_of, orchestray, settings_of
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.timeout(300)
 
 LEASE_SECONDS = 3.0
 TOLD_SECONDS = 20
@@ -34,7 +33,7 @@ class Pair:
     other: Node
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def pair(mysqld: Mysqld) -> Iterator[Pair]:
     stage, folder = Stage(mysqld), short_directory()
     with ExitStack() as endings:
@@ -51,7 +50,7 @@ def pair(mysqld: Mysqld) -> Iterator[Pair]:
         yield Pair(topology, acting, other)
 
 
-def test_exactly_one_acts(pair: Pair) -> None:
+def _exactly_one_acts(pair: Pair) -> None:
     assert pair.acting.get("leader-check") == (200, "OK")
     assert pair.other.get("leader-check") == (404, "Not leader")
     assert pair.other.get("leader-check/503") == (503, "Not leader")
@@ -64,7 +63,7 @@ def test_exactly_one_acts(pair: Pair) -> None:
     assert theirs["ActiveNode"]["Hostname"] == ours["ActiveNode"]["Hostname"] != ""
 
 
-def test_both_show_the_topology(pair: Pair) -> None:
+def _both_show_the_topology(pair: Pair) -> None:
     """The second node was told of no server: it knows them from the store, and watches them itself."""
     cluster = str(pair.topology.master.key)
     for node in (pair.acting, pair.other):
@@ -75,7 +74,7 @@ def test_both_show_the_topology(pair: Pair) -> None:
     assert texts[0] == texts[1]
 
 
-def test_what_is_registered_on_one_is_seen_on_the_other(pair: Pair) -> None:
+def _what_is_registered_on_one_is_seen_on_the_other(pair: Pair) -> None:
     replica = pair.topology.replicas[1]
     pair.acting.api(f"register-candidate/127.0.0.1/{replica.port}/prefer")
     name = str(replica.key)
@@ -87,7 +86,7 @@ def test_what_is_registered_on_one_is_seen_on_the_other(pair: Pair) -> None:
     wait_until(lambda: pair.other.api("check-global-recoveries") == "enabled", TOLD_SECONDS)
 
 
-def test_each_knows_that_the_other_lives(pair: Pair) -> None:
+def _each_knows_that_the_other_lives(pair: Pair) -> None:
     """And who acts, with all that it says of itself."""
     both = (pair.acting, pair.other)
 
@@ -103,11 +102,9 @@ def test_each_knows_that_the_other_lives(pair: Pair) -> None:
         assert seen[name] == acting[name] != ""
 
 
-@pytest.mark.parametrize("order", ["acting", "other"])
-def test_a_change_is_made_whichever_is_asked(pair: Pair, order: str) -> None:
+def _a_change_is_made(pair: Pair, asked: Node) -> None:
     """As if local: the same answer, and seen at once by who made it, where it was made."""
     master, replica = pair.topology.master, pair.topology.replicas[0]
-    asked: Node = getattr(pair, order)
     for rule in ("must_not", "neutral"):
         status, reply = asked.get(f"register-candidate/127.0.0.1/{replica.port}/{rule}")
         assert (status, reply["Code"]) == (200, "OK")
@@ -128,18 +125,18 @@ def test_a_change_is_made_whichever_is_asked(pair: Pair, order: str) -> None:
     assert asked.get(f"register-candidate/127.0.0.1/{replica.port}/must")[0] == 500
 
 
-def test_the_leader_is_found_through_either(pair: Pair) -> None:
+def _the_leader_is_found_through_either(pair: Pair) -> None:
     for node in (pair.acting, pair.other):
         assert node.get("routed-leader-check") == (200, "OK")
 
 
-def test_the_client_finds_the_one_that_acts(pair: Pair) -> None:
+def _the_client_finds_the_one_that_acts(pair: Pair) -> None:
     for order in ([pair.other, pair.acting], [pair.acting, pair.other]):
         done = orchestray("-c", "which-api", "-U", " ".join(f"{node.url}/api" for node in order))
         assert done.stdout.strip() == f"{pair.acting.url}/api", done
 
 
-def test_what_one_forgets_the_other_forgets(pair: Pair) -> None:
+def _what_one_forgets_the_other_forgets(pair: Pair) -> None:
     """Also if it finds it again by itself later: as the one that acts would."""
     replica = pair.topology.replicas[0]
     for node in (pair.acting, pair.other):  # so that it is not found again while we look
@@ -157,7 +154,7 @@ def test_what_one_forgets_the_other_forgets(pair: Pair) -> None:
         node.wait_instances(pair.topology.servers)
 
 
-def test_the_election_can_be_grabbed(pair: Pair) -> None:
+def _the_election_can_be_grabbed(pair: Pair) -> None:
     """By the one that does not act: the other gives it up first."""
     acting, other = pair.acting, pair.other
     for node, loser in ((other, acting), (acting, other)):
@@ -178,6 +175,8 @@ def test_the_other_takes_over(pair: Pair) -> None:
     acting, other, topology = pair.acting, pair.other, pair.topology
     term = wait_until(lambda: _newest_term(acting, than=other), 10)
     preferred = topology.replicas[1]
+    acting.api(f"register-candidate/127.0.0.1/{preferred.port}/prefer")
+    wait_until(lambda: other.instances()[str(preferred.key)]["PromotionRule"] == "prefer", TOLD_SECONDS)
     acting.marked.kill_all()
     promise = Promise(TAKEN_OVER_SECONDS)
     topology.master.kill()
@@ -188,3 +187,17 @@ def test_the_other_takes_over(pair: Pair) -> None:
     assert recovery["IsSuccessful"]
     assert key_of(recovery["SuccessorKey"]) == str(preferred.key)
     other.wait_settled(preferred, [topology.replicas[0]])
+
+
+@pytest.mark.long
+def test_both_nodes_serve_the_same_and_take_turns(pair: Pair) -> None:
+    _exactly_one_acts(pair)
+    _both_show_the_topology(pair)
+    _what_is_registered_on_one_is_seen_on_the_other(pair)
+    _each_knows_that_the_other_lives(pair)
+    _a_change_is_made(pair, pair.acting)
+    _a_change_is_made(pair, pair.other)
+    _the_leader_is_found_through_either(pair)
+    _the_client_finds_the_one_that_acts(pair)
+    _what_one_forgets_the_other_forgets(pair)
+    _the_election_can_be_grabbed(pair)

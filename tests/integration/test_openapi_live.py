@@ -43,4 +43,4 @@ def test_whatever_is_asked_is_answered_as_described(live: Watched) -> None:
     assert live.node.api("lb-check") == "OK"
     for server in live.topology.servers:  # it may have been forgotten; whatever was, it can be found
         live.node.api(f"discover/{server.host}/{server.port}")
-    live.node.wait_settled(live.topology.master, live.topology.replicas)
+    live.node.wait_instances(live.topology.servers)  # in either role: a takeover may have been requested

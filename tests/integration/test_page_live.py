@@ -78,7 +78,7 @@ def test_a_night_as_the_page_shows_it(mysqld: Mysqld) -> None:
         ended = stream.wait(
             "recovery", lambda data: data["UID"] == uid and data["Timeline"]["State"] == "done"
         )
-        assert ended["Timeline"]["Lost"] == "Nothing"
+        assert ended["Timeline"]["Lost"] == "None"
         timeline = node.api(f"v2/recoveries/{uid}")["Timeline"]
         assert {"Freeze", "Rank", "Open"} <= {step["Phase"] for step in timeline["Steps"]}
         assert 0 < timeline["NoWritesMs"] < 10_000

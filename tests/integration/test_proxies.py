@@ -6,7 +6,7 @@ import os
 import signal
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 
 import pymysql
@@ -70,6 +70,18 @@ class Behind:
 
 @pytest.fixture(scope="module", params=["mysqld", pytest.param("mariadbd", marks=pytest.mark.long)])
 def behind(request: pytest.FixtureRequest) -> Iterator[Behind]:
+    with _behind(request) as behind:
+        yield behind
+
+
+@pytest.fixture(params=["mysqld", "mariadbd"])
+def expendable(request: pytest.FixtureRequest) -> Iterator[Behind]:
+    with _behind(request) as behind:
+        yield behind
+
+
+@contextmanager
+def _behind(request: pytest.FixtureRequest) -> Iterator[Behind]:
     with ExitStack() as endings:
         agent, spec = free_port(), TopologySpec(replicas=2, semi_sync="lossless")
         settings = {"HAProxyAgentAddress": f"127.0.0.1:{agent}", "DetectClusterAliasQuery": "SELECT 'orders'"}
@@ -202,7 +214,9 @@ def test_writers_that_a_dead_leader_held_are_released_by_the_next(behind: Behind
     behind.node.wait_settled(old, [new, other])
 
 
-def test_a_failover_costs_only_the_transactions_that_ran(behind: Behind) -> None:
+@pytest.mark.long
+def test_a_failover_costs_only_the_transactions_that_ran(expendable: Behind) -> None:
+    behind = expendable
     old, replicas = behind.settled()
     with writing_through(*behind.proxies) as clients:
         clients.go_on()

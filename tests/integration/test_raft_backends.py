@@ -1,7 +1,4 @@
-"""Three raft nodes, each with a private MySQL backend: two databases on one server, the third on its own.
-
-The tests go on from what the one before left.
-"""
+"""Three raft nodes, each with a private MySQL backend: two databases on one server, the third on its own."""
 
 from __future__ import annotations
 
@@ -64,7 +61,7 @@ def _preferred(node: Node, setup: Setup) -> str | None:
     return known and known["PromotionRule"]
 
 
-def test_what_is_decided_is_in_every_backend(setup: Setup) -> None:
+def _what_is_decided_is_in_every_backend(setup: Setup) -> None:
     raft, replica = setup.raft, setup.raft.topology.replicas[1]
     raft.leader().api(f"register-candidate/127.0.0.1/{replica.port}/prefer")
     for node in raft.nodes:
@@ -76,7 +73,7 @@ def test_what_is_decided_is_in_every_backend(setup: Setup) -> None:
     assert row["promotion_rule"] == "prefer"
 
 
-def test_who_leads_and_loses_its_backend_hands_over_and_the_others_go_on(setup: Setup) -> None:
+def _who_leads_and_loses_its_backend_hands_over_and_the_others_go_on(setup: Setup) -> None:
     raft, alone, topology = setup.raft, setup.alone, setup.raft.topology
     preferred = topology.replicas[1]
     leader = raft.leader()
@@ -101,7 +98,7 @@ def test_who_leads_and_loses_its_backend_hands_over_and_the_others_go_on(setup: 
     assert len(alone.api("all-instances")) == 3, "it goes on watching, and serves reads from memory"
 
 
-def test_the_backend_returns_and_nothing_was_left_out(setup: Setup) -> None:
+def _the_backend_returns_and_nothing_was_left_out(setup: Setup) -> None:
     raft, alone = setup.raft, setup.alone
     setup.its_backend.start()
     wait_until(lambda: alone.get("health")[0] == 200, 30, lambda: alone.get("health"))
@@ -114,3 +111,9 @@ def test_the_backend_returns_and_nothing_was_left_out(setup: Setup) -> None:
     (row,) = setup.its_backend.query("SELECT COUNT(*) AS n FROM orchestray2.recoveries")
     assert row["n"] == len(alone.api("audit-recovery"))
     wait_until(lambda: len(raft.leader().api("health")["AvailableNodes"]) == 3, 30, raft.story)
+
+
+def test_a_leader_that_loses_its_backend_hands_over_and_catches_up(setup: Setup) -> None:
+    _what_is_decided_is_in_every_backend(setup)
+    _who_leads_and_loses_its_backend_hands_over_and_the_others_go_on(setup)
+    _the_backend_returns_and_nothing_was_left_out(setup)

@@ -1,8 +1,5 @@
 """Three whole raft nodes that speak over TLS, each with its state on small disks of its own (tmpfs): another
-authority's certificate, and disks that are full.
-
-The tests go on from what the one before left.
-"""
+authority's certificate, and disks that are full."""
 
 from __future__ import annotations
 
@@ -142,13 +139,13 @@ def _rule_everywhere(setup: RaftNodes, rule: str) -> None:
         wait_until(lambda node=node: has(node), 20, setup.story)
 
 
-def test_nodes_agree_over_tls(setup: RaftNodes) -> None:
+def _nodes_agree_over_tls(setup: RaftNodes) -> None:
     _well(setup)
     setup.leader().api(f"register-candidate/127.0.0.1/{setup.topology.replicas[1].port}/prefer")
     _rule_everywhere(setup, "prefer")
 
 
-def test_a_certificate_of_another_authority_is_not_let_in(setup: RaftNodes, folder: Path) -> None:
+def _a_certificate_of_another_authority_is_not_let_in(setup: RaftNodes, folder: Path) -> None:
     leader = setup.leader()
     node = setup.others(leader)[0]
     assert node.stop() == 0
@@ -172,8 +169,7 @@ def _complaint(node: Node, path: str, text: str) -> str | None:
     return reply["Message"] if status == 500 and text in str(reply) else None
 
 
-@pytest.mark.parametrize(("what", "told"), [("raft", "is full"), ("store", "no room for the store")])
-def test_who_leads_with_a_full_disk_steps_down_says_so_and_is_well_when_there_is_room(
+def _a_leader_with_a_full_disk_steps_down_until_there_is_room(
     setup: RaftNodes, disks: Disks, what: str, told: str
 ) -> None:
     """Of the raft log; of the backend. Meanwhile the others decide, and nothing of that is left out."""
@@ -205,7 +201,7 @@ def _changes(node: Node, port: int) -> Callable[[], bool]:
     return change
 
 
-def test_a_master_that_dies_while_the_disk_of_who_leads_is_full_is_recovered_once(
+def _a_master_that_dies_while_the_disk_of_who_leads_is_full_is_recovered_once(
     setup: RaftNodes, disks: Disks
 ) -> None:
     """By whoever leads at its end: the disk may be full in the middle of it."""
@@ -230,3 +226,14 @@ def test_a_master_that_dies_while_the_disk_of_who_leads_is_full_is_recovered_onc
         )
         assert len(successful) == 1
     assert [one for one in topology.replicas if one.variable("read_only") == "0"] == [promoted]
+
+
+@pytest.mark.timeout(600)
+def test_members_survive_a_foreign_certificate_and_full_disks(
+    setup: RaftNodes, folder: Path, disks: Disks
+) -> None:
+    _nodes_agree_over_tls(setup)
+    _a_certificate_of_another_authority_is_not_let_in(setup, folder)
+    _a_leader_with_a_full_disk_steps_down_until_there_is_room(setup, disks, "raft", "is full")
+    _a_leader_with_a_full_disk_steps_down_until_there_is_room(setup, disks, "store", "no room for the store")
+    _a_master_that_dies_while_the_disk_of_who_leads_is_full_is_recovered_once(setup, disks)

@@ -1,8 +1,5 @@
 """A quorum of eyes: three whole raft nodes, a master and its replicas on hosts (network namespaces) of their
-own, so that one node and the replicas can be cut off from a master that lives.
-
-The tests go on from what the one before left.
-"""
+own, so that one node and the replicas can be cut off from a master that lives."""
 
 from __future__ import annotations
 
@@ -74,7 +71,7 @@ def _node(node: Node) -> HostNode:
     return node
 
 
-def test_a_master_that_only_the_acting_node_misses_is_disputed_and_nothing_is_done(setup: Setup) -> None:
+def _a_master_that_only_the_acting_node_misses_is_disputed_and_nothing_is_done(setup: Setup) -> None:
     raft, topology = setup.raft, setup.raft.topology
     leader = _node(raft.leader())
     for node in raft.nodes:
@@ -107,7 +104,7 @@ def test_a_master_that_only_the_acting_node_misses_is_disputed_and_nothing_is_do
     assert leader.api("audit-recovery") == []
 
 
-def test_what_the_leader_alone_sees_is_enough_if_that_is_wanted(setup: Setup) -> None:
+def _what_the_leader_alone_sees_is_enough_if_that_is_wanted(setup: Setup) -> None:
     """The key is reloaded in the middle of the dispute."""
     raft, topology = setup.raft, setup.raft.topology
     leader = _node(raft.leader())
@@ -129,7 +126,7 @@ def test_what_the_leader_alone_sees_is_enough_if_that_is_wanted(setup: Setup) ->
     wait_until(lambda: topology.master.variable("read_only") == "1", 30, "it is fenced when it is reached")
 
 
-def test_a_master_that_is_dead_is_recovered_within_a_second(setup: Setup) -> None:
+def _a_master_that_is_dead_is_recovered_within_a_second(setup: Setup) -> None:
     """With the quorum asked, on the network of the test. What is left is a master and one replica."""
     raft, topology = setup.raft, setup.raft.topology
     leader = raft.leader()
@@ -148,3 +145,9 @@ def test_a_master_that_is_dead_is_recovered_within_a_second(setup: Setup) -> Non
     assert any("a majority of the raft members sees it" in step for step in steps), steps
     assert sum(" reports dead at " in step for step in steps) >= 2, steps
     print(next(step for step in steps if "waited for" in step))
+
+
+def test_a_disputed_master_is_kept_and_a_dead_one_is_replaced(setup: Setup) -> None:
+    _a_master_that_only_the_acting_node_misses_is_disputed_and_nothing_is_done(setup)
+    _what_the_leader_alone_sees_is_enough_if_that_is_wanted(setup)
+    _a_master_that_is_dead_is_recovered_within_a_second(setup)

@@ -1,9 +1,6 @@
 """The Leader of the acting node is stopped (SIGSTOP) for longer than raft leaves it the right to act, and
 goes on after another node has been elected and has recovered the master: nothing of the older term takes
-effect on any server, by the servers' own general logs. Three whole nodes.
-
-The tests go on from what the one before left.
-"""
+effect on any server, by the servers' own general logs. Three whole nodes."""
 
 from __future__ import annotations
 
@@ -106,7 +103,7 @@ def _wakes_up(setup: RaftNodes, paused: Node, leader: Process) -> None:
     wait_until(lambda: paused.answers("raft-state") == "Follower", 20, setup.story)
 
 
-def test_stopped_in_the_middle_of_its_recovery(setup: RaftNodes, stop: Stop) -> None:
+def _stopped_in_the_middle_of_its_recovery(setup: RaftNodes, stop: Stop) -> None:
     """Between the last preparation and the opening of the candidate."""
     topology, paused = setup.topology, setup.leader()
     leader = paused.actor("leader")
@@ -134,7 +131,7 @@ def test_stopped_in_the_middle_of_its_recovery(setup: RaftNodes, stop: Stop) -> 
     wait_until(lambda: len(paused.api("audit-recovery")) == len(acting.api("audit-recovery")), 10)
 
 
-def test_stopped_while_nothing_is_wrong(setup: RaftNodes) -> None:
+def _stopped_while_nothing_is_wrong(setup: RaftNodes) -> None:
     """The master dies meanwhile, and others recover it: what it still believes then changes nothing."""
     topology, paused = setup.topology, setup.leader()
     leader = paused.actor("leader")
@@ -157,3 +154,8 @@ def test_stopped_while_nothing_is_wrong(setup: RaftNodes) -> None:
         node.wait_settled(promoted, [last])
     assert _open(rest) == [promoted]
     assert len(_assert_no_older_term_after_a_newer(rest)) == 1, "the paused one did nothing at all"
+
+
+def test_a_paused_leader_changes_nothing_when_it_resumes(setup: RaftNodes, stop: Stop) -> None:
+    _stopped_in_the_middle_of_its_recovery(setup, stop)
+    _stopped_while_nothing_is_wrong(setup)

@@ -1,5 +1,4 @@
-"""Three whole nodes that agree by raft, each with its own SQLite file. The tests go on from what the one
-before left."""
+"""Three whole nodes that agree by raft, each with its own SQLite file."""
 
 from __future__ import annotations
 
@@ -34,7 +33,7 @@ FOLLOWED_SECONDS = 1.0
 """HAProxy looks each half a second who leads."""
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def setup(mysqld: Mysqld) -> Iterator[RaftNodes]:
     stage, folder = Stage(mysqld), short_directory()
     with ExitStack() as endings:
@@ -66,7 +65,7 @@ def _term(node: Node) -> int:
     return max(map(int, re.findall(r"leads with term (\d+)", node.said)), default=0)
 
 
-def test_one_acts_and_all_know_it(setup: RaftNodes) -> None:
+def _one_acts_and_all_know_it(setup: RaftNodes) -> None:
     leader = setup.leader()
     address, followers = setup.member(leader), setup.others(leader)
     for node in setup.nodes:
@@ -95,7 +94,7 @@ def test_one_acts_and_all_know_it(setup: RaftNodes) -> None:
     assert SECRET not in setup.story()
 
 
-def test_what_is_decided_on_one_is_decided_on_all(setup: RaftNodes) -> None:
+def _what_is_decided_on_one_is_decided_on_all(setup: RaftNodes) -> None:
     """Whichever is asked: a follower passes it on, and answers as the leader does."""
     leader, preferred = setup.leader(), setup.topology.replicas[1]
     first, second = setup.others(leader)
@@ -119,7 +118,7 @@ def test_what_is_decided_on_one_is_decided_on_all(setup: RaftNodes) -> None:
         wait_until(lambda node=node: node.api("check-global-recoveries") == "enabled", TOLD_SECONDS)
 
 
-def test_a_master_and_the_acting_node_killed_together(setup: RaftNodes) -> None:
+def _a_master_and_the_acting_node_killed_together(setup: RaftNodes) -> None:
     """The next node acts within 1.5 s, and has the master recovered within 3 s."""
     topology, leader = setup.topology, setup.leader()
     preferred = topology.replicas[1]
@@ -149,16 +148,14 @@ def test_a_master_and_the_acting_node_killed_together(setup: RaftNodes) -> None:
         )
 
 
-@pytest.mark.long
-def test_the_killed_node_catches_up(setup: RaftNodes) -> None:
+def _the_killed_node_catches_up(setup: RaftNodes) -> None:
     (killed,) = [node for node in setup.nodes if node not in setup.living]
     killed.start()
     _same_everywhere(setup)
     assert not killed.leads or setup.acting is killed
 
 
-@pytest.mark.long
-def test_a_node_that_lost_all_its_data_gets_it_from_the_others(setup: RaftNodes) -> None:
+def _a_node_that_lost_all_its_data_gets_it_from_the_others(setup: RaftNodes) -> None:
     lost = setup.others(setup.leader())[0]
     assert lost.stop() == 0
     setup.forget_state(lost)
@@ -182,16 +179,14 @@ def _same_everywhere(setup: RaftNodes) -> None:
         wait_until(lambda node=node: node.get("health")[0] == 200, 20, lambda node=node: node.get("health"))
 
 
-@pytest.mark.long
-def test_a_leader_process_started_again_never_goes_on_in_its_term(setup: RaftNodes) -> None:
+def _a_leader_process_started_again_never_goes_on_in_its_term(setup: RaftNodes) -> None:
     leader = setup.leader()
     term = max(map(_term, setup.nodes))
     leader.actor("leader").signal(signal.SIGKILL)
     wait_until(lambda: (now := setup.acting) and _term(now) > term, 20, setup.story)
 
 
-@pytest.mark.long
-def test_yielding_and_reelection(setup: RaftNodes) -> None:
+def _yielding_and_reelection(setup: RaftNodes) -> None:
     leader = setup.leader()
     successor = setup.others(leader)[0]
     wait_until(lambda: len(leader.api("health")["AvailableNodes"]) == 3, 30, setup.story)
@@ -205,8 +200,7 @@ def test_yielding_and_reelection(setup: RaftNodes) -> None:
     assert setup.leader().api("raft-snapshot") == "snapshot created"
 
 
-@pytest.mark.long
-def test_a_minority_serves_reads_and_does_not_act(setup: RaftNodes) -> None:
+def _a_minority_serves_reads_and_does_not_act(setup: RaftNodes) -> None:
     last, *killed = sorted(setup.nodes, key=lambda node: not node.leads)
     for node in killed:
         setup.kill(node)
@@ -229,8 +223,7 @@ def test_a_minority_serves_reads_and_does_not_act(setup: RaftNodes) -> None:
         node.wait_said("serving http", 90)
 
 
-@pytest.mark.long
-def test_who_leads_with_a_store_that_fails_hands_over(setup: RaftNodes) -> None:
+def _who_leads_with_a_store_that_fails_hands_over(setup: RaftNodes) -> None:
     """Another process holds its file: it says so, does not act, and leaves nothing out."""
     leader, replica = setup.leader(), setup.topology.replicas[0]
     others = setup.others(leader)
@@ -251,8 +244,7 @@ def test_who_leads_with_a_store_that_fails_hands_over(setup: RaftNodes) -> None:
         wait_until(lambda node=node: node.get("health")[0] == 200, 20, lambda node=node: node.get("health"))
 
 
-@pytest.mark.long
-def test_a_corrupt_log_is_told_and_takes_no_part(setup: RaftNodes) -> None:
+def _a_corrupt_log_is_told_and_takes_no_part(setup: RaftNodes) -> None:
     node = setup.others(setup.leader())[0]
     assert node.stop() == 0
     file = node.folder / "raft" / "orchestray-raft.db"
@@ -335,3 +327,23 @@ def test_ten_times_the_acting_node_is_killed(setup: RaftNodes) -> None:
         wait_until(lambda node=leader: node.answers("raft-state") == "Follower", 30, setup.story)
     print(f"next acts after {', '.join(f'{seconds:.2f}' for seconds in took)} s")
     check_speed(statistics.median(took), NEXT_ACTS_SECONDS, lambda: took)
+
+
+def test_three_nodes_agree_and_survive_the_loss_of_the_leader_with_a_master(setup: RaftNodes) -> None:
+    _one_acts_and_all_know_it(setup)
+    _what_is_decided_on_one_is_decided_on_all(setup)
+    _a_master_and_the_acting_node_killed_together(setup)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_members_recover_from_lost_processes_data_and_majorities(setup: RaftNodes) -> None:
+    _what_is_decided_on_one_is_decided_on_all(setup)
+    _a_master_and_the_acting_node_killed_together(setup)
+    _the_killed_node_catches_up(setup)
+    _a_node_that_lost_all_its_data_gets_it_from_the_others(setup)
+    _a_leader_process_started_again_never_goes_on_in_its_term(setup)
+    _yielding_and_reelection(setup)
+    _a_minority_serves_reads_and_does_not_act(setup)
+    _who_leads_with_a_store_that_fails_hands_over(setup)
+    _a_corrupt_log_is_told_and_takes_no_part(setup)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 import signal
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 import pytest
@@ -41,9 +42,8 @@ class World:
     topology: MySQLTopology
 
 
-@pytest.fixture(scope="module")
-def head(mysqld: Mysqld) -> Iterator[World]:
-    """A head, with a worker from the first test on."""
+@contextmanager
+def _head(mysqld: Mysqld) -> Iterator[World]:
     stage = Stage(mysqld)
     try:
         topology = stage.topology(TopologySpec(semi_sync="lossless"))
@@ -56,12 +56,18 @@ def head(mysqld: Mysqld) -> Iterator[World]:
         stage.clear()
 
 
+@pytest.fixture
+def head(mysqld: Mysqld) -> Iterator[World]:
+    with _head(mysqld) as head:
+        yield head
+
+
 @pytest.fixture(scope="module")
-def world(head: World) -> World:
+def world(mysqld: Mysqld) -> Iterator[World]:
     """With the worker."""
-    if not head.cluster.workers:
-        head.cluster.add_worker(WORKER)
-    return head
+    with _head(mysqld) as world:
+        world.cluster.add_worker(WORKER)
+        yield world
 
 
 def probes_on(world: World) -> tuple[int, int]:

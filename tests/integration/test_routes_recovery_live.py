@@ -1,8 +1,4 @@
-"""The API of a live node through failures: before one, and with the audit of two recoveries.
-
-One topology and one node. The tests go on from what the one before left: first all is well, then the master
-dies, then the next is recovered by hand, and at the end nothing can be promoted any more.
-"""
+"""The API of a live node through failures: before one, and with the audit of two recoveries."""
 
 from __future__ import annotations
 
@@ -41,7 +37,7 @@ def live(mysqld: Mysqld) -> Iterator[Watched]:
 # changes, and what the client prints of a topology that is well
 
 
-def test_forgetting_and_finding(live: Watched) -> None:
+def _forgetting_and_finding(live: Watched) -> None:
     """A leaf, which is found again by whom it replicates from; then the cluster, which is not."""
     leaf, two = live.topology.below[0], live.topology.replicas[1]
     assert enveloped(live, "forget/{leaf}", "Key") == key(leaf)
@@ -58,7 +54,7 @@ def test_forgetting_and_finding(live: Watched) -> None:
     live.node.wait_instances(live.topology.servers)
 
 
-def test_registering_a_candidate(live: Watched) -> None:
+def _registering_a_candidate(live: Watched) -> None:
     one = live.topology.replicas[0]
     for rule in ("must_not", "prefer_not", "neutral"):
         assert enveloped(live, "register-candidate/{one}/" + rule, "Key") == key(one)
@@ -68,7 +64,7 @@ def test_registering_a_candidate(live: Watched) -> None:
     assert live.node.instances()[str(one.key)]["PromotionRule"] == "prefer"
 
 
-def test_the_client_where_all_is_well(live: Watched) -> None:
+def _the_client_where_all_is_well(live: Watched) -> None:
     master, (one, two), leaf = live.topology.master, live.topology.replicas, live.topology.below[0]
     expected = {
         ("clusters",): [str(master.key)],
@@ -93,7 +89,7 @@ def test_the_client_where_all_is_well(live: Watched) -> None:
     assert enveloped(live, "check-global-recoveries", "str") == "enabled"
 
 
-def test_the_rehearsal_of_a_node_and_a_switch(live: Watched) -> None:
+def _the_rehearsal_of_a_node_and_a_switch(live: Watched) -> None:
     """Which is what the next test sees happen."""
     one = str(live.topology.replicas[0].key)
     name = str(live.topology.master.key)
@@ -110,7 +106,7 @@ def test_the_rehearsal_of_a_node_and_a_switch(live: Watched) -> None:
 # the master dies
 
 
-def test_a_recovery_as_the_audit_has_it(live: Watched) -> None:
+def _a_recovery_as_the_audit_has_it(live: Watched) -> None:
     master, (one, two), cluster = live.topology.master, live.topology.replicas, live.topology.master.key
     master.kill()
     recovery = wait_until(lambda: ended(live), 60, lambda: live.node.said)
@@ -139,7 +135,7 @@ def test_a_recovery_as_the_audit_has_it(live: Watched) -> None:
     live.node.wait_settled(one, [two])
 
 
-def test_the_recovery_is_explained_and_replayed(live: Watched) -> None:
+def _the_recovery_is_explained_and_replayed(live: Watched) -> None:
     uid, one = live.node.api("audit-recovery")[0]["UID"], str(live.topology.replicas[0].key)
     status, lines, _ = client(live, "explain", "--uid", uid)
     assert (status, f"Decided: promote {one}" in lines) == (0, True), lines
@@ -159,7 +155,7 @@ def ended(watched: Watched) -> dict[str, Any] | None:
     return found[0] if found and found[0]["RecoveryEndTimestamp"] else None
 
 
-def test_forms_of_the_audit(live: Watched) -> None:
+def _forms_of_the_audit(live: Watched) -> None:
     # Its block is over then, after which nothing of it changes any more.
     wait_until(lambda: not bare(live, "audit-recovery", "[Recovery]")[0]["IsActive"], 20)
     (recovery,) = bare(live, "audit-recovery", "[Recovery]")
@@ -198,7 +194,7 @@ def host(server: MySQLServer) -> str:
     return f"{server.host}/{server.port}"
 
 
-def test_the_topology_after_it(live: Watched) -> None:
+def _the_topology_after_it(live: Watched) -> None:
     """The cluster goes by the name of its new master; the dead server is told of as what it is."""
     master, (one, two), leaf = live.topology.master, live.topology.replicas, live.topology.below[0]
     assert str(one.key) in bare(live, "clusters", "[str]")
@@ -222,7 +218,7 @@ def test_the_topology_after_it(live: Watched) -> None:
     ]  # fmt: skip
 
 
-def test_asking_for_what_is_done_already(live: Watched) -> None:
+def _asking_for_what_is_done_already(live: Watched) -> None:
     """The old client asks each recovery twice; who asks for another outcome is refused."""
     one, two = live.topology.replicas
     assert enveloped(live, "recover/{master}", "Key") == key(one)
@@ -234,7 +230,7 @@ def test_asking_for_what_is_done_already(live: Watched) -> None:
     assert len(bare(live, "audit-recovery", "[Recovery]")) == 1
 
 
-def test_acknowledging(live: Watched) -> None:
+def _acknowledging(live: Watched) -> None:
     (recovery,) = bare(live, "audit-recovery", "[Recovery]")
     assert enveloped(live, f"ack-recovery/{recovery['Id']}?comment=%3Cb%3E%20%26co", "str") == str(
         recovery["Id"]
@@ -263,7 +259,7 @@ def test_acknowledging(live: Watched) -> None:
 # recovered by hand
 
 
-def test_a_recovery_by_hand(live: Watched) -> None:
+def _a_recovery_by_hand(live: Watched) -> None:
     """While automatic ones are disabled, a dead master is told of and left; the client has it recovered."""
     (one, two), leaf = live.topology.replicas, live.topology.below[0]
     assert client(live, "disable-global-recoveries") == (0, ["disabled"], "")
@@ -301,7 +297,7 @@ def analyses(watched: Watched, path: str) -> list[dict[str, Any]]:
     return found
 
 
-def test_nobody_is_left(live: Watched) -> None:
+def _nobody_is_left(live: Watched) -> None:
     """Tried or not, nothing is promoted: an error with the key of the failed."""
     two, leaf = live.topology.replicas[1], live.topology.below[0]
     leaf.kill()
@@ -321,3 +317,19 @@ def test_nobody_is_left(live: Watched) -> None:
     bare(live, "audit-failure-detection", "[Detection]")
     bare(live, "blocked-recoveries", "[BlockedRecovery]")
     bare(live, "all-instances", "[Instance]")
+
+
+@pytest.mark.timeout(480)
+def test_the_api_from_a_healthy_cluster_through_two_recoveries_to_a_refusal(live: Watched) -> None:
+    _forgetting_and_finding(live)
+    _registering_a_candidate(live)
+    _the_client_where_all_is_well(live)
+    _the_rehearsal_of_a_node_and_a_switch(live)
+    _a_recovery_as_the_audit_has_it(live)
+    _the_recovery_is_explained_and_replayed(live)
+    _forms_of_the_audit(live)
+    _the_topology_after_it(live)
+    _asking_for_what_is_done_already(live)
+    _acknowledging(live)
+    _a_recovery_by_hand(live)
+    _nobody_is_left(live)

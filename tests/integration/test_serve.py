@@ -179,7 +179,7 @@ class TestThatCannotStart:
 SECRETS = ("s3cret-of-mysql", "s3cret-of-http")
 
 
-@pytest.fixture(scope="class")
+@pytest.fixture
 def plain() -> Iterator[Node]:
     """Watches what is not there, and its API refuses changes."""
     folder = short_directory()
@@ -208,90 +208,101 @@ def plain() -> Iterator[Node]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
+def _says_where_it_is_and_what_it_sees(plain: Node) -> None:
+    plain.wait_said(r"check +127.0.0.1:1: connection refused")
+    plain.wait_said(r"check +no-such-host.invalid:3306: the name 'no-such-host.invalid' does not resolve")
+    said = plain.said.splitlines()
+    assert said[0] == f"configuration: {plain.config}: MyOwnKey: is not a known key and is ignored; " + (
+        "remove it or correct its name"
+    )
+    assert said[1] == f"starting on {plain.url}, state in {plain.folder}"
+    assert said[2] == f"serving {plain.url}  (Ctrl-C stops everything)"
+    assert len(said) <= 8
+    assert any("MyOwnKey" in warning for warning in plain.api("health")["Warnings"])
+
+
+def _no_password_is_told(plain: Node) -> None:
+    """Not in command lines, output and logs; not for others in files."""
+    titles = plain.marked.processes().values()
+    runs = {run.parent for run in work_folders() if any(f"{run.parent}/" in title for title in titles)}
+    logs = [path for run in runs for path in run.rglob("*") if path.is_file()]
+    assert len([path for path in logs if path.name.startswith("worker-")]) >= 10  # of the actors
+    texts = {str(path): path.read_text(errors="replace") for path in logs}
+    texts |= {"output": plain.said, "command lines": "\n".join(titles)}
+    for name, text in texts.items():
+        assert not [secret for secret in SECRETS if secret in text], name
+    holders = [path for path in plain.folder.rglob("*") if path.is_file() and _tells(path)]
+    assert plain.config in holders
+    assert all(path.stat().st_mode & 0o077 == 0 for path in holders)
+
+
+def _tells(path: Path) -> bool:
+    return any(secret in path.read_text(errors="replace") for secret in SECRETS)
+
+
+def _a_second_one_on_the_same_state_is_refused(plain: Node, make_node: MakeNode) -> None:
+    """The second one reports it and ends; the first is not disturbed."""
+    token = plain.node_file("ray-token").read_text()
+    second = make_node()
+    second.configure(SQLite3DataFile=str(plain.database), NodeDirectory=str(plain.node_file(".")))
+    said = fails(second, 10)
+    assert f"runs already on {plain.node_file('.')} (process {plain.pid})" in said
+    assert plain.node_file("ray-token").read_text() == token
+    wait_until(lambda: plain.leads, 10)
+
+
+def _reload_by_sighup(plain: Node) -> None:
+    """All or nothing, with the result in its output, also when the API requires a login."""
+
+    def filters() -> list[str]:
+        found = plain.answers("automated-recovery-filters", 5) or {}
+        return found.get("RecoverMasterClusterFilters", [])
+
+    assert filters() == ["alpha"]
+    assert plain.get("reload-configuration")[0] == 500  # ReadOnly
+    plain.configure(RecoverMasterClusterFilters=["beta"], ListenAddress="127.0.0.1:1")
+    plain.signal(signal.SIGHUP)
+    late = r"ListenAddress, HTTPAuthPassword \(\$\{ORC_HTTP\} is read from the environment at start only"
+    plain.wait_said(f"configuration reloaded; not before a restart: {late}", 30)
+    assert filters() == ["beta"]
+    plain.wait_said(r"reload .*changed: RecoverMasterClusterFilters; not before a restart: ListenAddress")
+
+    plain.configure(RecoverMasterClusterFilters=["gamma"], InstancePollSeconds="often")
+    plain.signal(signal.SIGHUP)
+    plain.wait_said(r'not reloaded, nothing has changed: .*InstancePollSeconds: "often" is a string', 30)
+    assert filters() == ["beta"]
+
+    # Actors that are restarted now go on with what is in force, on the port that it has.
+    for kind in ("gateway", "topology", "leader"):
+        plain.actor(kind).signal(signal.SIGKILL)
+    wait_until(lambda: plain.leads and plain.answers("health") and filters() == ["beta"], 30)
+
+    plain.configure(RecoverMasterClusterFilters=["gamma"], InstancePollSeconds=1)
+    plain.signal(signal.SIGHUP)
+    wait_until(lambda: filters() == ["gamma"], 30, lambda: plain.said)
+
+
+def _sigterm(plain: Node) -> None:
+    folders = work_folders()
+    began = time.monotonic()
+    plain.signal(signal.SIGTERM)
+    assert plain.wait_exit(GONE_SECONDS) == 0, plain.said
+    assert_nothing_left(plain, GONE_SECONDS - (time.monotonic() - began))
+    assert len(folders - work_folders()) >= 1
+    assert "stopping" in plain.said.splitlines()
+    assert "Traceback" not in plain.said
+    # The lease was given back: another node need not wait until it runs out.
+    assert lease_of(plain)[0] == ""
+
+
 @pytest.mark.alone
-class TestRunning:
-    """Of one node, which the last test ends."""
-
-    def test_says_where_it_is_and_what_it_sees(self, plain: Node) -> None:
-        plain.wait_said(r"check +127.0.0.1:1: connection refused")
-        plain.wait_said(r"check +no-such-host.invalid:3306: the name 'no-such-host.invalid' does not resolve")
-        said = plain.said.splitlines()
-        assert said[0] == f"configuration: {plain.config}: MyOwnKey: is not a known key and is ignored; " + (
-            "remove it or correct its name"
-        )
-        assert said[1] == f"starting on {plain.url}, state in {plain.folder}"
-        assert said[2] == f"serving {plain.url}  (Ctrl-C stops everything)"
-        assert len(said) <= 8
-        assert any("MyOwnKey" in warning for warning in plain.api("health")["Warnings"])
-
-    def test_no_password_is_told(self, plain: Node) -> None:
-        """Not in command lines, output and logs; not for others in files."""
-        titles = plain.marked.processes().values()
-        runs = {run.parent for run in work_folders() if any(f"{run.parent}/" in title for title in titles)}
-        logs = [path for run in runs for path in run.rglob("*") if path.is_file()]
-        assert len([path for path in logs if path.name.startswith("worker-")]) >= 10  # of the actors
-        texts = {str(path): path.read_text(errors="replace") for path in logs}
-        texts |= {"output": plain.said, "command lines": "\n".join(titles)}
-        for name, text in texts.items():
-            assert not [secret for secret in SECRETS if secret in text], name
-        holders = [path for path in plain.folder.rglob("*") if path.is_file() and self._tells(path)]
-        assert plain.config in holders
-        assert all(path.stat().st_mode & 0o077 == 0 for path in holders)
-
-    def _tells(self, path: Path) -> bool:
-        return any(secret in path.read_text(errors="replace") for secret in SECRETS)
-
-    def test_a_second_one_on_the_same_state_is_refused(self, plain: Node, make_node: MakeNode) -> None:
-        """The second one reports it and ends; the first is not disturbed."""
-        token = plain.node_file("ray-token").read_text()
-        second = make_node()
-        second.configure(SQLite3DataFile=str(plain.database), NodeDirectory=str(plain.node_file(".")))
-        said = fails(second, 10)
-        assert f"runs already on {plain.node_file('.')} (process {plain.pid})" in said
-        assert plain.node_file("ray-token").read_text() == token
-        wait_until(lambda: plain.leads, 10)
-
-    def test_reload_by_sighup(self, plain: Node) -> None:
-        """All or nothing, with the result in its output, also when the API requires a login."""
-
-        def filters() -> list[str]:
-            found = plain.answers("automated-recovery-filters", 5) or {}
-            return found.get("RecoverMasterClusterFilters", [])
-
-        assert filters() == ["alpha"]
-        assert plain.get("reload-configuration")[0] == 500  # ReadOnly
-        plain.configure(RecoverMasterClusterFilters=["beta"], ListenAddress="127.0.0.1:1")
-        plain.signal(signal.SIGHUP)
-        late = r"ListenAddress, HTTPAuthPassword \(\$\{ORC_HTTP\} is read from the environment at start only"
-        plain.wait_said(f"configuration reloaded; not before a restart: {late}", 30)
-        assert filters() == ["beta"]
-        plain.wait_said(r"reload .*changed: RecoverMasterClusterFilters; not before a restart: ListenAddress")
-
-        plain.configure(RecoverMasterClusterFilters=["gamma"], InstancePollSeconds="often")
-        plain.signal(signal.SIGHUP)
-        plain.wait_said(r'not reloaded, nothing has changed: .*InstancePollSeconds: "often" is a string', 30)
-        assert filters() == ["beta"]
-
-        # Actors that are restarted now go on with what is in force, on the port that it has.
-        for kind in ("gateway", "topology", "leader"):
-            plain.actor(kind).signal(signal.SIGKILL)
-        wait_until(lambda: plain.leads and plain.answers("health") and filters() == ["beta"], 30)
-
-        plain.configure(RecoverMasterClusterFilters=["gamma"], InstancePollSeconds=1)
-        plain.signal(signal.SIGHUP)
-        wait_until(lambda: filters() == ["gamma"], 30, lambda: plain.said)
-
-    def test_sigterm(self, plain: Node) -> None:
-        folders = work_folders()
-        began = time.monotonic()
-        plain.signal(signal.SIGTERM)
-        assert plain.wait_exit(GONE_SECONDS) == 0, plain.said
-        assert_nothing_left(plain, GONE_SECONDS - (time.monotonic() - began))
-        assert len(folders - work_folders()) >= 1
-        assert "stopping" in plain.said.splitlines()
-        assert "Traceback" not in plain.said
-        # The lease was given back: another node need not wait until it runs out.
-        assert lease_of(plain)[0] == ""
+@pytest.mark.timeout(240)
+def test_a_node_from_its_start_through_reloads_to_sigterm(plain: Node, make_node: MakeNode) -> None:
+    _says_where_it_is_and_what_it_sees(plain)
+    _no_password_is_told(plain)
+    _a_second_one_on_the_same_state_is_refused(plain, make_node)
+    _reload_by_sighup(plain)
+    _sigterm(plain)
 
 
 def test_the_sandbox_fails_over(make_node: MakeNode) -> None:

@@ -105,3 +105,18 @@ def test_a_text_is_reported_once_it_has_lasted() -> None:
     assert lasting.changed(MASTER, "y", 10.0) is None
     assert lasting.changed(MASTER, "x", 11.0) is None
     assert [lasting.changed(MASTER, "", at) for at in (20.0, 23.0)] == [None, ""]
+
+
+async def test_a_replica_that_is_not_replicating_is_logged_only_if_that_lasts(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    master = Observation(key=MASTER, outcome=CheckOutcome.OK, instance=Instance(key=MASTER))
+    reports, inventory = (
+        Reports(monkeypatch),
+        inventory_with(master, replica(receiver_state=ThreadState.STOPPED)),
+    )
+    await reports.make(inventory)
+    assert reports.events == []
+    monkeypatch.setattr(findings, "_CONNECTING_SECONDS", 0.0)
+    await reports.make(inventory)
+    assert [event.partition(":")[0] for event in reports.events] == ["MasterSingleReplicaNotReplicating"]

@@ -7,6 +7,9 @@ from typing import Any
 
 import pytest
 
+from services.analysis import AnalysisPolicy
+from services.topology.aliases import REBUILDING
+from services.topology.durability import DurabilityPolicy
 from services.topology.instance import CheckOutcome
 from tests.unit.analysis.stories import (
     APPLIER_STOPPED,
@@ -14,6 +17,7 @@ from tests.unit.analysis.stories import (
     LOST,
     RECEIVER_STOPPED,
     finding,
+    findings,
     key,
     server,
 )
@@ -56,3 +60,11 @@ def test_a_dead_master_without_evidence_names_the_forced_failover(replica: dict[
 def test_a_read_only_master_names_the_command_that_makes_it_writable(source: str) -> None:
     entry = finding("m", server("m", source, read_only=True), server("z", "m"))
     assert "`orchestray -c set-writeable -i m:3306`" in entry.reasons[-1]
+
+
+@pytest.mark.parametrize("state", [LOST, {"read_only": True}], ids=["restarting", "copying"])
+def test_a_server_that_is_being_rebuilt_is_not_a_failed_master(state: dict[str, Any]) -> None:
+    policy = AnalysisPolicy(durability=lambda _name, _alias: DurabilityPolicy(name="lossless"))
+    rebuilding = {"is_downtimed": True, "downtime_reason": REBUILDING}
+    assert findings(server("a", "", state), policy=policy)
+    assert findings(server("a", "", state, rebuilding), policy=policy) == ()
