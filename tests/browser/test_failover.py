@@ -24,6 +24,7 @@ def dying(mysqld: Mysqld) -> Iterator[Watched]:
 
 
 @pytest.mark.timeout(240)
+@pytest.mark.long
 def test_a_failover_is_seen_without_a_reload(dying: Watched, open_page: Open) -> None:
     master = dying.topology.master
     page, tree = open_page(dying), open_page(dying, f"cluster/{ALIAS}")

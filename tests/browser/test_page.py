@@ -81,6 +81,7 @@ def test_an_impossible_target_says_why_before_the_drop_and_after(shown: Watched,
     expect(dialog).to_contain_text("Nothing was changed")
 
 
+@pytest.mark.long
 def test_the_keyboard_alone_moves_a_server(shown: Watched, open_page: Open) -> None:
     leaf, master, before = shown.topology.below[0], shown.topology.master, shown.topology.replicas[-1]
     page = open_page(shown)

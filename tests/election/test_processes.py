@@ -61,6 +61,7 @@ def test_a_stopped_holder_leads_no_more_when_it_goes_on(seats: Seats) -> None:
     assert stopped.poll() is None, "it lives, and knows"
 
 
+@pytest.mark.long
 def test_a_holder_alone_that_was_stopped_does_not_act_on_its_old_deadline(seats: Seats) -> None:
     alone = seats.start("a")
     seats.await_act(lambda act: True)
@@ -73,6 +74,7 @@ def test_a_holder_alone_that_was_stopped_does_not_act_on_its_old_deadline(seats:
     assert all(act.at < act.deadline for act in seats.acts())
 
 
+@pytest.mark.long
 def test_a_restarted_node_that_holds_its_lock_leads_at_once(seats: Seats) -> None:
     first = seats.start("a", "holds-lock", LONG)
     held = seats.await_act(lambda act: True)
@@ -85,6 +87,7 @@ def test_a_restarted_node_that_holds_its_lock_leads_at_once(seats: Seats) -> Non
     seats.assert_one_at_a_time()
 
 
+@pytest.mark.long
 def test_a_clean_stop_lets_the_other_lead_at_once(seats: Seats) -> None:
     first = seats.start("a", length=LONG)
     held = seats.await_act(lambda act: True)

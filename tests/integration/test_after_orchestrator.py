@@ -15,7 +15,7 @@ from tests.support.nodes.node import orchestray, settings_of
 from tests.support.nodes.raft_nodes import raft_settings
 from tests.support.outside.orchestrator_store import content, make_tables
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,6 @@ def test_it_watches_what_orchestrator_watched(backend: str, stage: Stage, make_n
     node.wait_instances(topology.servers)
 
 
-@pytest.mark.long
 def test_import_into_a_node_that_has_looked_on(mariadb_stage: Stage, make_node: MakeNode) -> None:
     """With raft, so that it all goes through the log."""
     topology = mariadb_stage.topology(TopologySpec(replicas=1))

@@ -14,6 +14,7 @@ from tests.support.nodes.node import Node
 MakeNode = Callable[..., Node]
 
 
+@pytest.mark.long
 def test_where_memory_is_short_no_actor_is_ended_before_ray(make_node: MakeNode) -> None:
     """Ray gives its workers 1000: the kernel would begin with the Leader."""
     node = make_node().start()

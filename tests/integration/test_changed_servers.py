@@ -77,6 +77,7 @@ def _has_replicas(server: MySQLServer, word: str, *replicas: MySQLServer) -> boo
     )
 
 
+@pytest.mark.long
 async def test_settings_threads_and_sources_of_a_replica(topology: MySQLTopology) -> None:
     flavour, (other, replica) = topology.flavour, topology.replicas
     word = "SLAVE" if flavour.name == "mariadb" else "REPLICA"
@@ -101,6 +102,7 @@ async def test_settings_threads_and_sources_of_a_replica(topology: MySQLTopology
         assert (await polls.next()).self_coordinates > before
 
 
+@pytest.mark.long
 async def test_replicas_that_come_and_go(topology: MySQLTopology) -> None:
     master, (first, second) = topology.master, topology.replicas
     word = "SLAVE" if topology.flavour.name == "mariadb" else "REPLICA"
@@ -120,6 +122,7 @@ async def test_replicas_that_come_and_go(topology: MySQLTopology) -> None:
 
 
 @pytest.mark.parametrize("fixture", ["stage", "mariadb_stage"])
+@pytest.mark.long
 async def test_a_server_that_is_restarted_with_another_name_and_id(
     request: pytest.FixtureRequest, fixture: str
 ) -> None:
@@ -136,6 +139,7 @@ async def test_a_server_that_is_restarted_with_another_name_and_id(
     assert after.uptime_seconds <= 5
 
 
+@pytest.mark.long
 async def test_another_server_behind_the_same_address(
     mysql_server: StandaloneServer, mariadb_server: StandaloneServer
 ) -> None:
@@ -160,6 +164,7 @@ async def test_another_server_behind_the_same_address(
     assert after.server_uuid == ""
 
 
+@pytest.mark.long
 async def test_a_requested_check_is_made_and_reported_at_once_in_a_series_too(
     mariadb_server: StandaloneServer,
 ) -> None:

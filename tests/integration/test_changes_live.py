@@ -106,6 +106,7 @@ def test_each_command_prints_as_orchestrator_client_does(
     [route for route in _CHANGING if route.path.partition("/")[0] not in _WITH_COMMAND],
     ids=lambda route: route.path,
 )
+@pytest.mark.long
 def test_each_other_route_replies_as_orchestrator_does(live: Watched, route: Route) -> None:
     assert misfits_of(live, route, is_for_real=True) == []
 

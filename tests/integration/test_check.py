@@ -73,6 +73,7 @@ def test_mistakes_before_any_server_is_read_name_their_fix(tmp_path) -> None:
         assert (status, said in text) == (1, True), text
 
 
+@pytest.mark.long
 def test_a_grant_takes_effect_without_a_restart_of_the_node(stage, make_node) -> None:
     topology = stage.topology(TopologySpec(replicas=1))
     master, account = topology.master, topology.accounts.orchestray

@@ -390,6 +390,7 @@ async def test_rule_6_a_cluster_that_was_given_another_master_meanwhile_keeps_no
 
 
 @pytest.mark.parametrize("outcome", CheckOutcome)
+@pytest.mark.long
 async def test_a_new_term_waits_before_it_promotes_if_any_server_neither_answers_nor_refuses(
     world: World, nodes: list[Node], outcome: CheckOutcome
 ) -> None:

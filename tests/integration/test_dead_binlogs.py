@@ -146,6 +146,7 @@ async def test_what_only_the_dead_master_had_is_on_the_new_one(scene: Scene) -> 
     assert follows(other, promoted)
 
 
+@pytest.mark.long
 async def test_a_transaction_that_was_not_written_whole_was_never_acknowledged(scene: Scene) -> None:
     world = scene.world
     newest = max(world.master.data_directory.glob("binlog.0*"))

@@ -9,7 +9,7 @@ from tests.integration.conftest import MakeNode
 from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import settings_of
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 
 def test_it_has_the_answers_of_the_configurations_queries(stage: Stage, make_node: MakeNode) -> None:

@@ -90,6 +90,7 @@ def test_workers_share_a_server_and_have_their_own_surroundings(start: Start, tm
     assert (second["mark"], second["folder"]) == ("b", str(ROOT))
 
 
+@pytest.mark.long
 def test_a_late_request_is_refused_so_that_it_is_repeated(start: Start, tmp_path: Path) -> None:
     """As on a host whose processors are taken. It would else wait for minutes, and with it the actor."""
     server = start()["server"]
@@ -100,6 +101,7 @@ def test_a_late_request_is_refused_so_that_it_is_repeated(start: Start, tmp_path
     assert start()["server"] == server
 
 
+@pytest.mark.long
 def test_a_server_that_was_killed_is_replaced(start: Start) -> None:
     server = start()["server"]
     os.kill(server, signal.SIGKILL)
@@ -108,6 +110,7 @@ def test_a_server_that_was_killed_is_replaced(start: Start) -> None:
     assert again["server"] != server
 
 
+@pytest.mark.long
 def test_after_an_upgrade_workers_run_the_new_version(start: Start, source: Path) -> None:
     server = start()["server"]
     module = source / "services" / "topology" / "tree.py"

@@ -516,6 +516,7 @@ def noting(folder: Path) -> tuple[tuple[str, object], ...]:
         pytest.param("resolve", "after", ["pre", "fence", "post-master", "post"], id="ended, hooks not run"),
     ],
 )
+@pytest.mark.long
 def test_hooks_are_run_by_the_next_term_where_the_leader_died(
     scene: Scene, ends_at: str, when: str, expected: list[str]
 ) -> None:
@@ -537,6 +538,7 @@ def test_hooks_are_run_by_the_next_term_where_the_leader_died(
     assert (scene.folder / "noted").read_text().splitlines() == lines, "once they have run, they have"
 
 
+@pytest.mark.long
 def test_a_leader_that_dies_during_a_long_hook_leaves_nothing_changed(scene: Scene) -> None:
     """The hook has gone on without it. The next term runs it again, and recovers."""
     once = scene.folder / "once"

@@ -116,6 +116,7 @@ async def test_rule_3_receivers_that_hang_in_their_connects_are_stopped_and_re_p
     )
 
 
+@pytest.mark.long
 async def test_an_aborted_recovery_has_all_receivers_running_again(world: World) -> None:
     """Also those whose STOP has not returned yet."""
     hang(world)
@@ -233,6 +234,7 @@ async def test_one_that_wakes_after_the_opening_acknowledges_nothing(world: Worl
     assert clients[0].end() != "acknowledged"
 
 
+@pytest.mark.long
 async def test_what_a_dead_leader_left_while_stops_were_under_way_is_put_back(world: World) -> None:
     """A later term ends the sessions of the earlier one and waits for what they had asked for."""
     hang(world)

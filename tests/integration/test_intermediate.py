@@ -86,6 +86,7 @@ async def test_its_replicas_go_to_its_sibling(by_gtid: MySQLTopology, tmp_path: 
         await node.until(lambda: node.promoted_to, 30)
 
 
+@pytest.mark.long
 async def test_without_a_sibling_one_goes_up_and_the_other_follows_it(
     by_gtid: MySQLTopology, tmp_path: Path
 ) -> None:
@@ -144,6 +145,7 @@ async def test_without_gtid_those_of_a_busy_one_are_named(by_position: MySQLTopo
         moves.assert_sound()
 
 
+@pytest.mark.long
 async def test_one_that_is_interrupted_is_completed(by_gtid: MySQLTopology, tmp_path: Path) -> None:
     """The store fails when the moves are done, and before that is written."""
     moves = Moves.fresh(by_gtid)

@@ -262,6 +262,7 @@ async def test_an_acknowledgement_that_does_not_come_is_told_apart(
 # No free connection
 
 
+@pytest.mark.long
 async def test_used_up_connections_are_found_by_the_one_that_the_node_has(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:

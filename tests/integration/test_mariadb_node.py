@@ -107,6 +107,7 @@ def test_every_reading_command_of_the_client(watched: Watched) -> None:
     assert wrong_of_refused(watched) == []
 
 
+@pytest.mark.long
 def test_registrations(watched: Watched) -> None:
     what_is_registered(watched)
 

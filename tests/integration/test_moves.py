@@ -143,6 +143,7 @@ async def test_replicas_of_a_dead_server_are_regrouped(moves: Moves) -> None:
     assert moves.tree() == "b>c c>m d>c"
 
 
+@pytest.mark.long
 async def test_replicas_of_a_dead_server_are_regrouped_by_position(by_position: Moves) -> None:
     """Only those that have received the same: the place of another one in its sibling is not known."""
     moves = by_position
@@ -186,6 +187,7 @@ async def test_a_replica_that_cannot_follow_goes_on_as_before(moves: Moves) -> N
         moves.assert_sound("a>m b>m c>m d>a")
 
 
+@pytest.mark.long
 async def test_by_position_too(by_position: Moves) -> None:
     moves = by_position
     await moves("relocate d a")

@@ -94,6 +94,7 @@ async def _every_interruption(moves: Moves, there: str, back: str, *, after: boo
 
 
 @pytest.mark.parametrize("after", [False, True], ids=["before", "after"])
+@pytest.mark.long
 async def test_one_replica(topology: MySQLTopology, after: bool) -> None:
     moves = Moves.fresh(topology)
     assert await _every_interruption(moves, "relocate c a", "move-up c", after=after) >= 4

@@ -59,6 +59,7 @@ def _settings(moves: Moves) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.long
 async def test_every_setting_of_the_channel_is_as_before(topology: MySQLTopology) -> None:
     moves = Moves.fresh(topology)
     moves.servers["b"].execute(*(_ON_MARIADB if moves.mariadb else _ON_MYSQL))

@@ -151,6 +151,7 @@ async def test_a_deadlock_is_a_lost_attempt_that_is_run_again(own: StandaloneSer
     assert (await names(store))[:2] == ["a", "b"]
 
 
+@pytest.mark.long
 async def test_another_write_that_takes_too_long_is_told_as_that(own: StandaloneServer, store: Store) -> None:
     with closing(raw(backend_on(own)).driver) as other:
         other.query(f"INSERT INTO {GUARD_TABLE} VALUES (1, 1) ON DUPLICATE KEY UPDATE writes = writes + 1")
@@ -161,6 +162,7 @@ async def test_another_write_that_takes_too_long_is_told_as_that(own: Standalone
     await store.database.write(write)
 
 
+@pytest.mark.long
 async def test_a_process_that_stops_in_the_middle_of_a_write_holds_nobody_for_long(
     own: StandaloneServer, store: Store
 ) -> None:
@@ -184,6 +186,7 @@ async def test_a_process_that_stops_in_the_middle_of_a_write_holds_nobody_for_lo
 
 
 @pytest.mark.parametrize("rejects", [False, True])
+@pytest.mark.long
 async def test_a_read_only_server(own: StandaloneServer, rejects: bool) -> None:
     own.execute(
         "CREATE DATABASE orchestray",

@@ -113,6 +113,7 @@ def test_an_observer_changes_nothing_and_follows_a_failover_by_hand(any_stage, m
 
 
 @pytest.mark.parametrize("learns_by", ["observing", pytest.param("import", marks=pytest.mark.long)])
+@pytest.mark.long
 def test_a_master_that_another_tool_replaced_is_fenced_and_never_published(
     mariadb_stage, make_node, tmp_path, learns_by: str
 ) -> None:

@@ -81,6 +81,7 @@ def _at(server: MySQLServer) -> str:
 
 
 @pytest.mark.timeout(240)
+@pytest.mark.long
 def test_perconas(mysqld: Mysqld) -> None:
     with _operated(mysqld, "percona") as (node, topology):
         master, replicas = topology.master, topology.replicas

@@ -18,7 +18,7 @@ from services.sandbox.topology import TopologySpec
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import ORCHESTRAY, orchestray, settings_of
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 
 def test_scripts_of_the_binary_work_through_a_unix_socket(stage, make_node) -> None:

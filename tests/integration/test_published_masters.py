@@ -144,6 +144,7 @@ async def test_zookeeper(tmp_path: Path) -> None:
         await _serves(ZooKeeper(address))
 
 
+@pytest.mark.long
 def test_clients_are_led_to_the_promoted_server(
     tmp_path: Path, make_topology: Callable[..., MySQLTopology], make_node: Callable[..., Node]
 ) -> None:

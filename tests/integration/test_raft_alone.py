@@ -10,7 +10,7 @@ from services.sandbox.binaries import Mysqld
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.raft_nodes import RaftNodes
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.timeout(240)
 
 
 @pytest.fixture

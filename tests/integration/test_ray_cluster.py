@@ -21,7 +21,7 @@ from tests.support.mysql.servers import Stage, wait_until
 from tests.support.nodes.node import ask, settings_of
 from tests.support.nodes.ray_cluster import RayCluster, ray_cluster
 
-pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.alone, pytest.mark.timeout(400)]
 
 WORKER = "127.0.0.12"
 HEAD_SECONDS = 10
@@ -108,6 +108,7 @@ def titles_of_probes(world: World) -> list[str]:
     return sorted(found[1] for title in titles if (found := re.match(r"ray::Probe\(([\w.:]+)\)", title)))
 
 
+@pytest.mark.long
 def test_a_worker_is_room_for_as_many_probes_again(head: World) -> None:
     """Up to three actors share four servers on one node, by their names; on two nodes each server has one of
     its own. Those that leave go on until the others report."""
@@ -132,6 +133,7 @@ def test_a_worker_is_room_for_as_many_probes_again(head: World) -> None:
     assert not stale
 
 
+@pytest.mark.long
 def test_probes_spread_over_the_nodes(world: World) -> None:
     wait_spread(world)
 
@@ -152,6 +154,7 @@ def test_the_worker_serves_the_api(world: World) -> None:
     wait_until(lambda: world.cluster.instances()[str(replica.key)]["PromotionRule"] == "prefer", 10)
 
 
+@pytest.mark.long
 def test_the_leader_stops_and_the_worker_says_in_time_that_nobody_leads(world: World) -> None:
     leader = world.cluster.actor("leader")
     assert leader.signal(signal.SIGSTOP)
@@ -161,6 +164,7 @@ def test_the_leader_stops_and_the_worker_says_in_time_that_nobody_leads(world: W
     wait_until(lambda: worker_get(world, "leader-check")[0] == 200, 20)
 
 
+@pytest.mark.long
 def test_a_gateway_of_a_worker_that_is_killed_serves_again(world: World) -> None:
     pids = [
         pid
@@ -172,6 +176,7 @@ def test_a_gateway_of_a_worker_that_is_killed_serves_again(world: World) -> None
     Promise(5).kept(lambda: worker_get(world, "all-instances")[0] == 200)
 
 
+@pytest.mark.long
 def test_the_death_of_a_worker_moves_its_probes(world: World) -> None:
     """Its host dies: every process at once. When it is back, so are gateway and probes."""
     wait_spread(world)
@@ -185,6 +190,7 @@ def test_the_death_of_a_worker_moves_its_probes(world: World) -> None:
 
 
 @pytest.mark.parametrize("victim", ["gcs_server", "ray start"])
+@pytest.mark.long
 def test_the_head_is_killed_and_is_back_with_its_actors(world: World, victim: str) -> None:
     """Detached actors included. The worker's probes go on, until probes are distributed again."""
     cluster = world.cluster

@@ -228,6 +228,7 @@ def test_a_lost_replica_returns_only_after_the_downtime_of_a_dba(program):
         cluster.until(lambda: cluster.source_of(lost) == new.port, 60)
 
 
+@pytest.mark.long
 def test_an_unmanaged_master_whose_commits_would_wait_is_no_donor_until_the_advice_is_followed(mysqld):
     with healing(mysqld, replicas=1) as cluster:
         master, replica = cluster.servers

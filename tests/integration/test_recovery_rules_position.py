@@ -63,6 +63,7 @@ def _executed(server: MySQLServer) -> tuple[str, int]:
     return str(row["Relay_Source_Log_File"]), int(row["Exec_Source_Log_Pos"])
 
 
+@pytest.mark.long
 async def test_rule_1_what_is_in_relay_logs_is_executed_by_all_and_then_all_can_follow(world: World) -> None:
     world.stop_appliers()
     world.write(*range(1, 21))
@@ -214,6 +215,7 @@ async def test_rule_1_a_transaction_that_the_master_could_not_send_to_its_end_is
         assert server.query("SELECT COUNT(*) AS n FROM app.big") == [{"n": 0}]
 
 
+@pytest.mark.long
 async def test_a_replica_is_detached_at_its_place(world: World) -> None:
     """Removing the two characters, and naming the place that it kept, attaches it again."""
     replica = world.replicas[0]

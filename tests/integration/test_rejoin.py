@@ -96,6 +96,7 @@ async def test_one_with_a_transaction_of_its_own_is_only_reported(
         assert world.writable() == [new]
 
 
+@pytest.mark.long
 async def test_one_that_could_rejoin_is_reported_with_the_command(
     request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
@@ -114,6 +115,7 @@ async def test_one_that_could_rejoin_is_reported_with_the_command(
         await node.until(lambda: node.heard("it is no longer deposed"))
 
 
+@pytest.mark.long
 async def test_while_recoveries_are_switched_off_nothing_rejoins_by_itself(
     request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:

@@ -150,6 +150,7 @@ def _dies_and_is_replaced(scene: Scene, ends_at: str, when: str) -> dict[str, An
     return report
 
 
+@pytest.mark.long
 def test_a_leader_that_lives_needs_the_writes_that_these_tests_count(scene: Scene) -> None:
     code, report = scene.run(ends_at=f"write:{_WRITES + 1}")
     assert (code, report["error"]) == (0, "")
@@ -225,6 +226,7 @@ def test_a_leader_that_dies_twice_is_survived_too(scene: Scene) -> None:
     scene.assert_sound()
 
 
+@pytest.mark.long
 def test_what_was_lost_is_still_said_to_be_lost(scene: Scene) -> None:
     """A replica that could not be reached is not forgotten because the Leader died after the opening."""
     world = scene.world

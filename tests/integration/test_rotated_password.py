@@ -12,7 +12,7 @@ from tests.support.mysql.servers import Stage, wait_until
 from tests.support.nodes.node import ask, settings_of
 from tests.support.nodes.raft_nodes import RaftNodes
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 
 def test_a_reload_reads_the_rotated_password(stage: Stage, make_node: MakeNode) -> None:
@@ -42,7 +42,6 @@ def test_a_reload_reads_the_rotated_password(stage: Stage, make_node: MakeNode) 
     wait_until(lambda: "refuse the login" not in warnings(), 20, warnings)
 
 
-@pytest.mark.long
 def test_a_raft_member_that_a_new_password_locks_out_is_not_ready_and_says_why(mariadbd) -> None:
     with RaftNodes.started(mariadbd, replicas=1) as setup:
         for node, port in zip(setup.nodes, setup.ports, strict=True):

@@ -97,6 +97,7 @@ def sandbox(mysqld: Mysqld, tmp_path: Path) -> Iterator[Command]:
         command("down")
 
 
+@pytest.mark.long
 def test_up_status_down(sandbox: Command) -> None:
     code, said, complaint = sandbox("up", "--replicas", "2")
     assert (code, complaint) == (0, "")
@@ -157,6 +158,7 @@ def test_up_and_status_of_mariadb(sandbox: Command, mariadbd: Mysqld) -> None:
     assert not any(process.is_alive for process in processes)
 
 
+@pytest.mark.long
 def test_a_second_sandbox_is_refused_and_the_first_left_alone(sandbox: Command) -> None:
     assert sandbox("up", "--replicas", "1")[0] == 0
     code, _, complaint = sandbox("up")

@@ -216,6 +216,7 @@ def served(request: pytest.FixtureRequest) -> Iterator[Served]:
 
 
 @pytest.mark.parametrize("flavour", _USES)
+@pytest.mark.long
 def test_the_list_of_grants_is_the_list_of_uses(served: Served, flavour: str) -> None:
     assert list(_USES[flavour]) == list(FLAVOURS[flavour].grants)
     rows = served(flavour).replicas[0].query("SHOW GRANTS FOR orchestray@'%'")
@@ -232,6 +233,7 @@ def test_the_list_of_grants_is_the_list_of_uses(served: Served, flavour: str) ->
     assert [text.split()[3].replace("`", "") for text in read] == [table for table in tables if table]
 
 
+@pytest.mark.long
 async def test_select_is_needed_to_see_a_group_and_who_numbers_anonymous_transactions(served: Served) -> None:
     """And is missed where that matters: at a replica without auto-position."""
     topology = served(MYSQL.name)
@@ -268,6 +270,7 @@ async def test_select_is_needed_to_see_a_group_and_who_numbers_anonymous_transac
 
 
 @pytest.mark.parametrize(("flavour", "privilege"), _PRIVILEGES)
+@pytest.mark.long
 async def test_each_privilege_is_needed_and_missed(served: Served, flavour: str, privilege: str) -> None:
     """What needs it is refused, and the next poll names it with the mend: at once, or as what it refused."""
     topology = served(flavour)
@@ -288,6 +291,7 @@ async def test_each_privilege_is_needed_and_missed(served: Served, flavour: str,
 
 
 @pytest.mark.parametrize("make", ["make_topology", "make_mariadb_topology"])
+@pytest.mark.long
 def test_with_all_of_them_everything_works(request: pytest.FixtureRequest, make: str) -> None:
     topology: MySQLTopology = request.getfixturevalue(make)(replicas=1)
     for works in _USES[topology.flavour.name].values():
@@ -298,6 +302,7 @@ def test_with_all_of_them_everything_works(request: pytest.FixtureRequest, make:
 
 
 @pytest.mark.parametrize("flavour", _USES)
+@pytest.mark.long
 async def test_roles_count_as_far_as_they_are_active(served: Served, flavour: str) -> None:
     """A role within a role gives what it has; one that is not active by default gives nothing."""
     topology, all_of_them = served(flavour), ", ".join(FLAVOURS[flavour].grants)

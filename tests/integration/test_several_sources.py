@@ -210,6 +210,7 @@ async def test_one_that_somebody_removed_meanwhile_is_left_so(both: Both) -> Non
 
 
 @pytest.mark.parametrize("both", ["mysql"], indirect=True)  # a MariaDB that is as quick shows nothing
+@pytest.mark.long
 async def test_a_stop_of_the_other_channel_is_not_taken_for_ours(both: Both) -> None:
     """It waits in the server as ours would, and tells nothing of the receiver that must not acknowledge."""
     await both.world.look()
@@ -238,6 +239,7 @@ async def test_a_stop_of_the_other_channel_is_not_taken_for_ours(both: Both) -> 
 
 
 @pytest.mark.parametrize("both", ["mysql", "mariadb"], indirect=True)
+@pytest.mark.long
 async def test_what_is_requested_for_it_concerns_the_managed_channel_only(both: Both) -> None:
     world, replica = both.world, both.replica
     world.write(1)

@@ -129,6 +129,7 @@ async def test_a_replica_that_both_masters_need_changes_sides_during_the_switch(
         pytest.param("disable-semi-sync-master", 4, marks=pytest.mark.long),
     ],
 )
+@pytest.mark.long
 async def test_waiting_commits_are_released(make_cluster, tmp_path, command, waiting):
     world = make_cluster(replicas=1, semi_sync="lossless")
     master, replica = world.topology.servers

@@ -151,6 +151,7 @@ async def test_a_hang_shorter_than_the_time_outs_changes_nothing(
 PATIENT = {"InstanceHeartbeatMilliseconds": 3000}
 
 
+@pytest.mark.long
 async def test_a_master_that_has_all_connections_in_use_is_not_dead(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:
@@ -184,6 +185,7 @@ def _end_sessions(cursor: DictCursor) -> None:
             cursor.execute(f"KILL {row['id']}")
 
 
+@pytest.mark.long
 async def test_a_master_whose_credentials_were_rotated_is_not_dead(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:

@@ -11,6 +11,7 @@ from tests.simulation.durability import simulate
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seeds", [100, pytest.param(2000, marks=pytest.mark.long)])
+@pytest.mark.long
 def test_every_transition_is_interrupted_after_every_step(seeds):
     interruptions = Counter()
     for seed in range(seeds):

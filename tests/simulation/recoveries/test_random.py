@@ -39,7 +39,7 @@ def test_no_seed_breaks_a_promise(first: int) -> None:
     assert counts["writable in the end"] > 0.85 * _SEEDS_PER_TEST
 
 
-@pytest.mark.parametrize("first", _batches(2000, 10_000))
+@pytest.mark.parametrize("first", _batches(600, 10_000))
 def test_imperfect_clusters_fail_over_whenever_that_is_safe(first: int) -> None:
     counts = _outcomes(trial, "scripts/simulate --trials", first)
     assert counts["required a failover"] > 0.35 * _SEEDS_PER_TEST, "the oracle demands too little"

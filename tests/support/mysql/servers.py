@@ -47,6 +47,11 @@ _MEMORY_NEEDED = 6 * 2**30
 _FOLDER_PREFIX = "orc-"
 
 
+def _pause(began: float) -> float:
+    """Longer waits poll less often, to leave the CPU to the processes that they wait for."""
+    return min(max(_PAUSE_SECONDS, (time.monotonic() - began) / 10), 5 * _PAUSE_SECONDS)
+
+
 def wait_until(
     condition: Callable[[], T | None], timeout_seconds: float = 10, describe: str | Callable[[], object] = ""
 ) -> T:
@@ -61,7 +66,7 @@ def wait_until(
             return value
         if time.monotonic() > deadline:
             raise AssertionError(_failure(condition, timeout_seconds, describe, value))
-        time.sleep(_PAUSE_SECONDS)
+        time.sleep(_pause(deadline - timeout_seconds))
 
 
 async def wait_until_async(
@@ -78,7 +83,7 @@ async def wait_until_async(
             return value
         if time.monotonic() > deadline:
             raise AssertionError(_failure(condition, timeout_seconds, describe, value))
-        await asyncio.sleep(_PAUSE_SECONDS)
+        await asyncio.sleep(_pause(deadline - timeout_seconds))
 
 
 def _failure(condition: object, timeout_seconds: float, describe: object, value: object) -> str:

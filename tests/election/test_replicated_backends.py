@@ -1,0 +1,67 @@
+"""On each kind of replicated backend, one leader follows another and they never overlap."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from services.config import Secret
+from services.sandbox.binaries import Mysqld
+from services.store.backend import MySQLBackend
+from tests.support.backends.pairs import Pair
+from tests.support.backends.seats import Seats
+from tests.support.backends.synchronous import started_setup
+from tests.support.mysql.servers import Stage
+from tests.support.outside.documented_haproxy import HAProxy
+
+pytestmark = pytest.mark.timeout(300)
+
+_PATIENCE = 60
+
+
+def _two_seats(backends: Sequence[MySQLBackend], folder: Path, endings: ExitStack) -> Seats:
+    seats = Seats(backends[0], folder, length=3.0, renew=1.0)
+    endings.callback(seats.end_all)
+    for number, backend in enumerate(backends):
+        seats.start(str(number), backend=backend)
+    return seats
+
+
+def _kill_leader_and_await_next(seats: Seats) -> None:
+    seats.await_act(lambda _act: True, _PATIENCE)
+    killed = seats.acts()[-1]
+    os.kill(killed.pid, signal.SIGKILL)
+    seats.await_act(lambda act: act.pid != killed.pid and act.term > killed.term, _PATIENCE)
+    seats.assert_one_at_a_time()
+
+
+@pytest.mark.parametrize("name", ["galera-multi-writer", "group-single-primary"])
+def test_a_synchronous_cluster(name: str, tmp_path: Path) -> None:
+    with started_setup(name) as setup, ExitStack() as endings:
+        _kill_leader_and_await_next(_two_seats([setup.backend(0), setup.backend(1)], tmp_path, endings))
+
+
+def test_an_active_active_pair_that_loses_the_database_in_use(mariadbd: Mysqld, tmp_path: Path) -> None:
+    with ExitStack() as endings:
+        stage = Stage(mariadbd)
+        endings.callback(stage.clear)
+        pair = Pair(stage)
+        proxy = HAProxy(tmp_path, "orchestray-db", "bind :3306", pair.documented)
+        endings.callback(proxy.stop)
+        backend = MySQLBackend(
+            host="127.0.0.1",
+            port=proxy.port,
+            database="orchestray",
+            user=pair.account,
+            password=Secret(pair.password),
+        )
+        seats = _two_seats([backend, backend], tmp_path, endings)
+        seats.await_act(lambda _act: True, _PATIENCE)
+        pair.await_caught_up()
+        pair.first.kill()
+        _kill_leader_and_await_next(seats)
