@@ -10,10 +10,10 @@ from services.topology.instance import Instance
 __all__ = ["applier_error", "receiver_error"]
 
 _APPLIER = {
-    1007: "the database exists already",
+    1007: "the database already exists",
     1008: "the database does not exist",
     1032: "a row is missing",
-    1050: "the table exists already",
+    1050: "the table already exists",
     1051: "the table does not exist",
     1054: "a column is missing",
     1062: "duplicate key",
@@ -21,7 +21,7 @@ _APPLIER = {
     1205: "it waited too long for a lock",
     1213: "a deadlock",
     1236: "its source has purged the binary logs that it needs",
-    1396: "a user exists already, or does not exist",
+    1396: "a user already exists, or does not exist",
     1451: "a foreign key forbids it",
     1452: "a foreign key forbids it",
     1594: "its relay log cannot be read",

@@ -55,6 +55,7 @@ async def partitioned(
             yield node, network
 
 
+@pytest.mark.alone  # a witness has half a second to connect
 @pytest.mark.parametrize(("limit", "stalls"), [(3, (2.0, 2.8)), (6, (5.7,))])
 async def test_a_stall_under_the_limit_does_no_harm(
     make_each_topology: MakeTopology, tmp_path: Path, limit: int, stalls: tuple[float, ...]
@@ -84,6 +85,7 @@ async def test_a_stall_under_the_limit_does_no_harm(
         assert [one.query(timeouts) for one in topology.replicas] == before
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize("sign", ["events", "heartbeats", "reconnect"])
 async def test_one_replica_that_reaches_the_master_vetoes_until_the_master_dies(
     make_each_topology: MakeTopology, tmp_path: Path, sign: str

@@ -12,7 +12,7 @@ export const isLate = (server) => (server.LagSeconds || 0) - server.DelaySeconds
 export function lagWords(server) {
   if (!server.IsReachable) return '';
   if (server.DelaySeconds) return `${span(server.DelaySeconds)} delay`;
-  return server.LagSeconds === null ? (server.SourceKey.Port ? 'not known' : '') : behind(server.LagSeconds);
+  return server.LagSeconds === null ? (server.SourceKey.Port ? 'unknown' : '') : behind(server.LagSeconds);
 }
 
 /** @param {{ server: ServerState }} props */

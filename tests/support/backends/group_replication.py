@@ -72,6 +72,7 @@ class GroupReplication(SynchronousCluster):
             "RESET BINARY LOGS AND GTIDS",
             f"CHANGE REPLICATION SOURCE TO SOURCE_USER = 'recovery', SOURCE_PASSWORD = '{self._password}' "
             "FOR CHANNEL 'group_replication_recovery'",
+            "SET PERSIST_ONLY super_read_only = ON",  # as docs/backend.md requires
         )
 
     def _found(self, first: StandaloneServer) -> None:
