@@ -156,6 +156,7 @@ def test_oversized_and_malformed_requests(exposed: Watched) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.alone
 def test_thousands_of_slow_connections(exposed: Watched) -> None:
     """More than a gateway keeps, each with a request that never ends."""
     node, gateway = exposed.node, exposed.node.actor("gateway")

@@ -254,7 +254,9 @@ class Node:
                 else:
                     self._consider_repair(view, finding)
             elif finding.analyzed_instance_key == self._identity.master_key and self.is_free:
-                self.advice = next((one for one in finding.reasons if "`orchestray" in one), self.advice)
+                named = next((one for one in finding.reasons if "`orchestray" in one), self.advice)
+                if not ("force-master-failover" in named and "--accept-loss" in self.advice):
+                    self.advice = named  # otherwise that command was just refused, and its reply counts
         self._preconditions.healthy({one.key for one in view.instances} - failing)
 
     def _act(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
