@@ -66,6 +66,7 @@ def _python(home: Path, *words: str) -> str:
     return done.stdout
 
 
+@pytest.mark.long
 def test_a_node_runs_beside_another_program(beside_others: Path, make_node: MakeNode) -> None:
     node = make_node(program=(str(beside_others / "bin" / "orchestray"),)).start()
     wait_until(lambda: node.leads, 20)

@@ -112,8 +112,14 @@ def test_registrations(watched: Watched) -> None:
     what_is_registered(watched)
 
 
-def test_a_killed_master_is_replaced_and_nothing_acknowledged_is_missing(watched: Watched) -> None:
-    node, topology = watched.node, watched.topology
+@pytest.fixture
+def expendable(mariadbd: Mysqld) -> Iterator[Watched]:
+    with watching(mariadbd, TopologySpec(semi_sync="lossless")) as both:
+        yield both
+
+
+def test_a_killed_master_is_replaced_and_nothing_acknowledged_is_missing(expendable: Watched) -> None:
+    node, topology = expendable.node, expendable.topology
     topology.master.execute("CREATE TABLE app.t (id INT PRIMARY KEY)")
     node.wait_settled(topology.master, topology.replicas)
     writer = Writer(topology)

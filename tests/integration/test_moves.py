@@ -88,6 +88,7 @@ async def test_every_move_by_file_and_position(by_position: Moves) -> None:
     assert "does not replicate by GTID" in refusal.reason
 
 
+@pytest.mark.long
 async def test_a_replica_moves_into_another_cluster(moves: Moves) -> None:
     """If that has all that the replica has: else its data would be of both."""
     apart = moves.servers["b"]
@@ -178,7 +179,7 @@ async def test_replicas_of_a_dead_server_are_regrouped_by_position(by_position: 
 async def test_a_replica_that_cannot_follow_goes_on_as_before(moves: Moves) -> None:
     """The new source refuses its account: it is pointed back, alone or among several."""
     await moves("relocate d a")
-    _drop_replication_account(moves, "b")
+    _lock_replication_account(moves, "b")
     for words in ("relocate c b", "relocate-replicas a b"):
         plan = await moves.plan(words)
         assert isinstance(plan, OperationPlan), plan
@@ -192,7 +193,7 @@ async def test_by_position_too(by_position: Moves) -> None:
     moves = by_position
     await moves("relocate d a")
     for words, refusing in (("relocate c b", "b"), ("move-up d", "m")):
-        _drop_replication_account(moves, refusing)
+        _lock_replication_account(moves, refusing)
         plan = await moves.plan(words)
         assert isinstance(plan, OperationPlan), plan
         outcome = await moves.run(plan)
@@ -200,13 +201,13 @@ async def test_by_position_too(by_position: Moves) -> None:
         moves.assert_sound("a>m b>m c>m d>a")
 
 
-def _drop_replication_account(moves: Moves, name: str) -> None:
-    """Who is connected stays so."""
+def _lock_replication_account(moves: Moves, name: str) -> None:
+    """Connected replicas stay connected."""
     user = moves.world.topology.accounts.replication.user
     moves.servers[name].execute(
         "SET SESSION sql_log_bin = 0",
         *(() if moves.mariadb else ("SET GLOBAL super_read_only = 0",)),
-        f"DROP USER '{user}'@'%'",
+        f"ALTER USER '{user}'@'%' ACCOUNT LOCK",
         *(() if moves.mariadb or name == "m" else ("SET GLOBAL super_read_only = 1",)),
     )
 

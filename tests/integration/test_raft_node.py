@@ -59,6 +59,7 @@ async def test_a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost(setu
     check_speed(statistics.median(took), 1.5, lambda: took)
 
 
+@pytest.mark.long
 async def test_all_killed_at_once_lose_nothing(setup: Setup) -> None:
     leader = await setup.leader()
     for number in range(20):

@@ -252,6 +252,7 @@ def test_reload_configuration(live: Watched) -> None:
 # what is registered, and the whole reference
 
 
+@pytest.mark.long
 def test_registrations(live: Watched) -> None:
     """Every route and command that registers; the same as on MariaDB (test_mariadb_node)."""
     what_is_registered(live)

@@ -15,11 +15,12 @@ from services.sandbox.topology import TopologySpec
 from services.topology.keys import InstanceKey
 from tests.support.changes.recovery_world import World, follows
 from tests.support.changes.taking_over import take_over
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.servers import Stage, connect, wait_until
 from tests.support.mysql.writing_client import WritingClient, writing
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def world(mariadbd: Mysqld) -> Iterator[World]:
     stage = Stage(mariadbd)
     with ExitStack() as endings:
@@ -54,7 +55,7 @@ async def test_there_and_back(world: World) -> None:
     for old, new in ((first, second), (second, first)):
         outcome, client = await _take_over(world, old, new.key, application)
         _assert_sound(world, outcome, client, new)
-        assert client.longest_gap < 0.5
+        check_speed(client.longest_gap, 0.5)
 
 
 async def test_sessions_that_read_only_does_not_bind_are_ended(world: World) -> None:

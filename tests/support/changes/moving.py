@@ -101,6 +101,7 @@ class Moves:
         server.execute(
             "SET SESSION sql_log_bin = 0",
             "SET GLOBAL read_only = 0",
+            f"ALTER USER '{self.world.topology.accounts.replication.user}'@'%' ACCOUNT UNLOCK",
             "DROP DATABASE IF EXISTS app",
             *(reset if self.mariadb else ("RESET BINARY LOGS AND GTIDS",)),
         )
