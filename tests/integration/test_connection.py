@@ -27,6 +27,7 @@ from services.sandbox.binaries import Mysqld
 from services.topology.instance import CheckOutcome, Observation
 from services.topology.keys import InstanceKey
 from tests.conftest import MakeTopology
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.faulty_ports import Proxy, bad_server
 from tests.support.mysql.servers import Stage, StandaloneServer, connect, wait_until, wait_until_async
 
@@ -290,7 +291,7 @@ async def test_an_operation_ends_at_its_time_out_and_closes_the_connection(
     began = time.monotonic()
     with pytest.raises(LostError, match=r"no response within 0\.2 s") as lost:
         await connection.query("SELECT SLEEP(20)", timeout=0.2)
-    assert time.monotonic() - began < 0.6
+    check_speed(time.monotonic() - began, 0.6)
     assert lost.value.timed_out
     assert lost.value.outcome is CheckOutcome.STALLED
     assert connection.closed
@@ -309,7 +310,7 @@ async def test_a_server_that_stops_in_the_middle_of_a_reply(
         began = time.monotonic()
         with pytest.raises(LostError) as lost:
             await polled.poll(timeout=0.5)
-        assert time.monotonic() - began < 0.9
+        check_speed(time.monotonic() - began, 0.9)
         assert lost.value.outcome is outcome
 
 
@@ -320,7 +321,7 @@ async def test_a_server_that_dribbles_its_reply(server: StandaloneServer, login:
         began = time.monotonic()
         with pytest.raises(LostError) as lost:
             await polled.poll(timeout=0.5)
-        assert time.monotonic() - began < 0.9
+        check_speed(time.monotonic() - began, 0.9)
         assert lost.value.timed_out
 
 

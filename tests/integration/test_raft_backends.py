@@ -16,7 +16,7 @@ from tests.support.mysql.servers import Stage, StandaloneServer, short_directory
 from tests.support.nodes.node import Node, key_of
 from tests.support.nodes.raft_nodes import RaftNodes
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(300)]
 
 HANDED_OVER_SECONDS = 8.0
 """A call of the store is bounded by 5 s."""

@@ -22,6 +22,7 @@ from services.sandbox.topology import TopologySpec
 from services.topology.records import JournalPhase
 from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows
 from tests.support.changes.taking_over import resume, take_over
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.replica_setup import replicate
 from tests.support.mysql.servers import connect, wait_until
 from tests.support.mysql.writing_client import WritingClient, writing
@@ -71,7 +72,7 @@ async def test_another_server_takes_the_masters_place(world: World, client: Writ
     assert (outcome.error, outcome.successor, outcome.failures) == ("", new.key, ())
     assert_whole(world, client, new)
     assert old.variable("super_read_only") == "1"
-    assert client.longest_gap < 0.5
+    check_speed(client.longest_gap, 0.5)
 
 
 async def test_an_old_master_that_could_not_follow_stays_the_master(
@@ -153,7 +154,7 @@ async def test_what_would_hold_it_up_is_named_before_writes_stop(world: World, c
         assert "could not be set read-only at once: session " in outcome.error
         assert "has run a statement for " in outcome.error
         assert StepKind.SWITCH.value not in world.journal.kinds()
-        assert client.longest_gap < 0.5, "writes went on"
+        check_speed(client.longest_gap, 0.5)  # writes went on
         outcome = await take_over(world, world.replicas[0].key, argument=END_TRANSACTIONS)
         assert (outcome.error, outcome.successor) == ("", world.replicas[0].key)
     assert_whole(world, client, world.replicas[0])
@@ -195,7 +196,7 @@ async def test_a_leader_that_dies_once_the_new_master_is_open(world: World, clie
     outcome = await resume(world, FakeMandate(term=8))
     assert (outcome.error, outcome.successor, outcome.failures) == ("", new.key, ())
     assert_whole(world, client, new)
-    assert client.longest_gap < 0.5, "it takes writes before anybody resumes"
+    check_speed(client.longest_gap, 0.5)  # it takes writes before anybody resumes
 
 
 async def test_a_new_master_that_dies_with_the_leader_is_left_to_a_recovery(world: World) -> None:

@@ -14,6 +14,7 @@ from services.topology.records import JournalPhase
 from tests.support.changes.operated import operating
 from tests.support.changes.recovery_world import follows
 from tests.support.changes.taking_over import take_over
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.replica_setup import (
     channel,
     dialect,
@@ -36,7 +37,7 @@ def assert_commits(client, master):
     before = len(client.acknowledged[master.port])
     wait_until(lambda: len(client.acknowledged[master.port]) > before + 5, describe=f"writes on {master}")
     assert not client.missing_on(master)
-    assert client.longest_gap < 1
+    check_speed(client.longest_gap, 1)
 
 
 def in_background(world, *statements):
