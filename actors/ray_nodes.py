@@ -18,6 +18,7 @@ import ray
 
 from actors.handles import ask_ray
 from actors.probe_room import ProbeRoom
+from actors.processes.launch import RAYLET_VARIABLE
 from services.host.signals import signal_if
 
 __all__ = [
@@ -78,7 +79,7 @@ def end_abandoned_raylet(listed: Iterable[Listed]) -> bool:
     own = own_node_id()
     if not any(one["NodeID"] == own and not one["Alive"] for one in listed):
         return False
-    _end_parent("raylet")
+    _kill_own_raylet()
     return True
 
 
@@ -100,15 +101,10 @@ def room_of_host() -> ProbeRoom:
     return ProbeRoom.of_host(processors, memory / 2**20)
 
 
-def _end_parent(name: str) -> None:
-    """SIGKILL to the parent of this process, if that is its name."""
-    pid = os.getppid()
+def _kill_own_raylet() -> None:
+    pid = int(os.environ.get(RAYLET_VARIABLE) or os.getppid())
     with contextlib.suppress(OSError):
-        signal_if(
-            pid,
-            signal.SIGKILL,
-            lambda: os.getppid() == pid and Path(f"/proc/{pid}/comm").read_text().strip() == name,
-        )
+        signal_if(pid, signal.SIGKILL, lambda: Path(f"/proc/{pid}/comm").read_text().strip() == "raylet")
 
 
 def choose(nodes: Sequence[RayNode], placed: Mapping[str, str]) -> RayNode | None:

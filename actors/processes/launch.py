@@ -17,12 +17,14 @@ import os
 import socket
 import sys
 
-__all__ = ["SOCKET_VARIABLE", "WORKER_VARIABLE", "main", "send"]
+__all__ = ["RAYLET_VARIABLE", "SOCKET_VARIABLE", "WORKER_VARIABLE", "main", "send"]
 
 WORKER_VARIABLE = "ORCHESTRAY_RAY_WORKER"
 """The file that Ray would have run; set by `actors.ray_start`."""
 SOCKET_VARIABLE = "ORCHESTRAY_FORKS"
 """Where the fork server listens, if that is not beside the raylet's socket."""
+RAYLET_VARIABLE = "ORCHESTRAY_RAYLET_PID"
+"""A forked worker is not a child of its raylet, so it finds the raylet by this."""
 _RAYLET_OPTION = "--raylet-name="
 _SECONDS = 300.0
 """On a busy host the first workers wait until everything is imported. Ray has a limit of its own."""
@@ -35,6 +37,7 @@ def main() -> None:
     command = [os.environ[WORKER_VARIABLE], *sys.argv[1:]]
     raylet = next(word for word in command if word.startswith(_RAYLET_OPTION)).removeprefix(_RAYLET_OPTION)
     path = os.environ.get(SOCKET_VARIABLE) or f"{os.path.dirname(raylet)}/forks"
+    os.environ[RAYLET_VARIABLE] = str(os.getppid())
     problem = "the fork server ended"
     for _ in range(_TRIES):
         try:

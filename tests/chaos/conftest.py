@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -18,7 +20,14 @@ from tests.support.nodes.node import Watched, watching
 def watched(mysqld: Mysqld) -> Iterator[Watched]:
     """A master and three replicas."""
     with watching(mysqld, TopologySpec(semi_sync="lossless")) as both:
+        wait_until(lambda: _count_stored(both) == len(both.topology.servers), 30)
         yield both
+
+
+def _count_stored(watched: Watched) -> int:
+    """Servers reach the store a moment after their discovery."""
+    with closing(sqlite3.connect(watched.node.database)) as store:
+        return store.execute("SELECT COUNT(*) FROM known_instances").fetchone()[0]
 
 
 @pytest.fixture

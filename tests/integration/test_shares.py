@@ -78,7 +78,12 @@ def miss_share(node: Node, probe: str) -> set[int]:
     token = node.node_file("ray-token").read_text()
     done = subprocess.run(
         [sys.executable, "-c", _FORGET_MOST, address[1], probe],
-        env={**node.marked.environment, "RAY_AUTH_MODE": "token", "RAY_AUTH_TOKEN": token},
+        env={
+            **node.marked.environment,
+            "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",
+            "RAY_AUTH_MODE": "token",
+            "RAY_AUTH_TOKEN": token,
+        },
         cwd=Path(__file__).parents[2],
         capture_output=True,
         text=True,
