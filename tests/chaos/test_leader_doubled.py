@@ -179,8 +179,9 @@ def test_orphaned_by_the_death_of_its_head(world: World) -> None:
     wait_until(world.hook_began.exists, 20)
     cluster.head.spared.add(orphan.pid)
     # In this order: a process that is stopped already gets SIGHUP and SIGCONT when its parent dies.
+    parent = parent_of(orphan.pid)
     assert cluster.ray_process("raylet").signal(signal.SIGKILL)
-    wait_until(lambda: parent_of(orphan.pid) != "raylet", 5)
+    wait_until(lambda: parent_of(orphan.pid) != parent, 5)
     assert orphan.signal(signal.SIGSTOP)
     wait_until(lambda: not cluster.head.is_active, 20)
     world.hook_ends.touch()
@@ -214,9 +215,5 @@ def test_the_raylet_is_frozen(world: World) -> None:
     assert len(cluster.actors("leader")) == 1
 
 
-def parent_of(pid: int) -> str:
-    """Name of the process that is the parent of this one."""
-    with suppress(OSError):
-        parent = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1]
-        return Path(f"/proc/{parent}/comm").read_text().strip()
-    return ""
+def parent_of(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
