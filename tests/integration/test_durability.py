@@ -86,10 +86,8 @@ def test_a_pair_continues_without_its_replica_and_is_protected_again(program, fa
     with healing(program, 1) as cluster:
         master, replica = cluster.servers
         cluster.watch(OnLastReplicaLost="continue").settled()
-        assert cluster.survival(master) == {
-            str(master.key): "automatic-failover",
-            str(replica.key): "writes-continue",
-        }
+        survival = {str(master.key): "automatic-failover", str(replica.key): "writes-continue"}
+        cluster.until(lambda: cluster.survival(master) == survival)  # once the reconnected replica is polled
         cluster.write()
         getattr(replica, fault)()
         print(f"alone after {(seconds := cluster.resume()):.1f} s")

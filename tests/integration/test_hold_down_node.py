@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(300)]  # 
 HOLD_SECONDS = 5
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def watched(mysqld: Mysqld) -> Iterator[Watched]:
     """The master and the last replica are in data centre ``b1``, the first replica in ``b0``."""
     with watching(
