@@ -1,9 +1,10 @@
-"""Read-only checks for signs that a silent master is up: traffic on its replicas, or a reply of its own."""
+"""Read-only checks for signs that a silent master is up: traffic on its replicas, a reply, or commits."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from typing import NamedTuple
 
 from services.mysql.channels_from_rows import default_channel
@@ -13,10 +14,13 @@ from services.mysql.errors import ConnectError, MySQLError, StatementError
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 
-__all__ = ["Traffic", "replies"]
+__all__ = ["Traffic", "replies", "wait_for_acknowledgement"]
 
 _TIMEOUT_SECONDS = 2.0
 _RETRY_SECONDS = 1.0
+_ACKNOWLEDGEMENT_SECONDS = 1.5
+"""A MySQL master that had no semi-sync replica reads the acknowledgements of a new one after up to 1 s."""
+_POLL_SECONDS = 0.05
 
 
 class _Reading(NamedTuple):
@@ -81,3 +85,24 @@ async def replies(master: InstanceKey, login: Login, *, timeout: float) -> bool:
         return error.outcome.is_answer
     connection.abort()
     return True
+
+
+async def wait_for_acknowledgement(master: Instance, login: Login) -> None:
+    """Return when no commit waits on the master or one is acknowledged, but at the latest after a limit."""
+    if not master.semi_sync_master_enabled:
+        return
+    waiting, done = (
+        f"Rpl_semi_sync_{master.semi_sync_source_names.source}_{end}" for end in ("wait_sessions", "yes_tx")
+    )
+    sql = f"SHOW GLOBAL STATUS WHERE Variable_name IN ('{waiting}', '{done}')"
+    deadline, first = time.monotonic() + _ACKNOWLEDGEMENT_SECONDS, None
+    with contextlib.suppress(MySQLError), contextlib.ExitStack() as stack:
+        connection = await Connection.open(master.key, login, timeout=_ACKNOWLEDGEMENT_SECONDS)
+        stack.callback(connection.abort)
+        while (left := deadline - time.monotonic()) > 0:
+            (rows,) = await connection.query(sql, timeout=left)
+            counts = {row["Variable_name"]: int(row["Value"]) for row in rows}
+            first = first or counts
+            if not counts.get(waiting) or counts[done] != first[done]:
+                return
+            await asyncio.sleep(_POLL_SECONDS)

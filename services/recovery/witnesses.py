@@ -30,6 +30,7 @@ from services.mysql.errors import MySQLError
 from services.mysql.session import ActingSession, Mandate, MandateOverError
 from services.planning.witness import Witness
 from services.policies.polling import login
+from services.recovery.signs_of_life import wait_for_acknowledgement
 from services.store.errors import StoreError
 from services.store.store import Store
 from services.topology.instance import Instance, ThreadState
@@ -91,6 +92,8 @@ class Witnesses:
 
         After a failed connect it would wait a minute by default; a connection with the short timeout would
         break whenever the master is idle. Connected witnesses take turns, so that others keep acknowledging.
+        Each waits until the master has read what it acknowledged: after a restart, it does not acknowledge a
+        transaction again, and the commit would wait for the next one.
         """
         try:
             async with self._session(replica.key) as session, contextlib.AsyncExitStack() as turn:
@@ -98,6 +101,7 @@ class Witnesses:
                 if not now.last_io_errno:
                     await turn.enter_async_context(self._turns.setdefault(cluster_id, asyncio.Lock()))
                     await asyncio.sleep(_SETTLE_SECONDS)
+                    await wait_for_acknowledgement(master, login(self._settings()))
                     now = await choose_channel(session)
                 is_started = now.receiver_state is not ThreadState.STOPPED
                 if is_started and _follows(now, replica, master) and _keeps_relay_log(session, now):
