@@ -41,6 +41,8 @@ from services.topology.tree import Topology
 
 __all__ = ["KnownServers"]
 
+_GATHER_SECONDS = 0.001
+"""Before an analysis: requests for polls go out, and reports that have already arrived are merged."""
 _log = structlog.get_logger(__name__)
 
 
@@ -131,11 +133,12 @@ class KnownServers:
             for instance in (*changes.polled, *changes.moved, *changes.blocked):
                 if instance.key in deposed:
                     self._spawn(self._fence_deposed(instance))
-        if changes.affects_analysis:
-            self._analyse()
-        await self._follow_names(changes)
         if changes.poll_now:  # the reporting probe does not wait for others, one of which may hang
             self._spawn(self.polling.probes.poll(changes.poll_now, burst=True, light=True))
+        if changes.affects_analysis:
+            await asyncio.sleep(_GATHER_SECONDS)
+            self._analyse()
+        await self._follow_names(changes)
         if changes.recheck:
             self._spawn(self.polling.probes.poll(changes.recheck, burst=False))
         if changes.discovered:

@@ -24,6 +24,7 @@ from services.execution.relay_logs import (
     keep_applier_running,
     read_text,
     replicates_by_gtid,
+    retrieved_by,
 )
 from services.execution.replication_account import ChannelTemplate
 from services.mysql.channel_options import options_in
@@ -221,11 +222,18 @@ async def _follower_channel(key: InstanceKey, env: Environment) -> ChannelState 
     """None unless it is at rest and can be read at once: then the step that needs it reads it again."""
     if (session := env.sessions.at_hand(key)) is None:
         return None
+    before = env.before.get(key)
+    names = before.semi_sync_replica_names if before and before.semi_sync_replica_enabled else None
     try:
-        known = await read_channel(session, with_semi_sync=True)
+        known = await read_channel(session, names)
     except MySQLError:
         return None
-    return None if known.status is None or has_backlog(session, known.status, known.executed) else known
+    if known.status is None:
+        return None
+    # MySQL's parallel applier updates its position only at checkpoints, and GTIDs do not depend on it.
+    if not session.dialect.mariadb and replicates_by_gtid(session, known.status):
+        return None if read_text(session, retrieved_by(known.status)) - known.executed else known
+    return None if has_backlog(session, known.status, known.executed) else known
 
 
 async def forget_source(step: Step, env: Environment) -> None:

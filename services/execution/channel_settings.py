@@ -15,16 +15,15 @@ from services.execution.errors import StepFailedError
 from services.execution.relay_logs import read_text
 from services.mysql.channel_options import CHANNEL_OPTIONS, options_in
 from services.mysql.channels_from_rows import default_channel
-from services.mysql.column_values import named_values
+from services.mysql.column_values import flag
 from services.mysql.connection import Row
 from services.mysql.dialect import modern_columns
 from services.mysql.errors import StatementError, secret_statement
 from services.mysql.literals import quoted_file, quoted_text
-from services.mysql.poll_queries import SEMI_SYNC_VARIABLES
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
 from services.topology.keys import InstanceKey
-from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES
+from services.topology.semi_sync_names import SemiSyncNames
 from services.topology.transactions import TransactionSet
 
 __all__ = [
@@ -61,26 +60,30 @@ class ChannelState:
         return {name: value for name, value in options.items() if not CHANNEL_OPTIONS[name].is_of_applier}
 
 
-async def read_channel(session: ActingSession, *, with_semi_sync: bool = False) -> ChannelState:
-    """In one round trip, if the account may read performance_schema."""
+async def read_channel(session: ActingSession, semi_sync: SemiSyncNames | None = None) -> ChannelState:
+    """In one round trip, if the account may read performance_schema.
+
+    ``semi_sync`` are the names of the replica's plugin; StatementError is raised if it is not loaded.
+    """
     name = session.dialect.channel or ""
-    channels, executed, *tables = await _read_permitted(session, [SEMI_SYNC_VARIABLES] * with_semi_sync)
-    semi_sync = named_values(tables.pop()) if with_semi_sync else {}
-    is_enabled = any(semi_sync.get(names.replica_enabled) == "ON" for names in (NEW_NAMES, OLD_NAMES))
+    enabled = f"@@global.{semi_sync.replica_enabled}" if semi_sync else "0"
+    channels, (row,), *tables = await _read_permitted(
+        session, f"SELECT {session.dialect.executed} AS executed, {enabled} AS semi_sync"
+    )
     status = default_channel(channels, name if session.dialect.mariadb else session.dialect.channel)
     shown = {column: value for column, value in (status or {}).items() if _IN_STATUS.fullmatch(column)}
-    for row in (modern_columns(row) for table in tables for row in table if row["CHANNEL_NAME"] == name):
-        shown |= {column: value for column, value in row.items() if column not in _OF_THE_SOURCE}
+    for own in (modern_columns(one) for table in tables for one in table if one["CHANNEL_NAME"] == name):
+        shown |= {column: value for column, value in own.items() if column not in _OF_THE_SOURCE}
     settings = {column: "" if value is None else str(value) for column, value in shown.items()}
-    return ChannelState(status, read_text(session, executed[0]["executed"]), settings, is_enabled)
+    return ChannelState(status, read_text(session, row["executed"]), settings, flag(row["semi_sync"]))
 
 
-async def _read_permitted(session: ActingSession, last: Sequence[str]) -> list[list[Row]]:
-    always = session.dialect.channels, f"SELECT {session.dialect.executed} AS executed"
+async def _read_permitted(session: ActingSession, variables: str) -> list[list[Row]]:
+    always = session.dialect.channels, variables
     for tables in session.dialect.channel_tables:
         with contextlib.suppress(StatementError):
-            return await session.read_all(*always, *tables, *last)
-    return await session.read_all(*always, *last)
+            return await session.read_texts(*always, *tables)
+    return await session.read_texts(*always)
 
 
 async def change_source(

@@ -38,9 +38,9 @@ _APPLIER_SECONDS = 0.5
 
 
 async def channel_of(session: ActingSession) -> Row | None:
-    """The replication channel's status, or None where none is configured."""
-    dialect = session.dialect
-    return default_channel(await session.read(dialect.replica_status), dialect.channel)
+    """The replication channel's status as texts, or None where none is configured."""
+    (channels,) = await session.read_texts(session.dialect.replica_status)
+    return default_channel(channels, session.dialect.channel)
 
 
 def read_text(session: ActingSession, text: object) -> TransactionSet:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Sequence
 
@@ -12,7 +13,7 @@ from services.mysql.dialect import Dialect, dialect_for
 from services.mysql.errors import StatementError
 from services.mysql.instance_from_answers import DiscoveryPolicy, instance_of, with_log
 from services.mysql.instance_from_rows import apply_semi_sync, apply_settings, apply_variables
-from services.mysql.poll_queries import READER_COUNTS, PollQuery, Topic, poll_queries
+from services.mysql.poll_queries import READER_COUNTS, PollQuery, Topic, poll_queries, semi_sync_query
 from services.mysql.semi_sync_heartbeat import AcknowledgementWatch, heartbeat_query, shows_change
 from services.mysql.text_protocol import Result
 from services.mysql.worker_errors import WorkerErrors
@@ -172,11 +173,11 @@ class PolledServer:
         ``with_status``: also its uptime and semi-sync state. The statements ``before`` run first, in the same
         round trip. Raises StatementError too.
         """
-        with_status = with_status and self._refusals.keys().isdisjoint(_STATUS_TOPICS)
-        topics = (*_REPLICATION_TOPICS, *(_STATUS_TOPICS if with_status else ()))
-        answers = await self._run([each for each in self._queries if each.topic in topics], timeout, before)
-        if with_status:
+        if with_status and self._refusals.keys().isdisjoint(_STATUS_TOPICS):
+            answers = await self._run_with_status(timeout, before)
             known = apply_semi_sync(known, answers[Topic.PLUGINS], answers[Topic.STATUS])
+        else:
+            answers = await self._run(self._queries_of(*_REPLICATION_TOPICS), timeout, before)
         instance = apply_variables(known, answers[Topic.VARIABLES][0])
         channels = await self._worker_errors.resolve(
             answers[Topic.CHANNELS], self.connection, timeout=timeout
@@ -187,10 +188,24 @@ class PolledServer:
         )
         return with_log(instance, answers[Topic.LOG])
 
+    async def _run_with_status(self, timeout: float, before: Sequence[str]) -> dict[Topic, list[Row]]:
+        """Without SHOW VARIABLES if possible, because a failover waits for this poll of each replica."""
+        if Topic.PLUGINS in self._answers and not self.dialect.mariadb and not before:
+            variables = semi_sync_query(named_values(self._answers[Topic.PLUGINS]))
+            with contextlib.suppress(StatementError):  # a plugin was unloaded
+                queries = [*self._queries_of(*_REPLICATION_TOPICS, Topic.STATUS), variables]
+                answers = await self._run(queries, timeout)
+                (row,) = answers[Topic.SEMI_SYNC]
+                answers[Topic.PLUGINS] = [{"Variable_name": name, "Value": row[name]} for name in row]
+                return answers
+        return await self._run(self._queries_of(*_REPLICATION_TOPICS, *_STATUS_TOPICS), timeout, before)
+
+    def _queries_of(self, *topics: Topic) -> list[PollQuery]:
+        return [each for each in self._queries if each.topic in topics]
+
     async def poll_restarted(self, known: Instance, *, timeout: float) -> Instance:
         """``known`` with what a restart may have changed: uptime, settings and semi-sync."""
-        topics = (Topic.SETTINGS, *_STATUS_TOPICS)
-        answers = await self._run([each for each in self._queries if each.topic in topics], timeout)
+        answers = await self._run(self._queries_of(Topic.SETTINGS, *_STATUS_TOPICS), timeout)
         instance = apply_settings(known, answers[Topic.SETTINGS][0])
         return apply_semi_sync(instance, answers[Topic.PLUGINS], answers[Topic.STATUS])
 

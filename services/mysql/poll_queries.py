@@ -17,6 +17,7 @@ __all__ = [
     "PollQuery",
     "Topic",
     "poll_queries",
+    "semi_sync_query",
 ]
 
 STRICT_MODE = "pxc_strict_mode"
@@ -48,6 +49,7 @@ class Topic(str, Enum):
     LOG = "log"
     LOG_START = "log start"
     PLUGINS = "plugins"
+    SEMI_SYNC = "semi-sync"
     STATUS = "status"
     REGISTERED = "registered"
     DUMPS = "dumps"
@@ -115,6 +117,19 @@ def poll_queries(dialect: Dialect, *, performance_schema: bool) -> tuple[PollQue
         PollQuery(Topic.EVENTS, _EVENTS, is_rare=True, is_quiet=True),
     )
     return tuple(query for query in table if query.statement)
+
+
+def semi_sync_query(shown: Mapping[str, str]) -> PollQuery:
+    """Reads the semi-sync variables among those that `Topic.PLUGINS` has ``shown``, as one row.
+
+    MySQL needs ten times as long for SHOW VARIABLES, but only that finds a plugin that was loaded since.
+    """
+    expressions = {
+        name: f"IF(@@global.{name}, 'ON', 'OFF')" if value in ("ON", "OFF") else f"@@global.{name}"
+        for name, value in shown.items()
+        if name.startswith("rpl_semi_sync_") and name.isidentifier()
+    }
+    return PollQuery(Topic.SEMI_SYNC, f"SELECT {_selected(expressions or {'no_plugin': '0'})}")
 
 
 def _selected(expressions: Mapping[str, str]) -> str:

@@ -256,6 +256,12 @@ class ActingSession:
         async with self._using():
             return await self._connection.query("; ".join(statements), timeout=timeout)
 
+    async def read_texts(self, *statements: str, timeout: float = 1.0) -> list[list[Row]]:
+        """As ``read_all``, at less cost for wide rows. Every value is a text or None."""
+        async with self._using():
+            results = await self._connection.query_texts("; ".join(statements), timeout=timeout)
+        return [result.rows for result in results]
+
     async def read_replica(self, known: Instance, *, timeout: float = 1.0) -> Instance:
         """``known`` with its current replication state. Raises as ``PolledServer.poll_replica``."""
         async with self._using():

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from sqlalchemy import Connection, Table, insert, select
+from sqlalchemy import Connection, Table, bindparam, insert, select
 
 from services.store.database import Database
 from services.store.errors import UnknownRecoveryError
@@ -22,6 +22,8 @@ from services.topology.records import JournalEntry, JournalPhase, Recovery, Reco
 
 __all__ = ["JournalStore", "OpenRecovery", "append_in", "journal_entry_of", "open_recoveries_in"]
 
+_EXISTS = select(RECOVERIES.c.id).where(RECOVERIES.c.uid == bindparam("uid"))
+_INSERTS = {table: insert(table) for table in (RECOVERY_JOURNAL, RECOVERY_STEPS)}
 _OPEN = select(RECOVERIES).where(RECOVERIES.c.active_slot.is_not(None)).order_by(RECOVERIES.c.id)
 _JOURNAL_OF_OPEN = (
     select(RECOVERY_JOURNAL)
@@ -140,11 +142,10 @@ def open_recoveries_in(connection: Connection) -> tuple[OpenRecovery, ...]:
 
 def append_in(connection: Connection, table: Table, rows: Sequence[Mapping[str, Any]]) -> None:
     """Raises UnknownRecoveryError. Writes are serial, so that no other deletes the recovery in between."""
-    uids = {row["recovery_uid"] for row in rows}
-    known = set(connection.execute(select(RECOVERIES.c.uid).where(RECOVERIES.c.uid.in_(uids))).scalars())
-    if uids - known:
-        raise UnknownRecoveryError(min(uids - known))
-    connection.execute(insert(table), rows)
+    for uid in sorted({row["recovery_uid"] for row in rows}):
+        if connection.execute(_EXISTS, {"uid": uid}).first() is None:
+            raise UnknownRecoveryError(uid)
+    connection.execute(_INSERTS[table], rows)
 
 
 def journal_entry_of(row: Any) -> JournalEntry:

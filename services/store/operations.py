@@ -10,7 +10,7 @@ from services.planning.request import TAKEOVERS
 from services.store.database import Database
 from services.store.errors import ClusterBusyError
 from services.store.journal import OpenRecovery, journal_entry_of
-from services.store.recovery_rows import find, recovery_columns, recovery_of
+from services.store.recovery_rows import find, find_running, recovery_columns, recovery_of
 from services.store.rows import is_server, paged, refuse_stale_term
 from services.store.schema import RECOVERIES, RECOVERY_JOURNAL
 from services.store.times import utc_now
@@ -41,7 +41,7 @@ class OperationStore:
             same = find(connection, now, is_same)
             if same is not None:
                 return same
-            running = find(connection, now, RECOVERIES.c.active_slot == slot)
+            running = find_running(connection, now, slot)
             if running is not None:
                 return ClusterBusyError(running)
             connection.execute(

@@ -14,7 +14,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from sqlalchemy import ColumnElement, Connection, Table, and_, delete, insert, or_, select, update
+from sqlalchemy import ColumnElement, Connection, Table, and_, bindparam, delete, insert, or_, select, update
 
 from services.planning.request import TAKEOVERS
 from services.store.database import Database
@@ -24,8 +24,24 @@ from services.store.errors import (
     StoreRefusedError,
     UnknownRecoveryError,
 )
-from services.store.recovery_rows import blocks, find, recovery_columns, recovery_of, release_detections
-from services.store.rows import has_id, is_server, key_columns, key_of, paged, refuse_stale_term, upsert
+from services.store.recovery_rows import (
+    find_blocking,
+    find_by_uid,
+    find_running,
+    recovery_columns,
+    recovery_of,
+    release_detections,
+)
+from services.store.rows import (
+    has_id,
+    is_bound_server,
+    is_server,
+    key_columns,
+    key_of,
+    paged,
+    refuse_stale_term,
+    upsert,
+)
 from services.store.schema import BLOCKED_RECOVERIES, FAILURE_DETECTIONS, RECOVERIES
 from services.store.times import shifted
 from services.topology.keys import NO_KEY, InstanceKey
@@ -35,6 +51,20 @@ __all__ = ["RecoveryFilter", "RecoveryOutcome", "RecoveryStore", "begin_in", "en
 
 BLOCKED_SHOWN_SECONDS = 120.0
 """A refused attempt is listed while it keeps being made: twice the longest pause between attempts."""
+
+_INSERT = insert(RECOVERIES)
+_UNBLOCK = delete(BLOCKED_RECOVERIES).where(is_bound_server(BLOCKED_RECOVERIES))
+_NEWEST_DETECTION = (
+    select(FAILURE_DETECTIONS.c.id)
+    .where(
+        is_bound_server(FAILURE_DETECTIONS),
+        FAILURE_DETECTIONS.c.active_slot.is_not(None),
+        FAILURE_DETECTIONS.c.active_until > bindparam("now"),
+        FAILURE_DETECTIONS.c.is_actionable.is_(True),
+    )
+    .order_by(FAILURE_DETECTIONS.c.id.desc())
+    .limit(1)
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -127,12 +157,12 @@ class RecoveryStore:
 
         def work(connection: Connection) -> Recovery:
             refuse_stale_term(connection, term)
-            found = find(connection, at, RECOVERIES.c.uid == uid)
+            found = find_by_uid(connection, at, uid)
             if found is None:
                 raise UnknownRecoveryError(uid)
             if found.is_running:
                 end_in(connection, found, outcome, at, block_seconds)
-                found = find(connection, at, RECOVERIES.c.uid == uid)
+                found = find_by_uid(connection, at, uid)
                 assert found is not None
             return found
 
@@ -228,11 +258,11 @@ def begin_in(connection: Connection, recovery: Recovery, automatic: bool) -> Rec
     """A refusal is returned, not raised, so that this transaction commits the record of it."""
     entry, now = recovery.analysis_entry, recovery.recovery_start_timestamp
     refuse_stale_term(connection, recovery.term)
-    same = find(connection, now, RECOVERIES.c.uid == recovery.uid)
+    same = find_by_uid(connection, now, recovery.uid)
     if same is not None:
         return same
     if automatic:
-        blocking = find(connection, now, blocks(recovery, now))
+        blocking = find_blocking(connection, now, recovery)
         if blocking is not None:
             _note_blocked(connection, recovery, blocking)
             return ClusterBlockedError(blocking)
@@ -240,32 +270,27 @@ def begin_in(connection: Connection, recovery: Recovery, automatic: bool) -> Rec
         detected = _newest_detection(connection, entry.analyzed_instance_key, now)
         recovery = replace(recovery, last_detection_id=detected)
     columns = {**recovery_columns(recovery), "active_slot": entry.cluster_id}
-    running = find(connection, now, RECOVERIES.c.active_slot == entry.cluster_id)
+    running = find_running(connection, now, entry.cluster_id)
     if running is not None:
         _note_blocked(connection, recovery, running)
         return ClusterBusyError(running)
-    connection.execute(insert(RECOVERIES).values(columns))
+    connection.execute(_INSERT, [columns])
     if not automatic:
         earlier = [is_server(RECOVERIES, entry.analyzed_instance_key)]
         _acknowledge(connection, earlier, recovery.processing_node_hostname, "recovered by hand", now)
-    registered = find(connection, now, RECOVERIES.c.uid == recovery.uid)
+    registered = find_by_uid(connection, now, recovery.uid)
     assert registered is not None
     if recovery.last_detection_id:
         detection = FAILURE_DETECTIONS.c.id == recovery.last_detection_id
         led_to = update(FAILURE_DETECTIONS).where(detection).values(related_recovery_id=registered.id)
         connection.execute(led_to)
-    connection.execute(
-        delete(BLOCKED_RECOVERIES).where(is_server(BLOCKED_RECOVERIES, entry.analyzed_instance_key))
-    )
+    connection.execute(_UNBLOCK, key_columns(entry.analyzed_instance_key))
     return registered
 
 
 def _newest_detection(connection: Connection, failed: InstanceKey, now: str) -> int:
     """Id of the active detection of this failure; 0 if it has not been added yet (see `detections`)."""
-    table = FAILURE_DETECTIONS
-    active = (table.c.active_slot.is_not(None), table.c.active_until > now, table.c.is_actionable.is_(True))
-    newest = select(table.c.id).where(is_server(table, failed), *active).order_by(table.c.id.desc()).limit(1)
-    return connection.execute(newest).scalar() or 0
+    return connection.execute(_NEWEST_DETECTION, {**key_columns(failed), "now": now}).scalar() or 0
 
 
 def _note_blocked(connection: Connection, refused: Recovery, blocking: Recovery) -> None:

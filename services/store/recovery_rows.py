@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from typing import Any
 
-from sqlalchemy import ColumnElement, Connection, and_, delete, or_, select, update
+from sqlalchemy import ColumnElement, Connection, Select, and_, bindparam, delete, or_, select, update
 
-from services.store.rows import is_server, key_columns, key_of, pack_keys, unpack_keys
+from services.store.rows import is_bound_server, key_columns, key_of, pack_keys, unpack_keys
 from services.store.schema import (
     BLOCKED_RECOVERIES,
     FAILURE_DETECTIONS,
@@ -19,11 +20,13 @@ from services.topology.keys import InstanceKey
 from services.topology.records import NOT_MASTER_RECOVERY, AnalysisEntry, Recovery
 
 __all__ = [
-    "blocks",
     "delete_recoveries",
     "entry_columns",
     "entry_of",
     "find",
+    "find_blocking",
+    "find_by_uid",
+    "find_running",
     "recovery_columns",
     "recovery_of",
     "release_detections",
@@ -113,31 +116,61 @@ def recovery_columns(recovery: Recovery) -> dict[str, Any]:
     }
 
 
-def find(connection: Connection, now: str, *conditions: ColumnElement[bool]) -> Recovery | None:
-    """The newest recovery for which all ``conditions`` hold."""
-    statement = select(RECOVERIES).where(*conditions).order_by(RECOVERIES.c.id.desc()).limit(1)
-    row = connection.execute(statement).first()
+def _newest(*conditions: ColumnElement[bool]) -> Select[Any]:
+    return select(RECOVERIES).where(*conditions).order_by(RECOVERIES.c.id.desc()).limit(1)
+
+
+def _blocking(is_same: ColumnElement[bool]) -> Select[Any]:
+    table = RECOVERIES
+    was_promoted = and_(
+        table.c.successor_host == bindparam("host"), table.c.successor_port == bindparam("port")
+    )
+    return _newest(
+        table.c.blocked_until > bindparam("now"),
+        table.c.acknowledged.is_(False),
+        table.c.type == bindparam("type"),
+        or_(is_same, was_promoted),
+    )
+
+
+# Built once, because a failover waits for these and building takes longer than running.
+_BY_UID = _newest(RECOVERIES.c.uid == bindparam("uid"))
+_RUNNING = _newest(RECOVERIES.c.active_slot == bindparam("slot"))
+_BLOCKING_CLUSTER = _blocking(RECOVERIES.c.cluster_id == bindparam("cluster_id"))
+_BLOCKING_SERVER = _blocking(is_bound_server(RECOVERIES))
+
+
+def _first(
+    connection: Connection, now: str, statement: Select[Any], values: Mapping[str, object] | None = None
+) -> Recovery | None:
+    row = connection.execute(statement, values).first()
     return None if row is None else recovery_of(row, now)
 
 
-def blocks(recovery: Recovery, now: str) -> ColumnElement[bool]:
-    """The condition that an ended recovery blocks this automatic one.
+def find(connection: Connection, now: str, *conditions: ColumnElement[bool]) -> Recovery | None:
+    """The newest recovery for which all ``conditions`` hold."""
+    return _first(connection, now, _newest(*conditions))
+
+
+def find_by_uid(connection: Connection, now: str, uid: str) -> Recovery | None:
+    return _first(connection, now, _BY_UID, {"uid": uid})
+
+
+def find_running(connection: Connection, now: str, slot: str) -> Recovery | None:
+    return _first(connection, now, _RUNNING, {"slot": slot})
+
+
+def find_blocking(connection: Connection, now: str, recovery: Recovery) -> Recovery | None:
+    """The ended recovery that blocks this automatic one.
 
     It was of the same type, and promoted a server of the same cluster, or the one that failed now. One that
     promotes no server is blocked by those of the same server, and of one that it took over from.
     """
-    entry, table = recovery.analysis_entry, RECOVERIES
-    key = entry.analyzed_instance_key
-    promotes = recovery.recovery_type != NOT_MASTER_RECOVERY
-    return and_(
-        table.c.blocked_until > now,
-        table.c.acknowledged.is_(False),
-        table.c.type == recovery.type,
-        or_(
-            table.c.cluster_id == entry.cluster_id if promotes else is_server(table, key),
-            and_(table.c.successor_host == key.hostname, table.c.successor_port == key.port),
-        ),
-    )
+    entry = recovery.analysis_entry
+    values = {"now": now, "type": recovery.type, **key_columns(entry.analyzed_instance_key)}
+    if recovery.recovery_type == NOT_MASTER_RECOVERY:
+        return _first(connection, now, _BLOCKING_SERVER, values)
+    return _first(connection, now, _BLOCKING_CLUSTER, {**values, "cluster_id": entry.cluster_id})
 
 
 def release_detections(connection: Connection, *conditions: ColumnElement[bool]) -> None:

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
+from functools import cache
 from typing import Any
 
-from sqlalchemy import ColumnElement, Connection, Select, Table, and_, false, select
+from sqlalchemy import ColumnElement, Connection, Select, Table, and_, bindparam, false, select
 from sqlalchemy.dialects.mysql import insert as mysql_insert
 from sqlalchemy.dialects.sqlite import insert as sqlite_insert
 from sqlalchemy.sql.dml import Insert
@@ -21,6 +22,7 @@ from services.topology.keys import InstanceKey
 __all__ = [
     "PAGE_SIZE",
     "has_id",
+    "is_bound_server",
     "is_server",
     "key_columns",
     "key_of",
@@ -35,6 +37,7 @@ __all__ = [
 PAGE_SIZE = 20
 """Rows of a page of an audit, as the API has them."""
 _LARGEST = 2**63 - 1  # that a database takes
+_TERM = select(LEASE.c.term).with_for_update(read=True)
 
 
 def key_columns(key: InstanceKey) -> dict[str, Any]:
@@ -48,6 +51,11 @@ def key_of(row: Any) -> InstanceKey:
 def is_server(table: Table, key: InstanceKey) -> ColumnElement[bool]:
     """The condition that a row of ``table`` is about ``key``."""
     return and_(table.c.host == key.hostname, table.c.port == key.port)
+
+
+def is_bound_server(table: Table) -> ColumnElement[bool]:
+    """The same for a statement that is built once, and executed with `key_columns`."""
+    return and_(table.c.host == bindparam("host"), table.c.port == bindparam("port"))
 
 
 def has_id(table: Table, number: int) -> ColumnElement[bool]:
@@ -74,6 +82,7 @@ def upsert(connection: Connection, table: Table, rows: Sequence[Mapping[str, Any
         connection.execute(upsert_statement(table, connection.dialect.name), list(rows))
 
 
+@cache
 def upsert_statement(table: Table, dialect: str) -> Insert:
     """The one statement that has no common form; ``dialect`` is SQLAlchemy's name of the database."""
     values = [column.name for column in table.columns if not column.primary_key]
@@ -92,6 +101,6 @@ def refuse_stale_term(connection: Connection, term: int) -> None:
     The lease row is locked until this transaction ends, so that no node can become leader meanwhile. In raft
     the newest leader proposed it (``replicated_store.raft_state``). Without a row any term is accepted.
     """
-    newest = connection.execute(select(LEASE.c.term).with_for_update(read=True)).scalar()
+    newest = connection.execute(_TERM).scalar()
     if newest is not None and newest > term:
         raise StaleTermError(term, newest)

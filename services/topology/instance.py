@@ -328,6 +328,10 @@ class Instance:
         return NEW_NAMES if self.semi_sync_master_new_names else OLD_NAMES
 
     @property
+    def semi_sync_replica_names(self) -> SemiSyncNames:
+        return NEW_NAMES if self.semi_sync_replica_new_names else OLD_NAMES
+
+    @property
     def can_persist(self) -> bool:
         """It knows SET PERSIST."""
         return not self.is_mariadb and not self.version.startswith("5.")

@@ -12,7 +12,6 @@ from services.recovery.outlook import Effect, Outlook
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import InstanceKey
 from services.topology.lossless import shortcomings
-from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.topology.tree import Topology
 from services.topology.versions import Version
 
@@ -136,7 +135,7 @@ def _of_durability(outlook: Outlook, master: Instance, topology: Topology) -> It
 
 
 def _acknowledging(replica: Instance) -> str:
-    names, start = NEW_NAMES if replica.semi_sync_replica_new_names else OLD_NAMES, _start(replica)
+    names, start = replica.semi_sync_replica_names, _start(replica)
     stop = start.replace("START", "STOP")
     return f"SET GLOBAL {names.replica_enabled} = ON; {stop} IO_THREAD; {start} IO_THREAD;"
 

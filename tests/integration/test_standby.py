@@ -7,7 +7,8 @@ import pytest
 from services.execution.environment import Sessions, Timing
 from services.mysql.connection import Login
 from services.mysql.standby import StandbyConnections
-from tests.support.mysql.servers import wait_until_async
+from tests.support.changes.recovery_world import World, follows
+from tests.support.mysql.servers import general_log, start_general_log, wait_until_async
 
 
 class Term:
@@ -59,3 +60,23 @@ async def test_connections_of_another_login_are_closed(standing_by):
     server, standby, _ = standing_by
     await standby.keep([server.key], Login(server.user, "rotated"))
     await wait_until_async(lambda: not _sessions_of(server))
+
+
+async def test_a_follower_is_read_only_once_before_its_applier_has_made_a_checkpoint(make_topology):
+    world = World(make_topology(replicas=2))
+    for replica in world.replicas:
+        replica.execute("SET GLOBAL replica_checkpoint_period = 600000", "STOP REPLICA", "START REPLICA")
+    world.create_table()
+    world.write(1, 2, 3)
+    await wait_until_async(lambda: all(len(world.rows(one)) == 3 for one in world.replicas))
+    await world.look()
+    for replica in world.replicas:
+        (status,) = replica.query("SHOW REPLICA STATUS")
+        assert status["Exec_Source_Log_Pos"] != status["Read_Source_Log_Pos"]
+        start_general_log(replica)
+    world.master.kill()
+    successor = world.server((await world.recover()).successor)
+    (follower,) = (one for one in world.replicas if one is not successor)
+    assert follows(follower, successor)
+    assert len(general_log(follower, "replication_connection_configuration")) == 1
+    assert not general_log(follower, "SET GLOBAL rpl_semi_sync_replica_enabled")

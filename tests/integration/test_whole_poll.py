@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
-from dataclasses import replace
+from dataclasses import fields, replace
 from typing import Any
 
 import pytest
@@ -22,6 +22,7 @@ from services.topology.channel import ThreadState
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from tests.conftest import MakeTopology
+from tests.support.changes.recovery_world import login_of
 from tests.support.mysql.servers import Stage, StandaloneServer, wait_until, wait_until_async
 from tests.unit.mysql.recorded import answers_of
 
@@ -179,6 +180,29 @@ def counted(server: PolledServer) -> list[str]:
 
     server.connection.query_texts = counting  # type: ignore[method-assign]
     return sent
+
+
+async def test_a_light_poll_reads_semi_sync_without_show_variables(make_topology: MakeTopology) -> None:
+    topology = make_topology(replicas=1)
+    (replica,) = topology.replicas
+    server = await PolledServer.connect(replica.key, login_of(topology), timeout=5)
+    try:
+        known = await server.poll(timeout=5)
+        replica.execute(
+            "SET GLOBAL rpl_semi_sync_replica_enabled = 0, GLOBAL rpl_semi_sync_source_timeout = 1234"
+        )
+        sent = counted(server)
+        light = await server.poll_replica(known, timeout=5, with_status=True)
+        assert len(sent) == 1 and "SHOW GLOBAL VARIABLES" not in sent[0]
+        assert (light.semi_sync_replica_enabled, light.semi_sync_master_timeout_ms) == (False, 1234)
+        full = await server.poll(timeout=5)
+        names = [one.name for one in fields(Instance) if one.name.startswith("semi_sync")]
+        assert [getattr(light, name) for name in names] == [getattr(full, name) for name in names]
+
+        replica.execute("SET GLOBAL super_read_only = 0", "UNINSTALL PLUGIN rpl_semi_sync_source")
+        assert not (await server.poll_replica(full, timeout=5, with_status=True)).semi_sync_available
+    finally:
+        await server.connection.close()
 
 
 @pytest.mark.parametrize("fixture", [MYSQL, MARIADB])
