@@ -12,6 +12,7 @@ from actors.leader.elections import heartbeat_of, join_election, member_views_of
 from actors.leader.links import LeaderLinks
 from actors.leader.raft_callbacks import RaftCallbacks
 from actors.leader.recovery_observer import RecoveryObserver
+from actors.processes.own_pages import own_pages_of
 from actors.spec import Configuration, NodeSpec
 from actors.supervision import LockHolder
 from actors.tasks import Periodic
@@ -40,6 +41,10 @@ from services.topology.records import AuditEntry
 
 __all__ = ["RunningLeader"]
 
+_FAILOVER_PACKAGES = (
+    "services.execution", "services.lifecycle", "services.mysql", "services.planning", "services.recovery",
+    "services.topology",
+)  # fmt: skip
 _EXPIRE_SECONDS = 5.0  # what is over does not count any more, whether it is removed or not
 
 
@@ -112,6 +117,7 @@ class RunningLeader:
         store = await Store.open(backend_of(configuration.settings))
         try:
             await warm_up(store.database)
+            own_pages_of(_FAILOVER_PACKAGES)
             election, store = await join_election(spec, configuration.settings, store, raft)
         except BaseException:
             await store.close()

@@ -1,0 +1,39 @@
+"""Makes a forked actor copy the memory of the code that a failover runs, before a master dies.
+
+Python writes to every object that it uses, and the first write to a page that is shared with the fork server
+copies it. A first failover would wait for several hundred such copies.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+from collections.abc import Iterable
+from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
+
+__all__ = ["own_pages_of"]
+
+
+def own_pages_of(packages: tuple[str, ...]) -> None:
+    """Touch the functions, classes and constants of the loaded modules in these packages."""
+    prefixes = tuple(f"{name}." for name in packages)
+
+    def is_foreign(value: object) -> bool:
+        if isinstance(value, (type, FunctionType)):
+            return not f"{value.__module__}.".startswith(prefixes)
+        return isinstance(value, (ModuleType, BuiltinFunctionType))
+
+    modules = {name: vars(one) for name, one in sys.modules.copy().items() if isinstance(one, ModuleType)}
+    waiting: list[object] = [one for name, one in modules.items() if f"{name}.".startswith(prefixes)]
+    seen = set(map(id, modules.values()))  # a function refers to the namespace of its module
+    while waiting:
+        for part in _parts(waiting.pop()):
+            if id(part) not in seen and not is_foreign(part):
+                seen.add(id(part))
+                waiting.append(part)
+
+
+def _parts(value: object) -> Iterable[object]:
+    if isinstance(value, CodeType):  # the collector does not look into code
+        return value.co_consts
+    return gc.get_referents(value)
