@@ -41,8 +41,8 @@ from services.topology.tree import Topology
 
 __all__ = ["KnownServers"]
 
-_GATHER_SECONDS = 0.001
-"""Before an analysis: requests for polls go out, and reports that have already arrived are merged."""
+_GATHER_SECONDS = 0.05
+"""The longest that an analysis waits for the neighbours of a server that has stopped answering."""
 _log = structlog.get_logger(__name__)
 
 
@@ -69,6 +69,7 @@ class KnownServers:
         self._analyse = analyse
         self._show = show
         self._leader = LeaderClient()
+        self._is_gathering = False
         self._polled = asyncio.Event()  # a new one for each report
         self._in_background = BackgroundDiscovery(
             lambda key: self.discover(key, background=False),
@@ -136,8 +137,7 @@ class KnownServers:
         if changes.poll_now:  # the reporting probe does not wait for others, one of which may hang
             self._spawn(self.polling.probes.poll(changes.poll_now, burst=True, light=True))
         if changes.affects_analysis:
-            await asyncio.sleep(_GATHER_SECONDS)
-            self._analyse()
+            self._analyse_soon(changes)
         await self._follow_names(changes)
         if changes.recheck:
             self._spawn(self.polling.probes.poll(changes.recheck, burst=False))
@@ -148,6 +148,27 @@ class KnownServers:
             await self.store_sync.identify(self.now())
         if changes.has_news:  # else it is early enough to show it with the next analysis
             self._show()
+
+    def _analyse_soon(self, changes: Changes) -> None:
+        """Only its neighbours' polls can confirm a failure, and an analysis after each would delay the rest.
+
+        If they are distant it does not wait, because the Leader uses that time to open its sessions.
+        """
+        if self._is_gathering:
+            return
+        neighbours = (self.inventory.instances[key] for key in changes.poll_now)
+        if changes.polled or not changes.poll_now or any(one.is_distant for one in neighbours):
+            self._analyse()
+        else:
+            self._is_gathering = True
+            self._spawn(self._analyse_when_polled(changes.poll_now, time.monotonic()))
+
+    async def _analyse_when_polled(self, keys: Collection[InstanceKey], since: float) -> None:
+        try:
+            await self.polled(keys, since=since, until=since + _GATHER_SECONDS)
+        finally:
+            self._is_gathering = False
+        self._analyse()
 
     async def _fence_deposed(self, instance: Instance) -> None:
         """A deposed master that answers is handed to the Leader, which fences it before anything else."""

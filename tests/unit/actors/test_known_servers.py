@@ -1,0 +1,73 @@
+"""When Topology analyses the reports of its probes."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from actors.topology import known_servers
+from actors.topology.known_servers import KnownServers
+from services.config import Settings
+from services.inventory.store_sync import StoreSync
+from services.store.store import Store
+from services.topology.instance import CheckOutcome, Instance, Observation, ThreadState
+from services.topology.poll_reports import WholeReport
+from tests.support.mysql.servers import wait_until_async
+from tests.unit.actors.test_findings import MASTER, REPLICA, inventory_with, replica
+
+REFUSED = Observation(key=MASTER, outcome=CheckOutcome.REFUSED)
+DISCONNECTED = replica(receiver_state=ThreadState.OTHER, last_io_errno=2003)
+
+
+class Reports:
+    """``analysed`` has the state of the replica's IO thread at each analysis."""
+
+    def __init__(self, store, *, is_distant=False):
+        master = Observation(key=MASTER, outcome=CheckOutcome.OK, instance=Instance(key=MASTER))
+        inventory = inventory_with(master, replica(is_distant=is_distant))
+        self.analysed, self._tasks = [], []
+        self.servers = KnownServers(
+            inventory,
+            StoreSync(store, inventory, lambda *_: None),
+            Settings,
+            event=lambda *_: None,
+            spawn=lambda work: self._tasks.append(asyncio.ensure_future(work)),
+            analyse=lambda: self.analysed.append(inventory.instances[REPLICA].receiver_state),
+            show=lambda: None,
+        )
+
+    async def report(self, observation):
+        changes, _ = self.servers.merge([(observation.key, WholeReport(1, observation))])
+        await self.servers.act_on(changes)
+
+
+@pytest.fixture
+async def store(tmp_path):
+    opened = await Store.open(tmp_path / "orchestray.db")
+    yield opened
+    await opened.close()
+
+
+async def test_a_failure_is_analysed_once_when_the_neighbours_have_reported(store, monkeypatch):
+    monkeypatch.setattr(known_servers, "_GATHER_SECONDS", 3600.0)
+    reports = Reports(store)
+    await reports.report(REFUSED)
+    await asyncio.sleep(0.01)
+    assert reports.analysed == []
+    await reports.report(DISCONNECTED)
+    assert await wait_until_async(lambda: reports.analysed) == [ThreadState.OTHER]
+
+
+async def test_a_neighbour_that_does_not_report_is_not_waited_for(store):
+    reports = Reports(store)
+    await reports.report(REFUSED)
+    await wait_until_async(lambda: reports.analysed)
+    await reports.report(DISCONNECTED)
+    assert reports.analysed == [ThreadState.RUNNING, ThreadState.OTHER]
+
+
+async def test_distant_neighbours_are_not_waited_for(store):
+    reports = Reports(store, is_distant=True)
+    await reports.report(REFUSED)
+    assert reports.analysed == [ThreadState.RUNNING]
