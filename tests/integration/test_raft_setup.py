@@ -252,7 +252,8 @@ def _a_corrupt_log_is_told_and_takes_no_part(setup: RaftNodes) -> None:
         part.unlink()
     file.write_bytes(b"this is no database" * 1000)
     node.start()
-    wait_until(lambda: node.get("health")[0] == 500, 20, setup.story)
+    # Health also fails for a moment before raft has tried to open its log.
+    wait_until(lambda: str(file) in node.get("health")[1]["Message"], 20, setup.story)
     assert node.api("raft-state") == "Shutdown"
     for path in ("health", "raft-health"):
         status, reply = node.get(path)
