@@ -105,6 +105,7 @@ class RunningLeader:
             acts=lambda: self._acts,
             node=spec.hostname,
             view_of=links.topology.view_of,
+            unstored=self.coordinator.unstored_detections,
         )
         self.healing = SelfHealing(self.coordinator, settings, self.operations, periodic.spawn)
 

@@ -48,7 +48,10 @@ class IncidentReporter:
         acts: Callable[[], bool],
         node: str,
         view_of: Callable[[InstanceKey], Awaitable[ClusterView]] | None = None,
+        unstored: Callable[[], frozenset[InstanceKey]] = frozenset,
     ) -> None:
+        """``unstored`` gives the servers whose detection is not in the store yet."""
+        self._unstored = unstored
         self._view_of = view_of
         self._followed_at = 0.0
         self._store = store
@@ -64,12 +67,15 @@ class IncidentReporter:
             self._sent.clear()
             return
         since = shifted(utc_now(), -_PERIOD_SECONDS)
+        held_back = set(map(str, self._unstored()))  # "recovered" must not overtake "detected"
         try:
             recent = await recent_failures(self._store.database, since)
             changed = await self._follow_unrecovered(since)
         except StoreError:  # the next step reads the same again
             return
         for incident in (*incidents_of(recent, self._node), *changed):
+            if incident.failed in held_back:
+                continue
             ids = (incident.id,) if incident in changed else _ids_of(incident)
             if self._sent.keys().isdisjoint(ids):
                 self._webhooks.send(incident)

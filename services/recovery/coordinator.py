@@ -98,6 +98,10 @@ class Coordinator:
         """The clusters of which a recovery is running."""
         return self.runner.states.recovering()
 
+    def unstored_detections(self) -> frozenset[InstanceKey]:
+        """As `Detections.unstored`."""
+        return self._detections.unstored
+
     def may_heal(self, cluster_id: str) -> bool:
         """Whether the recovery switches allow automatic operations in this cluster."""
         switches = self._preconditions

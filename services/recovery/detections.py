@@ -44,6 +44,12 @@ class Detections:
         self._registered: dict[InstanceKey, str] = {}
         self._seen: dict[InstanceKey, tuple[str, float]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
+        self._unstored: list[InstanceKey] = []
+
+    @property
+    def unstored(self) -> frozenset[InstanceKey]:
+        """Servers with a detection that is not in the store yet. Their recovery may have ended already."""
+        return frozenset(self._unstored)
 
     def consider(self, view: ClusterView) -> None:
         """Register the findings that are due; one that has ended and comes back, again. Returns at once."""
@@ -73,24 +79,29 @@ class Detections:
         task.add_done_callback(self._tasks.discard)
 
     async def _register(self, view: ClusterView, finding: ReplicationAnalysis, skip_hooks: bool) -> None:
-        at = utc_now()
-        runs_hooks = self._hooks.has_detection(view.cluster) and not skip_hooks
-        if not runs_hooks:  # a recovery has the store to itself meanwhile
-            await asyncio.sleep(_LATER_SECONDS)
+        key, runs_hooks = (
+            finding.analyzed_instance_key,
+            self._hooks.has_detection(view.cluster) and not skip_hooks,
+        )
         detection = FailureDetection(
             analysis_entry=entry_of(view, finding),
             is_actionable=finding.actionable,
-            recovery_start_timestamp=at,
+            recovery_start_timestamp=utc_now(),
             processing_node_hostname=self._hostname,
             processing_node_token=self._token,
         )
         settings = settings_for(self._settings(), view.cluster.name, view.cluster.alias)
         period = settings.FailureDetectionPeriodBlockMinutes * 60.0
+        self._unstored.append(key)
         try:
+            if not runs_hooks:  # a recovery has the store to itself meanwhile
+                await asyncio.sleep(_LATER_SECONDS)
             registered = await self._store.detections.add(detection, active_seconds=period)
         except StoreError:
-            self._registered.pop(finding.analyzed_instance_key, None)  # the next view tries again
+            self._registered.pop(key, None)  # the next view tries again
             return
+        finally:
+            self._unstored.remove(key)
         if registered.is_new and runs_hooks:
             with contextlib.suppress(StoreError):
                 await self._hooks.run_detection(facts_of(view, finding, hostname=self._hostname))

@@ -13,9 +13,11 @@ from typing import Any
 import pytest
 from aiohttp import web
 
+from services.config import Settings
 from services.lifecycle.cluster_view import ClusterView
 from services.node.incidents import IncidentReporter
 from services.publish.webhooks import WebhookPolicy
+from services.recovery.detections import Detections
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.store import Store
 from services.store.times import shifted, utc_now
@@ -98,6 +100,43 @@ async def test_each_stage_is_sent_once_by_the_acting_node(
     assert got[1]["data"]["recovery"] == "17:ab"
     assert got[2]["data"]["acknowledged_by"] == "ann"
     await store.close()
+
+
+async def test_a_recovery_that_ends_before_its_detection_is_stored_is_sent_after_it(
+    tmp_path: Path, received: tuple[str, list[Any]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    address, got = received
+    store, may_store = await Store.open(tmp_path / "store.sqlite3"), asyncio.Event()
+    add = store.detections.add
+
+    async def add_late(*arguments: Any, **named: Any) -> Any:
+        await may_store.wait()
+        return await add(*arguments, **named)
+
+    monkeypatch.setattr(store.detections, "add", add_late)
+    detections = Detections(store, SimpleNamespace(has_detection=lambda _: False), Settings, ("n", "t"))
+    policy = WebhookPolicy(addresses={"WebhookURL": address})
+    reporter = IncidentReporter(
+        store, lambda: policy, pytest.fail, acts=lambda: True, node="n", unstored=lambda: detections.unstored
+    )
+    view = SimpleNamespace(cluster=SimpleNamespace(name="a:3306", alias="orders", id="c1"))
+    finding = SimpleNamespace(
+        analyzed_instance_key=A, analysis="DeadMaster", actionable=True, count_replicas=1, replicas=(B,)
+    )
+    detections.report(view, finding)
+    await store.recoveries.begin(
+        Recovery(uid="17:ab", analysis_entry=ENTRY, recovery_start_timestamp=utc_now(), term=1)
+    )
+    outcome = RecoveryOutcome(is_successful=True, successor_key=B)
+    await store.recoveries.resolve("17:ab", outcome, at=utc_now(), term=1, block_seconds=0)
+    await reporter.step()
+    may_store.set()
+    await wait_until_async(lambda: not detections.unstored)
+    await reporter.step()
+    await wait_until_async(lambda: len(got) == 2)
+    await reporter.stop()
+    await store.close()
+    assert [one["type"] for one in got] == ["failure.detected", "failure.recovered"]
 
 
 async def test_what_is_older_than_a_minute_is_not_sent(
