@@ -126,6 +126,7 @@ async def test_a_certificate_of_another_authority_is_not_let_in_and_both_say_why
 # Clocks
 
 
+@pytest.mark.alone  # the leader must keep its lease
 @pytest.mark.skipif(not _FAKETIME, reason="libfaketime is not installed (apt-get install libfaketime)")
 async def test_wall_clocks_that_jump_change_nothing(tmp_path: Path) -> None:
     """Of the one that leads, of those that follow, forth and back; then an election under wrong clocks."""

@@ -19,6 +19,7 @@ def setup(mysqld: Mysqld) -> Iterator[RaftNodes]:
         yield setup
 
 
+@pytest.mark.alone  # the leader must keep its lease
 def test_a_seed_of_a_follower_is_known_to_all_until_it_is_forgotten(
     setup: RaftNodes, mysql_server: StandaloneServer
 ) -> None:
