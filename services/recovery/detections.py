@@ -79,10 +79,8 @@ class Detections:
         task.add_done_callback(self._tasks.discard)
 
     async def _register(self, view: ClusterView, finding: ReplicationAnalysis, skip_hooks: bool) -> None:
-        key, runs_hooks = (
-            finding.analyzed_instance_key,
-            self._hooks.has_detection(view.cluster) and not skip_hooks,
-        )
+        key = finding.analyzed_instance_key
+        runs_hooks = self._hooks.has_detection(view.cluster) and not skip_hooks
         detection = FailureDetection(
             analysis_entry=entry_of(view, finding),
             is_actionable=finding.actionable,
