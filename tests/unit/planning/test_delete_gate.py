@@ -1,0 +1,96 @@
+"""Each condition of the delete gate refuses on its own, and unknown means no."""
+
+from dataclasses import replace
+
+import pytest
+
+from services.planning.delete_gate import Condition, DeleteFacts, Identity, Promotion, Writes, delete_gate
+from services.topology.mariadb_gtid import MariadbGtidSet
+
+gtids = MariadbGtidSet.parse
+SAFE = Promotion(is_lossless=True)
+WRITES = Writes(count=2, seconds_after_failover=-0.5)
+CRASHED = DeleteFacts(
+    is_automatic=True,
+    server=Identity(name="1", executed=gtids("0-1-12")),
+    master_executed=gtids("0-1-10,0-2-20"),
+    extra=gtids("0-1-11..12"),
+    saved=gtids("0-1-11..12"),
+    recorded=Identity(name="1", executed=gtids("0-1-9")),
+    writes=WRITES,
+    max_waiting=2,
+    blocked=gtids("0-1-12"),
+    promotions=(SAFE, SAFE),
+    local_tables=(),
+    copy_problems=(),
+    pauses=(),
+)
+LATE = replace(WRITES, seconds_after_failover=2)
+FAULTS = [
+    (Condition.SAVED, {"saved": None}),
+    (Condition.SAVED, {"saved": gtids("0-1-11..11")}),
+    (Condition.RECORDED_SERVER, {"recorded": None}),
+    (Condition.RECORDED_SERVER, {"server": Identity(name="7", executed=gtids("0-1-12"))}),
+    (Condition.RECORDED_SERVER, {"server": Identity(name="1", executed=gtids("0-1-8"))}),
+    (Condition.RECORDED_SERVER, {"master_executed": gtids("0-2-20")}),
+    (Condition.UNACKNOWLEDGED, {"blocked": None}),
+    (Condition.UNACKNOWLEDGED, {"blocked": gtids("0-1-11")}),
+    (Condition.UNACKNOWLEDGED, {"writes": None}),
+    (Condition.UNACKNOWLEDGED, {"writes": LATE}),
+    (Condition.UNACKNOWLEDGED, {"writes": LATE, "seen_waiting": gtids("0-1-12..12")}),
+    (Condition.UNACKNOWLEDGED, {"max_waiting": 1}),
+    (Condition.UNACKNOWLEDGED, {"writes": replace(WRITES, share_a_connection=True)}),
+    (Condition.SAFE_PROMOTIONS, {"promotions": None}),
+    (Condition.SAFE_PROMOTIONS, {"promotions": (SAFE, replace(SAFE, is_forced=True))}),
+    (Condition.SAFE_PROMOTIONS, {"promotions": (Promotion(), SAFE)}),
+    (Condition.SAFE_PROMOTIONS, {"promotions": (replace(SAFE, may_have_lost_relay_log=True),)}),
+    (Condition.NO_LOCAL_DATA, {"local_tables": None}),
+    (Condition.NO_LOCAL_DATA, {"local_tables": ("app.notes",)}),
+    (Condition.NO_LOCAL_DATA, {"has_binlog_filter": True}),
+    (Condition.COMPLETE_COPY, {"copy_problems": None}),
+    (Condition.COMPLETE_COPY, {"copy_problems": ("a MyISAM table",)}),
+    (Condition.NOT_PAUSED, {"pauses": None}),
+    (Condition.NOT_PAUSED, {"pauses": ("it is downtimed",)}),
+    (Condition.NOT_PAUSED, {"running_rebuilds": 1}),
+]
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {},
+        {"writes": LATE, "seen_waiting": gtids("0-1-11..12")},
+        {"recorded": Identity(name="1", executed=gtids("0-1-13"))},
+        {"extra": gtids(""), "saved": None, "blocked": None, "writes": None, "promotions": None},
+        {"running_rebuilds": 1, "max_rebuilds": 2},
+    ],
+    ids=["crashed", "still waiting", "log truncated by the crash", "nothing extra", "below the limit"],
+)
+def test_allowed(changes):
+    verdict = delete_gate(replace(CRASHED, **changes))
+    assert verdict.is_allowed and not verdict.stated
+
+
+@pytest.mark.parametrize(("condition", "changes"), FAULTS)
+def test_each_condition_stops_an_automatic_rebuild(condition, changes):
+    verdict = delete_gate(replace(CRASHED, accepts_loss=True, **changes))
+    assert not verdict.is_allowed and list(verdict.refused) == [condition]
+
+
+@pytest.mark.parametrize("accepts_loss", [False, True])
+@pytest.mark.parametrize(("condition", "changes"), FAULTS)
+def test_on_request_only_an_incomplete_copy_refuses(condition, changes, accepts_loss):
+    verdict = delete_gate(replace(CRASHED, is_automatic=False, accepts_loss=accepts_loss, **changes))
+    is_refused = condition is Condition.COMPLETE_COPY and not accepts_loss
+    is_stated = condition is not Condition.NOT_PAUSED and not is_refused
+    assert (list(verdict.refused), list(verdict.stated)) == (
+        [condition] * is_refused,
+        [condition] * is_stated,
+    )
+
+
+def test_without_evidence_every_condition_fails():
+    facts = DeleteFacts(
+        is_automatic=True, server=CRASHED.server, master_executed=CRASHED.master_executed, extra=CRASHED.extra
+    )
+    assert set(delete_gate(facts).refused) == set(Condition)
