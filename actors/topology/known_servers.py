@@ -37,6 +37,7 @@ from services.topology.instance import Instance, Observation
 from services.topology.keys import NO_KEY, InstanceKey, InvalidInstanceKeyError
 from services.topology.poll_reports import Report, WholeReport
 from services.topology.records import ReportEvent
+from services.topology.rejoining import errant_or_extra
 from services.topology.tree import Topology
 
 __all__ = ["KnownServers"]
@@ -291,12 +292,18 @@ class KnownServers:
 
     async def locate_errant(self, key: InstanceKey) -> tuple[str, ...]:
         """Names of the binary logs in which its errant transactions are. Raises RefusedError with the key."""
-        known = self.now().instances.get(key)
+        topology = self.now()
+        known = topology.instances.get(key)
         if known is None:
             raise UnknownInstanceError(f"Cannot read instance: {key}")
-        if not known.gtid_errant:
+        masters = (
+            topology.instances.get(cluster.master_key)
+            for cluster in topology.clusters
+            if cluster.id and cluster.id == known.cluster_id and not cluster.is_fragment
+        )
+        if not (errant := errant_or_extra(known, next(masters, None))):
             raise RefusedError(f"{key}: no errant-gtid", None)
-        return await locate_errant(known, self._settings())
+        return await locate_errant(known, errant, self._settings())
 
     async def forget(self, keys: list[InstanceKey]) -> None:
         """Forget servers, here and in the store. Raises UnknownInstanceError before anything is done."""

@@ -13,7 +13,7 @@ from services.mysql.poll import PartialPollError, PolledServer
 from services.mysql.server_identity import OwnName
 from services.policies.polling import login, watch_policy
 from services.requests.errors import RefusedError
-from services.topology.gtid import GtidSet
+from services.topology.gtid_text import parse_gtids
 from services.topology.instance import CheckOutcome, Instance, Observation
 from services.topology.keys import InstanceKey
 
@@ -71,13 +71,13 @@ async def _queries_of(key: InstanceKey, settings: Settings, timeout: float) -> C
     return classifier
 
 
-async def locate_errant(instance: Instance, settings: Settings) -> tuple[str, ...]:
+async def locate_errant(instance: Instance, errant: str, settings: Settings) -> tuple[str, ...]:
     """Names of the binary logs in which its errant transactions are. Raises RefusedError."""
     try:
         return await locate_in_binary_logs(
             instance.key,
             login(settings),
-            GtidSet.parse(instance.gtid_errant),
+            parse_gtids(errant, mariadb=instance.is_mariadb),
             connect_seconds=float(settings.MySQLConnectTimeoutSeconds),
         )
     except LocateError as error:

@@ -13,11 +13,17 @@ from pathlib import Path
 from typing import Any
 
 from api.wire.rehearsals import cluster_outlook_to_wire
-from services.config import ConfigurationError, Settings, load
+from services.config import ConfigurationError, Settings, load, settings_for
 from services.inventory.inventory import Inventory
+from services.mysql.catalog import read_catalog
+from services.mysql.errors import MySQLError
 from services.node.startup_checks import refuse_unsupported
 from services.node.survey import survey
+from services.planning.copy_checks import SHOW_TABLES_GRANT
+from services.policies.polling import login
 from services.recovery.outlook import Holding, hindrances, suppose_death
+from services.topology.cluster import Cluster
+from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.views.readiness import gaps_in, notes_on
 from services.views.words import many
@@ -78,8 +84,29 @@ def _clusters(inventory: Inventory, settings: Settings) -> Iterator[dict[str, An
         yield {
             **summary,
             "Problems": [{"Message": gap.message, "Fixes": list(gap.fixes)} for gap in gaps],
-            "Notes": notes_on(outlook, topology),
+            "Notes": [*notes_on(outlook, topology), *asyncio.run(_rebuild_notes(cluster, master, settings))],
         }
+
+
+async def _rebuild_notes(cluster: Cluster, master: Instance | None, settings: Settings) -> list[str]:
+    """Name the grant and the tables that would make the delete gate refuse an automatic rebuild."""
+    effective = settings_for(settings, cluster.name, cluster.alias)
+    if effective.RejoinPolicy != "rebuild" or master is None or not master.is_last_check_valid:
+        return []
+    try:
+        catalog = await read_catalog(master.key, login(effective), for_clone=False)
+    except MySQLError as error:
+        return [f"Rebuilds may be refused, because the tables cannot be listed: {error}"]
+    if not catalog.knows_other_tables:
+        return [
+            f"Rebuilds may be refused, because the account cannot see all tables: {SHOW_TABLES_GRANT} to it"
+        ]
+    if catalog.other_tables and not effective.RebuildProcesses and not master.is_mariadb:
+        return [
+            f"Rebuilds will be refused, because CLONE would leave {min(catalog.other_tables)} empty: "
+            "convert it to InnoDB"
+        ]
+    return []
 
 
 def _lines(report: dict[str, Any]) -> Iterator[str]:

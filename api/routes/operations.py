@@ -22,7 +22,7 @@ from api.wire.recoveries import recovery_to_wire
 from services.planning.control import CONTROLS
 from services.planning.operation import OperationResult
 from services.planning.plan import MOVING
-from services.planning.rebuild import REBUILD
+from services.planning.rebuild import ACCEPTS_LOSS, REBUILD
 from services.planning.request import FORCED_TAKEOVERS, FORCIBLE, TAKEOVERS, OperationRequest
 from services.planning.takeover import ACCEPT_LOSS, END_TRANSACTIONS
 from services.topology.coordinates import BinlogCoordinates
@@ -210,9 +210,10 @@ async def master_equivalent(call: ToCall, host: str, port: str, log_file: str, l
 def _rebuilding(call: Call, request: OperationRequest, result: OperationResult) -> Response:
     assert result.recovery is not None
     uid = result.recovery.uid
+    stated = f", although {result.plan.warning}" if result.plan.warning else ""
     message = (
-        f"rebuilding {request.key} from {result.plan.successor}; progress: orchestray -c operation --uid "
-        f"{uid}"
+        f"rebuilding {request.key} from {result.plan.successor}{stated}; progress: "
+        f"orchestray -c operation --uid {uid}"
     )
     return call.ok(message, uid)
 
@@ -222,7 +223,11 @@ def _rebuilding(call: Call, request: OperationRequest, result: OperationResult) 
     f"{REBUILD}/{_ONE}",
     f"{REBUILD}/{_ONE}/:donor_host/:donor_port",
     reply=Enveloped(Union[str, Plan]),  # noqa: UP007
-    query={**_DRY_RUN, "confirm": Parameter("true: delete all data on the server")},
+    query={
+        **_DRY_RUN,
+        "confirm": Parameter("true: delete all data on the server"),
+        "accept-loss": Parameter("true: even if the copy may be incomplete, or may not start"),
+    },
 )
 async def rebuild(call: ToCall) -> Response:
     """Begin to replace a server's data with a donor's, and make it a replica. Returns the operation's uid."""
@@ -231,7 +236,12 @@ async def rebuild(call: ToCall) -> Response:
     if host and key not in call.topology.instances and (found := await call.node.discover(key)) is not None:
         key = found.key
     request = OperationRequest(
-        name=REBUILD, key=key, other=donor, force=call.query("confirm") == "true", by=call.owner
+        name=REBUILD,
+        key=key,
+        other=donor,
+        force=call.query("confirm") == "true",
+        argument=ACCEPTS_LOSS if call.query("accept-loss") == "true" else "",
+        by=call.owner,
     )
     return await _operate(call, request, _rebuilding)
 

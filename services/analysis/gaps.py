@@ -11,7 +11,7 @@ from services.analysis.semi_sync import blocked_applier, blocked_commits, semi_s
 from services.analysis.structure import lacks_gtid
 from services.topology.durability import UNMANAGED
 from services.topology.instance import Instance
-from services.topology.rejoining import way_back
+from services.topology.rejoining import purged_advice, way_back
 from services.topology.tree import Topology
 
 __all__ = ["gaps_of"]
@@ -27,13 +27,16 @@ def gaps_of(facts: Facts, topology: Topology, policy: AnalysisPolicy) -> dict[An
         policy.durability(cluster.name, cluster.alias) if cluster is not None and is_master else UNMANAGED
     )
     is_managed = durability.is_managed and facts.is_valid
+    source = topology.instances.get(instance.master_key)
     found = {
         AnalysisCode.NO_FAILOVER_SUPPORT: _gtid_gap(facts) if is_live else "",
         AnalysisCode.MISSING_PRIVILEGES: _privilege_gap(instance, topology, policy),
         AnalysisCode.SEMI_SYNC_NOT_LOSSLESS: semi_sync_gap(facts) if is_live and not is_managed else "",
         AnalysisCode.WRITABLE_REPLICA: _writable_gap(instance, topology, policy),
         AnalysisCode.DEPOSED_MASTER: _deposed_gap(instance, topology, policy),
-        AnalysisCode.LOST_REPLICA: left_behind(instance) if is_live else "",
+        AnalysisCode.LOST_REPLICA: (purged_advice(instance, source) or left_behind(instance))
+        if is_live
+        else "",
         AnalysisCode.COMMITS_BLOCKED: blocked_commits(facts) if is_master else "",
         AnalysisCode.UNPROTECTED_MASTER: unprotected(instance) if is_managed else "",
         AnalysisCode.DURABILITY_POLICY_NOT_MET: policy_gap(instance, facts.replicas, durability)

@@ -11,7 +11,19 @@ from services.config.cluster_settings import ClusterValues
 from services.config.errors import UnfitValueError
 from services.config.filters import check_cluster_filter
 from services.config.keys import key
-from services.config.kinds import FLAG, NATURAL, POSITIVE, SIGNED, TEXT, TEXTS, Choice, Map, Texts, Whole
+from services.config.kinds import (
+    FLAG,
+    NATURAL,
+    PATH,
+    POSITIVE,
+    SIGNED,
+    TEXT,
+    TEXTS,
+    Choice,
+    Map,
+    Texts,
+    Whole,
+)
 from services.config.service_keys import HOST_FILTERS
 from services.config.topology_keys import TopologyKeys
 from services.config.values import FrozenMap
@@ -166,7 +178,7 @@ class RecoveryKeys(TopologyKeys):
         "none",
         "for a deposed master that is back: `report` says whether it can replicate from the new master; "
         "`auto` re-points it, and replicas that missed the failover, unless they have extra transactions; "
-        "`rebuild` also replaces their data if those were never acknowledged",
+        "`rebuild` also replaces their data if the delete gate allows it",
         own=True,
     )
     DurabilityPolicy: str = key(
@@ -188,6 +200,16 @@ class RecoveryKeys(TopologyKeys):
     )
     RebuildTimeoutSeconds: int = key(
         POSITIVE, 86400, "time limit for the copy of a rebuild, and for each of its hooks", unit="s", own=True
+    )
+    RebuildConcurrencyMax: int = key(
+        POSITIVE, 2, "how many automatic rebuilds may run at once, in all clusters together", own=True
+    )
+    SavedTransactionsDirectory: str = key(
+        PATH,
+        "",
+        "where the leader saves a server's extra transactions before a rebuild; empty: `saved-transactions` "
+        "in `NodeDirectory`",
+        own=True,
     )
     PromotionIgnoreHostnameFilters: tuple[str, ...] = key(HOST_FILTERS, (), "servers that are not promoted")
     PreventCrossDataCenterMasterFailover: bool = key(

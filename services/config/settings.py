@@ -66,6 +66,11 @@ class Settings(UnsupportedKeys):
             return Path(self.SQLite3DataFile + suffix)
         return state_directory() / (self.SetupName + suffix)
 
+    def saved_transactions_directory(self) -> Path:
+        return Path(
+            self.SavedTransactionsDirectory or self.node_directory() / "saved-transactions"
+        ).absolute()
+
 
 KEYS = MappingProxyType({entry.name: entry for entry in declared_keys(Settings)})
 """All keys by name, in the order of the documentation."""

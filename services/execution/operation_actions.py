@@ -60,6 +60,7 @@ ALL_ACTIONS: dict[StepKind, Action] = {
     StepKind.START_SCHEDULER: scheduled_events.start_scheduler,
     StepKind.ENABLE_EVENTS: scheduled_events.enable_events,
     StepKind.CHECK_NO_EXTRA: check_no_extra,
+    StepKind.DISABLE_EVENTS: scheduled_events.disable_events,
     StepKind.CHECK_REBUILD: rebuilding.check_rebuild,
     StepKind.COPY_DATA: rebuilding.copy_data,
     StepKind.AWAIT_RESTART: rebuilding.await_restart,

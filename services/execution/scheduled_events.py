@@ -1,4 +1,4 @@
-"""Starts and stops the event scheduler, and enables events on a new master."""
+"""Starts and stops the event scheduler, and enables or disables events."""
 
 from __future__ import annotations
 
@@ -10,8 +10,9 @@ from services.mysql.connection import Row
 from services.mysql.errors import StatementError
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
+from services.topology.versions import Version
 
-__all__ = ["enable_events", "set_scheduler", "start_scheduler", "stop_scheduler"]
+__all__ = ["disable_events", "enable_events", "set_scheduler", "start_scheduler", "stop_scheduler"]
 
 _EVENTS = (
     "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer, STATUS AS status, "
@@ -41,7 +42,7 @@ async def enable_events(step: Step, env: Environment) -> None:
     (scheduler,), events = await session.read_all("SELECT @@global.event_scheduler AS state", _EVENTS)
     for event in events:
         is_wanted = (event["db"], event["name"]) in wanted
-        if is_wanted and (why := await _enable(step, session, event)):
+        if is_wanted and (why := await _alter(step, session, event, "ENABLE")):
             failures.append(f"event {event['db']}.{event['name']} was not enabled: {why}")
     dormant = [
         f"{one['db']}.{one['name']}"
@@ -63,11 +64,36 @@ async def enable_events(step: Step, env: Environment) -> None:
         raise StepFailedError(step, "; ".join(failures))
 
 
-async def _enable(step: Step, session: ActingSession, event: Row) -> str:
+async def disable_events(step: Step, env: Environment) -> None:
+    """Give the events of a rebuilt server the status that they have on any replica, without a GTID."""
+    session, number = await env.sessions.on(step.instance), str(step.number)
+    (server,), events = await session.read_all("SELECT @@version AS version", _EVENTS)
+    enabled = [event for event in events if event["status"] == "ENABLED"]
+    if not enabled:
+        return
+    is_old = session.dialect.mariadb or Version.parse(server["version"]).numbers < (8, 2)
+    status = f"DISABLE ON {'SLAVE' if is_old else 'REPLICA'}"
+    try:
+        await session.read("SET SESSION sql_log_bin = 0")
+        if not session.dialect.mariadb:
+            await session.act(session.dialect.allow_privileged_writes, step=number)
+        failures = [why for event in enabled if (why := await _alter(step, session, event, status))]
+    except StatementError as error:
+        failures = [error.reason]
+    finally:
+        await session.set_read_only(step=number)
+    if failures:
+        await env.journal.note(
+            f"events are still enabled on {step.instance}, so its scheduler is stopped: {failures[0]}"
+        )
+        await stop_scheduler(step, env)
+
+
+async def _alter(step: Step, session: ActingSession, event: Row, status: str) -> str:
     """ALTER EVENT replaces the definer and the character set with those of the session. Returns an error."""
     user, _, host = event["definer"].rpartition("@")
     definer = f"{_quoted(user)}@{_quoted(host)}" if host else _quoted(user)
-    alter = f"ALTER DEFINER = {definer} EVENT {_quoted(event['db'])}.{_quoted(event['name'])} ENABLE"
+    alter = f"ALTER DEFINER = {definer} EVENT {_quoted(event['db'])}.{_quoted(event['name'])} {status}"
     if not alter.isascii() and not event["charset"].startswith("utf8"):
         return f"its name is not ASCII, so run {alter} in a {event['charset']} session"
     names = (

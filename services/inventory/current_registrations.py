@@ -12,6 +12,7 @@ from services.store.registrations import RegistrationStore
 from services.store.times import seconds_until, shifted
 from services.topology.durability_record import NO_RECORD
 from services.topology.instance import Instance
+from services.topology.keys import InstanceKey
 from services.topology.registration_records import CandidateRule, Downtime, HostnameUnresolve, Maintenance
 
 __all__ = ["CurrentRegistrations", "detected_rules"]
@@ -39,6 +40,8 @@ class CurrentRegistrations:
     unresolves: tuple[HostnameUnresolve, ...] = ()
     durability: Mapping[str, Records] = field(default_factory=dict)
     """By cluster id."""
+    incomplete: frozenset[InstanceKey] = frozenset()
+    """Servers with an incomplete copy."""
 
     @classmethod
     async def read(cls, store: RegistrationStore, now: str) -> CurrentRegistrations:
@@ -59,7 +62,8 @@ class CurrentRegistrations:
         names = {one.hostname: one.unresolved_hostname for one in self.unresolves if one.expires_at > now}
         inventory.claim_names({unresolved: host for host, unresolved in names.items()})
         records = self._durability_of_masters(inventory)
-        keys = {*records, *rules, *downtimes, *maintenances, *inventory.registered}
+        incomplete = set(map(resolve, self.incomplete))
+        keys = {*incomplete, *records, *rules, *downtimes, *maintenances, *inventory.registered}
         if names:
             keys.update(key for key in inventory.instances if key.hostname in names)
         for key in keys & inventory.instances.keys():
@@ -69,6 +73,7 @@ class CurrentRegistrations:
                 **_rule(instance.detected_promotion_rule or rules.get(key, "neutral")),
                 **_downtime(downtimes.get(key)),
                 "maintenance": f"{maintenance.owner}: {maintenance.reason}" if maintenance else "",
+                "has_incomplete_copy": key in incomplete,
                 "unresolved_hostname": names.get(key.hostname, ""),
                 "durability": records.get(key, NO_RECORD),
             }

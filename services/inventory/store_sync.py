@@ -22,6 +22,7 @@ from services.store.times import utc_now
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import AuditEntry, ReportEvent
+from services.topology.tags import INCOMPLETE_COPY
 from services.topology.tree import Topology
 
 __all__ = ["StoreSync"]
@@ -171,6 +172,7 @@ class StoreSync:
         clusters = await self.clusters.read()
         registrations = await CurrentRegistrations.read(self._store.registrations, utc_now())
         registrations = replace(registrations, durability=await self._store.durability.load())
+        registrations = replace(registrations, incomplete=await self._store.tags.keys_with(INCOMPLETE_COPY))
         if self.acts:
             topology = self._inventory.topology(time.monotonic())
             lasting = await lift_or_renew(

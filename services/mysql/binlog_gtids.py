@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-import time
 
-from services.mysql.connection import Login
+from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.literals import quoted_file
 from services.mysql.poll import PolledServer
 from services.topology.binlog_files import files_with
 from services.topology.gtid import GtidSet, GtidSyntaxError
+from services.topology.gtid_text import parse_gtids
 from services.topology.keys import InstanceKey
+from services.topology.mariadb_gtid import MariadbGtidSet
+from services.topology.transactions import TransactionSet
 
-__all__ = ["LocateError", "locate_in_binary_logs"]
+__all__ = ["LocateError", "locate_in_binary_logs", "log_starts"]
 
 _STATEMENT_SECONDS = 10.0
 _WHOLE_SECONDS = 60.0
@@ -26,7 +28,7 @@ class LocateError(Exception):
 
 
 async def locate_in_binary_logs(
-    key: InstanceKey, login: Login, wanted: GtidSet, *, connect_seconds: float
+    key: InstanceKey, login: Login, wanted: TransactionSet, *, connect_seconds: float
 ) -> tuple[str, ...]:
     """Names of the binary logs that contain any of ``wanted``, oldest first. Raises LocateError."""
     try:
@@ -46,23 +48,27 @@ async def locate_in_binary_logs(
         raise LocateError(f"{key}: {error}") from None
 
 
-async def _located(server: PolledServer, wanted: GtidSet) -> tuple[str, ...]:
-    began, query = time.monotonic(), server.connection.query
-    purged = GtidSet.parse(
-        str((await query("SELECT @@global.gtid_purged AS s", timeout=_STATEMENT_SECONDS))[0][0]["s"])
+async def _located(server: PolledServer, wanted: TransactionSet) -> tuple[str, ...]:
+    connection, mariadb = server.connection, isinstance(wanted, MariadbGtidSet)
+    starts = await log_starts(connection, mariadb=mariadb)
+    purged, executed = (
+        ("''", "@@gtid_binlog_state") if mariadb else ("@@gtid_purged", "@@global.gtid_executed")
     )
-    if not (purged & wanted).is_empty:
-        raise LocateError(f"{server.connection.key}: {purged & wanted} of it is already purged")
-    logs = (await query("SHOW BINARY LOGS", timeout=_STATEMENT_SECONDS))[0]
-    previous = []
-    for row in logs:
-        if time.monotonic() - began > _WHOLE_SECONDS:
-            raise asyncio.TimeoutError
-        name = str(row["Log_name"])
-        events = await query(
+    ((row,),) = await connection.query(
+        f"SELECT {purged} AS purged, {executed} AS executed", timeout=_STATEMENT_SECONDS
+    )
+    if gone := (starts[0][1] if mariadb else GtidSet.parse(row["purged"])) & wanted:
+        raise LocateError(f"{connection.key}: {gone} of it is already purged")
+    return files_with(wanted, starts, parse_gtids(row["executed"], mariadb=mariadb))
+
+
+async def log_starts(connection: Connection, *, mariadb: bool) -> list[tuple[str, TransactionSet]]:
+    """Return each binary log's name with the transactions that precede it, oldest first."""
+    (logs,), starts = await connection.query("SHOW BINARY LOGS", timeout=_STATEMENT_SECONDS), []
+    for name in (str(row["Log_name"]) for row in logs):
+        (events,) = await connection.query(
             f"SHOW BINLOG EVENTS IN {quoted_file(name)} LIMIT {_EVENTS_READ}", timeout=_STATEMENT_SECONDS
         )
-        before = next((str(one["Info"]) for one in events[0] if one["Event_type"] == "Previous_gtids"), "")
-        previous.append((name, GtidSet.parse(before)))
-    executed = (await query("SELECT @@global.gtid_executed AS s", timeout=_STATEMENT_SECONDS))[0][0]["s"]
-    return files_with(wanted, previous, GtidSet.parse(str(executed)))
+        states = (event["Info"] for event in events if event["Event_type"] in ("Previous_gtids", "Gtid_list"))
+        starts.append((name, parse_gtids(str(next(states, "")).strip("[]"), mariadb=mariadb)))
+    return starts

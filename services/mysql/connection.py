@@ -215,6 +215,20 @@ class Connection:
         """
         return await self._exchanged(query_packet(sql), timeout, known)
 
+    async def stream(
+        self, command: int, payload: bytes, consume: Callable[[bytes], bool], *, timeout: float
+    ) -> None:
+        """Send a command, and pass each packet to ``consume`` in a thread, until EOF or it returns False."""
+
+        def work() -> None:
+            self._driver._execute_command(command, payload)
+            while not (packet := self._driver._read_packet()).is_eof_packet() and consume(
+                packet.get_all_data()
+            ):
+                pass
+
+        await self._run(work, timeout)
+
     async def ping(self, *, timeout: float) -> None:
         """COM_PING. Raises LostError."""
         await self._exchanged(PING, timeout)

@@ -8,7 +8,7 @@ account shows the privileges of the session, including those of active roles (te
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Final
@@ -26,6 +26,7 @@ __all__ = [
     "is_granted",
     "missing_privileges",
     "required_privilege",
+    "sees_all_tables",
 ]
 
 SHOW_GRANTS = "SHOW GRANTS"
@@ -134,6 +135,14 @@ class Ability(Enum):
 
 def is_granted(name: str, grants: Iterable[Mapping[str, Any]]) -> bool:
     return not _granted([str(value) for row in grants for value in row.values()]).isdisjoint({name, _ALL})
+
+
+def sees_all_tables(grants: Sequence[Mapping[str, Any]]) -> bool:
+    """Return whether information_schema.TABLES shows the account every table."""
+    has_exceptions = any(str(value).startswith("REVOKE") for row in grants for value in row.values())
+    return not has_exceptions and any(
+        is_granted(name, grants) for name in ("SHOW VIEW", "SELECT", "REFERENCES")
+    )
 
 
 def _granted(texts: Iterable[str]) -> set[str]:

@@ -29,16 +29,15 @@ class Donors:
         return donor in self._busy
 
     @asynccontextmanager
-    async def using(self, donor: InstanceKey, mandate: Mandate, *, is_master: bool) -> AsyncIterator[None]:
-        """A master's commits may begin to wait at any time during the copy."""
+    async def using(self, donor: InstanceKey, mandate: Mandate) -> AsyncIterator[None]:
+        """The donor may become the master, and a master's commits may begin to wait, during the copy."""
         self._busy.add(donor)
-        watching = asyncio.ensure_future(self._keep_unblocked(donor, mandate)) if is_master else None
+        watching = asyncio.ensure_future(self._keep_unblocked(donor, mandate))
         try:
             yield
         finally:
             self._busy.discard(donor)
-            if watching is not None:
-                watching.cancel()
+            watching.cancel()
 
     async def _keep_unblocked(self, master: InstanceKey, mandate: Mandate) -> None:
         while True:

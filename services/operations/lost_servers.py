@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from services.execution.relay_logs import executed_on
+from services.execution.relay_logs import executed_on, read_text
 from services.lifecycle.explanation import record_from
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_file
 from services.mysql.session import ActingSession
-from services.planning.unacknowledged import has_restarted_since, why_unproven
+from services.planning.delete_evidence import has_restarted_since, why_not_blocked
+from services.planning.frozen import Frozen
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from services.store.times import utc_now
@@ -19,12 +21,23 @@ from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.records import MASTER_RECOVERY, JournalEntry, JournalPhase
 
-__all__ = ["Loss", "expendable_transactions", "find_loss", "record_proof"]
+__all__ = ["Loss", "Proof", "find_loss", "read_proof", "record_proof"]
 
 _RECORD_SECONDS = 10.0
 _PROOF_KIND = "unacknowledged"
 """Kind of an entry in a failover's journal. DONE has a GTID set, of which the successor has all that was
 confirmed to a client. FAILED has the reason why that cannot be proved."""
+_WAITING_KIND = "waiting-commits"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Proof:
+    """What the first contact with a deposed master showed. `DeleteFacts` describes the fields."""
+
+    blocked: str = ""
+    why_not: str = ""
+    waiting: str = ""
+    max_waiting: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,6 +46,7 @@ class Loss:
     master: InstanceKey
     """The cluster's master now."""
     recovery_uid: str
+    """Empty if no failover of ours left the server behind."""
     at: str
     had: str = ""
     """Of a deposed master: its GTID set at its last poll as the master."""
@@ -67,12 +81,16 @@ async def find_loss(store: Store, server: Instance) -> Loss | None:
     return None
 
 
-async def expendable_transactions(store: Store, loss: Loss) -> tuple[str, str]:
-    """The GTID set of the proof, and why there is none."""
-    for entry in await store.journal.entries(loss.recovery_uid):
-        if entry.kind == _PROOF_KIND:
-            return (entry.detail, "") if entry.phase is JournalPhase.DONE else ("", entry.detail)
-    return "", "the old master has not been examined"
+async def read_proof(store: Store, failover_uid: str) -> Proof:
+    entries = {entry.kind: entry for entry in await store.journal.entries(failover_uid)}
+    if _PROOF_KIND not in entries:
+        return Proof(why_not="the old master has not been examined")
+    if entries[_PROOF_KIND].phase is not JournalPhase.DONE:
+        return Proof(why_not=entries[_PROOF_KIND].detail)
+    if _WAITING_KIND not in entries:
+        return Proof(why_not="the old master was examined by an earlier release")
+    waiting, max_waiting = json.loads(entries[_WAITING_KIND].detail)
+    return Proof(blocked=entries[_PROOF_KIND].detail, waiting=waiting, max_waiting=max_waiting)
 
 
 async def record_proof(store: Store, returned: Instance, term: int, session: ActingSession, uid: str) -> None:
@@ -85,29 +103,41 @@ async def record_proof(store: Store, returned: Instance, term: int, session: Act
     entries = await store.journal.entries(uid)
     if not entries:
         return  # the failover has been purged
-    decisions, gtids = record_from(entries).decisions, ""
-    why = (
-        why_unproven(decisions[-1].frozen, decisions[-1].policy, returned)
+    decisions = record_from(entries).decisions
+    proof = (
+        await _examine(session, decisions[-1].frozen, returned)
         if decisions
-        else "the failover left no record"
+        else Proof(why_not="the failover left no record")
     )
-    if not why and has_restarted_since(decisions[-1].frozen.failed, returned):
-        gtids = await _written_until(session, decisions[-1].frozen.failed.self_coordinates.log_file)
-        why = "" if gtids else "its binary log from before the restart cannot be read"
-    elif not why:
-        gtids = str(await executed_on(session))
+    entry = JournalEntry(
+        recovery_uid=uid,
+        term=term,
+        step_no=0,
+        kind=_PROOF_KIND,
+        instance=returned.key,
+        phase=JournalPhase.FAILED if proof.why_not else JournalPhase.DONE,
+        detail=proof.why_not or proof.blocked,
+        at=utc_now(),
+    )
     await store.journal.write(
-        JournalEntry(
-            recovery_uid=uid,
-            term=term,
-            step_no=0,
-            kind=_PROOF_KIND,
-            instance=returned.key,
-            phase=JournalPhase.FAILED if why else JournalPhase.DONE,
-            detail=why or gtids,
-            at=utc_now(),
-        )
+        entry, replace(entry, kind=_WAITING_KIND, detail=json.dumps([proof.waiting, proof.max_waiting]))
     )
+
+
+async def _examine(session: ActingSession, frozen: Frozen, returned: Instance) -> Proof:
+    if why := why_not_blocked(frozen, returned):
+        return Proof(why_not=why)
+    (limit,), (used,) = await session.read_all(
+        "SELECT @@global.max_connections + 1 AS connections", "SHOW GLOBAL STATUS LIKE 'Max_used_connections'"
+    )
+    if has_restarted_since(frozen.failed, returned):
+        gtids = await _written_until(session, frozen.failed.self_coordinates.log_file)
+        why = "" if gtids else "its binary log from before the restart cannot be read"
+        return Proof(blocked=gtids, why_not=why, max_waiting=int(limit["connections"]))
+    # MySQL does not count a waiting commit as executed. MariaDB does, so there only the number is checked.
+    executed = await executed_on(session)
+    waiting = executed - read_text(session, returned.executed_gtid_set)
+    return Proof(blocked=str(executed), waiting=str(waiting), max_waiting=int(used["Value"]))
 
 
 async def _written_until(session: ActingSession, file: str) -> str:

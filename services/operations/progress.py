@@ -17,7 +17,15 @@ from services.planning.plan import Step, StepKind
 from services.store.journal import OpenRecovery
 from services.topology.records import JournalEntry, JournalPhase, Recovery
 
-__all__ = ["REQUEST_KIND", "OperationProgress", "StepProgress", "StepState", "progress_of", "request_entry"]
+__all__ = [
+    "REQUEST_KIND",
+    "OperationProgress",
+    "StepProgress",
+    "StepState",
+    "progress_of",
+    "request_entry",
+    "requested_by",
+]
 
 REQUEST_KIND = "request"
 """Kind of the first journal entry: the person or program that requested the operation, and its steps."""
@@ -57,6 +65,11 @@ def request_entry(recovery: Recovery, plan: OperationPlan, by: str) -> JournalEn
         detail=detail,
         at=recovery.recovery_start_timestamp,
     )
+
+
+def requested_by(journal: Sequence[JournalEntry]) -> str | None:
+    """Return None if the operation has only just been registered."""
+    return next((json.loads(entry.detail)["by"] for entry in journal if entry.kind == REQUEST_KIND), None)
 
 
 def progress_of(found: OpenRecovery) -> OperationProgress:

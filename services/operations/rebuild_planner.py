@@ -7,9 +7,11 @@ import hashlib
 from collections.abc import Sequence
 from dataclasses import replace
 
+from services.execution.replication_account import ReplicationAccount
 from services.lifecycle.cluster_view import ClusterView
 from services.lifecycle.errors import ChangeRefusedError
 from services.lifecycle.runner import ChangeRunner
+from services.operations.deletions import Deletion
 from services.planning.move_checks import RefusedError
 from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.plan import Step
@@ -36,37 +38,41 @@ class RebuildPlanner:
     """Its methods raise ChangeRefusedError. ``is_former``: the store knows the target as a lost member."""
 
     view: ClusterView
+    account: ReplicationAccount | None = None
+    """The account with which the server will replicate, once it has been read."""
 
     def __init__(
-        self,
-        runner: ChangeRunner,
-        cluster_id: str,
-        target: InstanceKey,
-        donor: InstanceKey = NO_KEY,
-        *,
-        is_former: bool,
-        expendable: str | None = None,
+        self, runner: ChangeRunner, deletion: Deletion, donor: InstanceKey = NO_KEY, *, is_former: bool
     ) -> None:
-        self.cluster_id, self.target = cluster_id, target
-        self.plan = OperationPlan(name=REBUILD, subject=target, steps=())
-        self._runner, self._donor, self._is_former, self._expendable = runner, donor, is_former, expendable
+        self.deletion, self.cluster_id, self.target = deletion, deletion.cluster_id, deletion.target
+        self.plan = OperationPlan(name=REBUILD, subject=self.target, steps=())
+        self._runner, self._donor, self._is_former = runner, donor, is_former
 
-    async def make_plan(self, *, has_left: bool = False) -> None:
-        self._is_former = self._is_former or has_left
+    async def make_plan(self) -> None:
+        self.plan = await self._plan_from(self._donor)
+
+    async def confirm_plan(self) -> None:
+        """Poll again, and check that the server may still be rebuilt from the plan's donor."""
+        await self._plan_from(self.plan.successor)
+
+    async def _plan_from(self, donor: InstanceKey) -> OperationPlan:
+        deletion = self.deletion
+        self._is_former = self._is_former or deletion.has_begun
         await self.poll()
         settings = self._runner.settings_of(self.view)
         request = RebuildRequest(
             target=self.target,
             master=self.view.cluster.master_key,
-            donor=self._donor,
+            donor=donor,
             has_hook=bool(settings.RebuildProcesses),
-            expendable=None if has_left else self._expendable,
+            is_automatic=deletion.is_automatic and not deletion.has_begun,
+            accepts_loss=deletion.accepts_loss,
         )
         policy = operation_policy(settings, REBUILD)
         plan = plan_rebuild(request, policy.servers(self.view.instances), policy.rejoin)
         if isinstance(plan, OperationRefusal):
             raise ChangeRefusedError(plan.reason)
-        self.plan = plan
+        return plan
 
     async def await_poll(self) -> None:
         """Until the target is seen again after its restart; if it is not, the next plan says so."""

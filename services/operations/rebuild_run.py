@@ -25,17 +25,24 @@ from services.lifecycle.hooks import while_leading
 from services.lifecycle.runner import ChangeRunner
 from services.mysql.errors import MySQLError
 from services.mysql.session import MandateOverError
+from services.operations.deletions import Deletions, Evidence, HeldBackError
 from services.operations.donors import Donors
+from services.operations.incomplete_copies import mark_incomplete, verify_copy
 from services.operations.rebuild_planner import RebuildPlanner
+from services.planning.delete_gate import Verdict
 from services.planning.operation import OperationPlan
 from services.planning.plan import Step, StepKind, in_sequence
-from services.planning.rebuild import BY_HOOK
+from services.planning.rebuild import ACCEPTS_LOSS, BY_HOOK, REBUILD
 from services.recovery.downtimes import begin_downtime, end_downtime
+from services.store.times import utc_now
 from services.topology.aliases import REBUILDING
-from services.topology.records import JournalEntry, JournalPhase
+from services.topology.records import AuditEntry, JournalEntry, JournalPhase
 
-__all__ = ["RebuildRun"]
+__all__ = ["REPEATABLE_KIND", "RebuildRun"]
 
+REPEATABLE_KIND = "repeatable"
+"""Kind of the journal entry of a rebuild that deleted nothing, and was neither vetoed nor cancelled."""
+_EVIDENCE_SECONDS = 2.0
 _ATTEMPTS = 3
 _PAUSE_SECONDS = 1.0
 _RESTART_SECONDS = 60.0
@@ -45,15 +52,29 @@ _FAILOVER_SECONDS = 1.0
 
 
 class RebuildRun:
-    def __init__(self, runner: ChangeRunner, run: ChangeRun, planner: RebuildPlanner, donors: Donors) -> None:
+    def __init__(
+        self,
+        runner: ChangeRunner,
+        run: ChangeRun,
+        planner: RebuildPlanner,
+        donors: Donors,
+        deletions: Deletions,
+    ) -> None:
         self._runner, self._run, self._planner, self._donors = runner, run, planner, donors
+        self._deletions = deletions
         self._env = replace(run.env, reconsider=self._check_stop, copy_by_hook=self._copy_by_hook)
         self._executor = Executor(self._env)
         self._cluster_lock: ClusterLock | None = None
         self._term_is_over = while_leading(run.env.mandate, lambda: "")
         self._calm_at = time.monotonic()
-        self._has_left = self._is_copied = False
+        self._is_copied = False
         self._delay_seconds = 0
+        self.remarks: list[str] = []
+        """Additions to the summary: the saved files, and whether the copy is incomplete."""
+
+    @property
+    def _has_left(self) -> bool:
+        return self._planner.deletion.has_begun
 
     async def run(self) -> OperationOutcome:
         """Raises MandateOverError or a journal's error: then it must be resumed."""
@@ -67,10 +88,9 @@ class RebuildRun:
                 why = str(error)
                 await self._run.journal.note(why)
             else:
-                await end_downtime(self._runner.store.registrations, key, "it was rebuilt")
-                return OperationOutcome()
+                return await self._finish()
             if not self._has_left:
-                return OperationOutcome(error=f"{why}; its data is unchanged")
+                return await self._unchanged(f"{why}; its data is unchanged")
             await self._stop_copy()
             if self._run.lock.stop_reason():
                 break
@@ -85,12 +105,29 @@ class RebuildRun:
         plans = restore_environment(self._env, entries)
         phases = {(entry.kind, entry.phase) for entry in entries}
         if (StepKind.FORGET_SOURCE, JournalPhase.INTENT) not in phases:
-            return OperationOutcome(error="it was interrupted before it changed any data")
-        self._planner.plan, self._has_left = plans[-1], True
+            return await self._unchanged("it was interrupted before it changed any data")
+        self._planner.plan = plans[-1]
+        accepts_loss = ACCEPTS_LOSS in self._step(StepKind.CHECK_REBUILD).argument
+        self._planner.deletion = replace(self._planner.deletion, has_begun=True, accepts_loss=accepts_loss)
         self._is_copied = (StepKind.COPY_DATA, JournalPhase.DONE) in phases
         self._remember_delay(plans[0])
         await self._stop_copy()
         return await self.run()
+
+    async def _unchanged(self, why: str) -> OperationOutcome:
+        if not self._run.lock.stop_reason():
+            await self._env.journal.write([self._env.entry(REPEATABLE_KIND, why, phase=JournalPhase.DONE)])
+        return OperationOutcome(error=why)
+
+    async def _finish(self) -> OperationOutcome:
+        store, key = self._runner.store, self._planner.target
+        is_clone = self._step(StepKind.COPY_DATA).argument != BY_HOOK
+        incomplete = await verify_copy(store, key, self._env.login, is_clone=is_clone)
+        await end_downtime(store.registrations, key, "it was rebuilt")
+        if incomplete and not self._planner.deletion.accepts_loss:
+            return OperationOutcome(error=incomplete)
+        self.remarks += filter(None, [incomplete])
+        return OperationOutcome()
 
     def _remember_delay(self, plan: OperationPlan) -> None:
         delays = (int(one.argument) for one in plan.steps if one.kind is StepKind.SET_DELAY)
@@ -100,11 +137,15 @@ class RebuildRun:
         if not self._is_copied:
             if self._has_left and self._step(StepKind.COPY_DATA).argument != BY_HOOK:
                 await self._await_target()
+            await self._await_end_of_pause()
             await self._await_donor()  # while it still replicates
             async with self._holding_cluster():
-                await self._leave()
+                await self._prepare()
             await self._await_donor()  # the plan may name another one now
-            await self._copy()
+            async with self._donors.using(self._planner.plan.successor, self._env.mandate):
+                await self._pass_gate()
+                self._calm_at = time.monotonic()
+                await self._through([self._step(StepKind.COPY_DATA)])
             self._is_copied = True
         await self._through([self._step(StepKind.AWAIT_RESTART)])
         await self._planner.await_poll()
@@ -134,25 +175,62 @@ class RebuildRun:
                 raise ChangeRefusedError(why)
             await asyncio.sleep(_LOOK_SECONDS)
 
-    async def _copy(self) -> None:
-        donor = self._planner.plan.successor
-        is_master = donor == self._planner.view.cluster.master_key
-        async with self._donors.using(donor, self._env.mandate, is_master=is_master):
-            self._calm_at = time.monotonic()
-            await self._through([self._step(StepKind.COPY_DATA)])
+    async def _await_end_of_pause(self) -> None:
+        """A rebuild that may have deleted data cannot just end, so its next attempt waits."""
+        planner, deadline = self._planner, time.monotonic() + self._env.timing.copy
+        while self._has_left and time.monotonic() < deadline:
+            await planner.poll()
+            try:
+                return await self._deletions.check_pauses(planner.deletion, planner.view)
+            except HeldBackError:
+                if why := self._run.lock.stop_reason() or self._term_is_over():
+                    raise ChangeRefusedError(why) from None
+            await asyncio.sleep(_PAUSE_SECONDS)
 
-    async def _leave(self) -> None:
-        await self._planner.make_plan(has_left=self._has_left)
-        self._remember_delay(self._planner.plan)
+    async def _prepare(self) -> None:
+        """Run the steps that delete nothing."""
+        planner = self._planner
+        await planner.make_plan()
+        await self._deletions.check_pauses(planner.deletion, planner.view)
+        self._remember_delay(planner.plan)
         self._announce()
-        *checks, forget = self._planner.plan.steps[: self._step(StepKind.COPY_DATA).number - 1]
-        await self._through(checks)
-        await begin_downtime(
-            self._runner.store.registrations, self._planner.target, self._runner.hostname, REBUILDING
-        )
-        self._runner.observer.changed((self._planner.target,))
-        self._has_left = True
-        await self._through([forget])
+        steps = planner.plan.steps[: self._step(StepKind.FORGET_SOURCE).number - 1]
+        await self._through([step for step in steps if step.kind is not StepKind.CHECK_NO_EXTRA])
+
+    async def _pass_gate(self) -> None:
+        """Saving can be slow, so it does not hold the cluster. It is repeated after a wait for the lock."""
+        planner, deletions = self._planner, self._deletions
+        for _ in range(_ATTEMPTS):
+            await planner.poll()
+            evidence = await deletions.examine(
+                planner.deletion, planner.view, planner.plan.successor, planner.account
+            )
+            examined_at = time.monotonic()
+            async with self._holding_cluster():
+                if time.monotonic() - examined_at < _EVIDENCE_SECONDS:
+                    await planner.confirm_plan()
+                    await self._leave(
+                        evidence, await deletions.decide(planner.deletion, planner.view, evidence)
+                    )
+                    return
+        raise ChangeRefusedError("its cluster stays busy")
+
+    async def _leave(self, evidence: Evidence, verdict: Verdict) -> None:
+        store, planner, key = self._runner.store, self._planner, self._planner.target
+        if not self._has_left:
+            self.remarks += (f"its extra transactions are saved in {file}" for file in evidence.files)
+            for text in (*self.remarks, *verdict.stated.values()):
+                await self._run.journal.note(text)
+            if verdict.stated:
+                message = f"rebuilding {key} on request, although {'; '.join(verdict.stated.values())}"
+                await store.audit.add(AuditEntry(at=utc_now(), type=REBUILD, instance=key, message=message))
+        checks = (step for step in planner.plan.steps if step.kind is StepKind.CHECK_NO_EXTRA)
+        await self._through([replace(step, gtid_set=str(evidence.facts.saved or "")) for step in checks])
+        await mark_incomplete(store, key, evidence.uncloned)
+        await begin_downtime(store.registrations, key, self._runner.hostname, REBUILDING)
+        self._runner.observer.changed((key,))
+        planner.deletion = replace(planner.deletion, has_begun=True)
+        await self._through([self._step(StepKind.FORGET_SOURCE)])
 
     async def _join(self) -> None:
         plan, done = self._planner.plan, self._step(StepKind.AWAIT_RESTART).number

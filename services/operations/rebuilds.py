@@ -18,17 +18,18 @@ from services.lifecycle.errors import ChangeRefusedError
 from services.lifecycle.runner import ActiveChange, ChangeRunner
 from services.mysql.errors import MySQLError
 from services.mysql.session import Mandate
+from services.operations.deletions import BY_POLICY, Deletion, Deletions
 from services.operations.donors import Donors
 from services.operations.durability_keeper import DurabilityKeeper
 from services.operations.lost_servers import find_loss
 from services.operations.operation_change import conclusion_of, recall_channels
-from services.operations.progress import request_entry
+from services.operations.progress import request_entry, requested_by
 from services.operations.rebuild_planner import RebuildPlanner, cluster_of_slot, slot_of
-from services.operations.rebuild_run import RebuildRun
+from services.operations.rebuild_run import REPEATABLE_KIND, RebuildRun
 from services.operations.takeover_hooks import context_of
 from services.planning.operation import PLAN_CHANGED, OperationResult
 from services.planning.plan import StepKind
-from services.planning.rebuild import REBUILD
+from services.planning.rebuild import ACCEPTS_LOSS, REBUILD
 from services.planning.rejoin import extra_transactions
 from services.planning.request import OperationRequest
 from services.publish.hook_context import HookContext
@@ -49,11 +50,21 @@ class Rebuilds:
 
     def __init__(self, coordinator: Coordinator, keeper: DurabilityKeeper) -> None:
         self._runner, self.donors = coordinator.runner, Donors(keeper)
+        self.deletions, self._registering = Deletions(self._runner), asyncio.Lock()
         coordinator.resumption.kinds[REBUILD] = self._resume
 
     async def is_running(self, key: InstanceKey) -> bool:
         last = await self._runner.store.operations.latest(REBUILD, key)
         return last is not None and last.is_running
+
+    async def is_repeatable(self, key: InstanceKey, since: str) -> bool:
+        """Return False if a rebuild since that time was vetoed or cancelled, or failed during its copy."""
+        last = await self._runner.store.operations.latest(REBUILD, key)
+        if last is None or last.is_successful or last.recovery_start_timestamp < since:
+            return True
+        return any(
+            entry.kind == REPEATABLE_KIND for entry in await self._runner.store.journal.entries(last.uid)
+        )
 
     async def request(
         self,
@@ -61,7 +72,7 @@ class Rebuilds:
         mandate: Mandate,
         *,
         dry_run: bool = False,
-        expendable: str | None = None,
+        is_automatic: bool = False,
     ) -> OperationResult:
         """Returns once it is registered, and goes on in the background. Raises ChangeRefusedError.
 
@@ -70,13 +81,15 @@ class Rebuilds:
         key = request.key
         if await self.is_running(key):
             raise ChangeRefusedError(f"{key} is being rebuilt already: see `orchestray -c operations`")
-        planner = await self._planner(request, expendable)
+        planner = await self._planner(request, is_automatic=is_automatic)
         await planner.poll()
         master = planner.view.instance(planner.view.cluster.master_key)
         if master is not None and master.may_await_acknowledgement and request.force and not dry_run:
             await self.donors.unblock(master.key, mandate)
         await planner.make_plan()
+        await self.deletions.check_pauses(planner.deletion, planner.view)
         await self._check(planner, mandate)
+        await self._ask_gate(planner)
         if dry_run:
             return OperationResult(plan=planner.plan)
         if request.plan and request.plan != planner.plan.id:
@@ -84,14 +97,28 @@ class Rebuilds:
         if not request.force and not request.plan:
             raise ChangeRefusedError(
                 f"a rebuild deletes all data on {key}: review it with --dry-run, then add --confirm "
-                "(?confirm=true)"
+                f"(?confirm=true){f'; note that {planner.plan.warning}' if planner.plan.warning else ''}"
             )
-        active = self._runner.start(_RebuildChange(self._runner, planner, self.donors, request), mandate)
-        return OperationResult(
-            plan=planner.plan, recovery=await _registration_of(active), instances=planner.view.instances
-        )
+        plan, change = planner.plan, _RebuildChange(self._runner, planner, self, request)
+        async with self._registering:  # so that two rebuilds do not both take the last free place
+            await self.deletions.check_pauses(planner.deletion, planner.view)
+            recovery = await _registration_of(self._runner.start(change, mandate))
+        return OperationResult(plan=plan, recovery=recovery, instances=planner.view.instances)
 
-    async def _planner(self, request: OperationRequest, expendable: str | None) -> RebuildPlanner:
+    async def _ask_gate(self, planner: RebuildPlanner) -> None:
+        """Refuse early, and add to the plan what the operator must be told."""
+        deletion, view, plan = planner.deletion, planner.view, planner.plan
+        evidence = await self.deletions.examine(
+            deletion, view, plan.successor, planner.account, dry_run=not deletion.is_automatic
+        )
+        stated = tuple((await self.deletions.decide(deletion, view, evidence)).stated.values())
+        directory = self._runner.settings_of(view).saved_transactions_directory()
+        saving = [f"they are saved first, in {directory} on {self._runner.hostname}"] * bool(
+            evidence.facts.saved
+        )
+        planner.plan = replace(plan, notes=(*plan.notes, *saving, *stated), warning="; ".join(stated))
+
+    async def _planner(self, request: OperationRequest, *, is_automatic: bool) -> RebuildPlanner:
         key, store, view_of = request.key, self._runner.store, self._runner.observer.fresh_view_of
         view = await view_of(key)
         target, last = view.instance(key), await store.operations.latest(REBUILD, key)
@@ -104,14 +131,14 @@ class Rebuilds:
             if request.other == NO_KEY
             else (await view_of(request.other)).cluster.id
         )
-        return RebuildPlanner(
-            self._runner,
-            cluster_id,
-            key,
-            request.other,
-            is_former=former == cluster_id,
-            expendable=expendable,
+        deletion = Deletion(
+            target=key,
+            cluster_id=cluster_id,
+            is_automatic=is_automatic,
+            accepts_loss=request.argument == ACCEPTS_LOSS,
+            loss=loss,
         )
+        return RebuildPlanner(self._runner, deletion, request.other, is_former=former == cluster_id)
 
     async def _check(self, planner: RebuildPlanner, mandate: Mandate) -> None:
         """Plugins, grants and the replication account, while nothing has been changed."""
@@ -120,7 +147,8 @@ class Rebuilds:
         join = next(one for one in planner.plan.steps if one.kind is StepKind.REJOIN)
         try:
             await check_rebuild(planner.plan.steps[0], env)
-            await copy_channel(join, env, InstanceKey.parse(join.argument), planner.target)
+            channel = await copy_channel(join, env, InstanceKey.parse(join.argument), planner.target)
+            planner.account = channel.account
         except (StepFailedError, MySQLError) as error:
             raise ChangeRefusedError(error.reason) from None
         finally:
@@ -128,10 +156,13 @@ class Rebuilds:
 
     async def _resume(self, run: ChangeRun, entries: Sequence[JournalEntry]) -> Conclusion:
         cluster_id, run.is_cancellable = cluster_of_slot(run.recovery.analysis_entry.cluster_id), True
-        planner = RebuildPlanner(self._runner, cluster_id, run.subject, is_former=True)
+        deletion = Deletion(
+            target=run.subject, cluster_id=cluster_id, is_automatic=requested_by(entries) == BY_POLICY
+        )
+        planner = RebuildPlanner(self._runner, deletion, is_former=True)
         await recall_channels(self._runner.store, run, cluster_id)
-        outcome = await RebuildRun(self._runner, run, planner, self.donors).resume(entries)
-        return _conclusion(self._runner, run, planner, outcome)
+        rebuild = RebuildRun(self._runner, run, planner, self.donors, self.deletions)
+        return _conclusion(self._runner, run, planner, await rebuild.resume(entries), rebuild.remarks)
 
 
 async def _registration_of(active: ActiveChange) -> Recovery:
@@ -142,9 +173,14 @@ async def _registration_of(active: ActiveChange) -> Recovery:
 
 
 def _conclusion(
-    runner: ChangeRunner, run: ChangeRun, planner: RebuildPlanner, outcome: OperationOutcome
+    runner: ChangeRunner,
+    run: ChangeRun,
+    planner: RebuildPlanner,
+    outcome: OperationOutcome,
+    remarks: Sequence[str] = (),
 ) -> Conclusion:
-    return replace(conclusion_of(runner.store, run, planner.plan, outcome), for_hooks=None)
+    conclusion = conclusion_of(runner.store, run, planner.plan, outcome)
+    return replace(conclusion, summary="; ".join((conclusion.summary, *remarks)), for_hooks=None)
 
 
 class _RebuildChange(Change):
@@ -152,10 +188,10 @@ class _RebuildChange(Change):
     hooks_before = (HookKind.PRE_REBUILD,)
 
     def __init__(
-        self, runner: ChangeRunner, planner: RebuildPlanner, donors: Donors, request: OperationRequest
+        self, runner: ChangeRunner, planner: RebuildPlanner, rebuilds: Rebuilds, request: OperationRequest
     ) -> None:
         super().__init__(planner.view, request.key, str(request))
-        self._runner, self._planner, self._donors, self._by = runner, planner, donors, request.by
+        self._runner, self._planner, self._rebuilds, self._by = runner, planner, rebuilds, request.by
 
     @property
     def cluster_ids(self) -> Sequence[str]:
@@ -196,7 +232,6 @@ class _RebuildChange(Change):
         plan, run.is_cancellable = self._planner.plan, True
         await self._runner.store.journal.write(request_entry(run.recovery, plan, self._by))
         message = f"{self.title}, from {plan.successor}: {'; '.join(plan.notes)}"
-        # Durably, because the audit will be the only trace of the extra transactions.
         await self._runner.store.audit.add(
             AuditEntry(at=utc_now(), type=REBUILD, instance=self.subject, message=message)
         )
@@ -208,8 +243,10 @@ class _RebuildChange(Change):
 
     async def execute(self, run: ChangeRun) -> Conclusion:
         await recall_channels(self._runner.store, run, self._planner.cluster_id)
-        outcome = await RebuildRun(self._runner, run, self._planner, self._donors).run()
-        return _conclusion(self._runner, run, self._planner, outcome)
+        rebuild = RebuildRun(
+            self._runner, run, self._planner, self._rebuilds.donors, self._rebuilds.deletions
+        )
+        return _conclusion(self._runner, run, self._planner, await rebuild.run(), rebuild.remarks)
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
         return _conclusion(self._runner, run, self._planner, OperationOutcome(error=why))

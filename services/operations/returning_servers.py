@@ -10,15 +10,20 @@ from services.config import Settings
 from services.config.cluster_settings import values_in_use
 from services.execution.deposed import fence_deposed
 from services.execution.fencing import is_fenced
+from services.execution.replication_account import ReplicationAccount
 from services.lifecycle.cluster_view import ClusterView
+from services.lifecycle.environments import dry_run_environment
 from services.lifecycle.errors import ChangeRefusedError
 from services.lifecycle.reasons import only_observed
 from services.lifecycle.runner import ChangeRunner
+from services.mysql.errors import MySQLError
 from services.mysql.session import Mandate
 from services.operations.attempts import Attempts
-from services.operations.lost_servers import Loss, expendable_transactions, find_loss, record_proof
+from services.operations.deletions import BY_POLICY, Deletion, HeldBackError
+from services.operations.lost_servers import Loss, find_loss, record_proof
 from services.operations.rebuilds import Rebuilds
 from services.operations.service import OperationService
+from services.planning.delete_evidence import manual_changes
 from services.planning.operation import OperationResult
 from services.planning.rebuild import REBUILD
 from services.planning.rejoin import REJOIN, extra_transactions, stranded_replicas, without_relay_log
@@ -27,16 +32,20 @@ from services.policies.polling import login
 from services.recovery.downtimes import end_downtime
 from services.store.times import utc_now
 from services.topology.aliases import LOST_IN_RECOVERY
-from services.topology.durability import is_left_alone
-from services.topology.gtid_text import parse_gtids
-from services.topology.instance import Instance, ThreadState
-from services.topology.keys import InstanceKey
+from services.topology.instance import Instance
+from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import AuditEntry
-from services.topology.rejoining import way_back, why_not_comparable
+from services.topology.rejoining import (
+    needs_purged_logs,
+    purged_advice,
+    rebuild_advice,
+    way_back,
+    why_not_comparable,
+)
 
 __all__ = ["ReturningServers"]
 
-_BY = "RejoinPolicy"
+_HELD_BACK_SECONDS = 4.0
 _AUTOMATIC = frozenset({"auto", "rebuild"})
 _OF_ERRANT = frozenset({"gtid-errant-inject-empty", "gtid-errant-reset-master"})
 
@@ -93,25 +102,33 @@ class ReturningServers:
 
     def consider(self, view: ClusterView, mandate: Mandate) -> None:
         """For replicas that missed a failover. Returns at once."""
-        for one in stranded_replicas(view.cluster, view.instances) if self._policies & _AUTOMATIC else ():
-            self._attempts.start(one.key, partial(self._return, one, mandate))
+        for replica in stranded_replicas(view.cluster, view.instances) if self._policies & _AUTOMATIC else ():
+            purged = None
+            if not view.cluster.is_fragment and purged_advice(replica, view.instance(replica.master_key)):
+                purged = Loss(
+                    cluster_id=view.cluster.id, master=view.cluster.master_key, recovery_uid="", at=""
+                )
+            self._attempts.start(replica.key, partial(self._return, replica, mandate, purged))
 
     @property
     def _policies(self) -> set[str]:
         return values_in_use(self._settings(), "RejoinPolicy")
 
-    async def _return(self, seen: Instance, mandate: Mandate) -> None:
-        key, loss = seen.key, await find_loss(self._store, seen)
+    async def _return(self, seen: Instance, mandate: Mandate, purged: Loss | None = None) -> None:
+        """``purged`` stands in for the failover if the server's source has purged logs that it needs."""
+        key, loss = seen.key, await find_loss(self._store, seen) or purged
+        longest_pause = float(self._settings().RecoveryRetryMaxSeconds)
         try:
             if loss is not None and await self._apply_policy(seen, loss, mandate):
-                self._attempts.succeeded(key)
                 self._reported.pop(key, None)
         except ChangeRefusedError as error:
+            if isinstance(error, HeldBackError):
+                longest_pause = min(longest_pause, _HELD_BACK_SECONDS)
             now = (await self._observer.fresh_view_of(key)).instance(key)
             if now is None or now.master_key == seen.master_key:  # else a DBA or an earlier term was faster
                 await self._say(f"{key} does not rejoin by itself: {error}", key, "")
         finally:
-            self._attempts.postpone(key, float(self._settings().RecoveryRetryMaxSeconds))
+            self._attempts.postpone(key, longest_pause)
 
     async def _apply_policy(self, seen: Instance, loss: Loss, mandate: Mandate) -> bool:
         """Returns whether it has rejoined, or is being rebuilt."""
@@ -129,51 +146,66 @@ class ReturningServers:
             await self._rebuilds.donors.unblock(master.key, mandate)  # the next attempt can read it
         if policy == "none" or not server.is_last_check_valid or not master.is_last_check_valid:
             return False
-        if policy in _AUTOMATIC and await self._may_change(server, master, loss):
-            if not extra_transactions(server, master):
-                await self.rejoin(OperationRequest(name=REJOIN, key=server.key, by=_BY), mandate)
+        return await self._bring_back(server, master, view, loss, mandate)
+
+    async def _bring_back(
+        self, server: Instance, master: Instance, view: ClusterView, loss: Loss, mandate: Mandate
+    ) -> bool:
+        policy = self._runner.settings_of(view).RejoinPolicy
+        purged = purged_advice(server, view.instance(server.master_key))
+        advice, is_comparable = purged or way_back(server, master), not why_not_comparable(server, master)
+        if not purged and server.replication_running and server.cluster_name == master.cluster_name:
+            return False  # it has been repaired meanwhile
+        if policy in _AUTOMATIC and is_comparable:
+            pauses = await self._rebuilds.deletions.pauses(loss.cluster_id, server, master)
+            if pauses := [*pauses, *manual_changes(server)]:
+                raise HeldBackError(f"{'; '.join(pauses)}; {advice}")
+            extra = extra_transactions(server, master)
+            if policy == "rebuild" and (extra or purged or needs_purged_logs(server, master)):
+                try:
+                    await self._delete_and_rejoin(server, master, view, loss, mandate)
+                except ChangeRefusedError as error:
+                    raise type(error)(f"{error}; {advice if extra else rebuild_advice(server.key)}") from None
                 return True
-            if policy == "rebuild":
-                await self._drop_extra(server, master, loss, mandate)
+            if not extra and not purged:
+                await self.rejoin(OperationRequest(name=REJOIN, key=server.key, by=BY_POLICY), mandate)
+                self._attempts.succeeded(server.key)
                 return True
-        await self._say(way_back(server, master), server.key, view.cluster.name)
+        await self._say(advice, server.key, view.cluster.name)
         return False
 
-    async def _may_change(self, server: Instance, master: Instance, loss: Loss) -> bool:
-        was_stopped = server.is_replica and server.receiver_state is ThreadState.STOPPED
-        is_reconfigured = not server.read_only or (was_stopped and not server.last_io_errno)
-        if (
-            is_reconfigured
-            or is_left_alone(server)
-            or is_left_alone(master)
-            or why_not_comparable(server, master)
-        ):
-            return False
-        off = await self._store.registrations.recoveries_off(utc_now())
-        return not any(one.cluster_id in ("", loss.cluster_id) for one in off)
-
-    async def _drop_extra(self, server: Instance, master: Instance, loss: Loss, mandate: Mandate) -> None:
-        """By a rebuild, unless the extra transactions are only in its relay log."""
-        key, way = server.key, way_back(server, master)
-        last = await self._store.operations.latest(REBUILD, key)
-        if last is not None and not last.is_successful and last.recovery_start_timestamp >= loss.at:
-            if last.is_running:
-                return
-            raise ChangeRefusedError(f"its rebuild failed or was vetoed, and is not repeated; {way}")
-        expendable, why = await expendable_transactions(self._store, loss)
-        if later := extra_transactions(server, master) - parse_gtids(expendable, mariadb=server.is_mariadb):
-            why = why or f"{later} may have been written after the failover"
-            raise ChangeRefusedError(f"its extra transactions may have been acknowledged ({why}); {way}")
-        if not extra_transactions(without_relay_log(server), master):
-            await self.rejoin(OperationRequest(name=REJOIN, key=key, argument=expendable, by=_BY), mandate)
+    async def _delete_and_rejoin(
+        self, server: Instance, master: Instance, view: ClusterView, loss: Loss, mandate: Mandate
+    ) -> None:
+        """Rebuild the server, or only discard its relay log if that is enough. Both pass the delete gate."""
+        key, deletions = server.key, self._rebuilds.deletions
+        if await self._rebuilds.is_running(key):
             return
-        is_stopped = server.is_replica and server.applier_state is ThreadState.STOPPED
-        if server.sql_delay_seconds or server.has_replication_filters or is_stopped:
-            raise ChangeRefusedError(
-                f"a delayed, filtered or stopped replica is rebuilt only on request; {way}"
-            )
-        request = OperationRequest(name=REBUILD, key=key, force=True, by=_BY)
-        await self._rebuilds.request(request, mandate, expendable=expendable)
+        if not await self._rebuilds.is_repeatable(key, loss.at):
+            raise ChangeRefusedError("its rebuild failed or was vetoed, and is not repeated")
+        applied = without_relay_log(server)
+        if not loss.recovery_uid or extra_transactions(applied, master) or needs_purged_logs(applied, master):
+            request = OperationRequest(name=REBUILD, key=key, force=True, by=BY_POLICY)
+            await self._rebuilds.request(request, mandate, is_automatic=True)
+            return
+        deletion = Deletion(target=key, cluster_id=loss.cluster_id, is_automatic=True, loss=loss)
+        evidence = await deletions.examine(
+            deletion, view, NO_KEY, await self._replication_account(view, mandate)
+        )
+        await deletions.decide(deletion, await self._observer.fresh_view_of(loss.master, (key,)), evidence)
+        request = OperationRequest(
+            name=REJOIN, key=key, argument=str(evidence.facts.saved or ""), by=BY_POLICY
+        )
+        await self.rejoin(request, mandate)
+
+    async def _replication_account(self, view: ClusterView, mandate: Mandate) -> ReplicationAccount | None:
+        env = dry_run_environment(self._runner.settings_of(view), mandate)
+        try:
+            return await env.replication_account(await env.sessions.on(view.cluster.master_key))
+        except MySQLError:
+            return None
+        finally:
+            await env.sessions.close()
 
     async def _say(self, text: str, key: InstanceKey, cluster: str) -> None:
         """Once, and again when it changes."""

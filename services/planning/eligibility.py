@@ -7,9 +7,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from services.planning.compatibility import ReplicationPolicy
+from services.topology.aliases import REBUILDING
 from services.topology.durability import UNMANAGED, DurabilityPolicy
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.tags import INCOMPLETE_COPY
 
 __all__ = ["PromotionPolicy", "bans_of", "for_co_master", "replicates_by_gtid", "rule_order"]
 
@@ -92,6 +94,8 @@ def bans_of(failed: Instance, replica: Instance, policy: PromotionPolicy, errant
     is_imposed = policy.forced and policy.designated == replica.key
     if replica.promotion_rule == "must_not":
         bans.append("promotion rule must_not")
+    if replica.has_incomplete_copy or replica.downtime_reason == REBUILDING:
+        bans.append(f"has an incomplete copy of the data (tag {INCOMPLETE_COPY})")
     if policy.ignores(replica.key):
         bans.append("matches PromotionIgnoreHostnameFilters")
     if replica.sql_delay_seconds > 0 and not is_imposed:

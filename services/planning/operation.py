@@ -38,7 +38,7 @@ class OperationPlan:
     loss: int | None = None
     """Of a forced failover: at least so many transactions will be lost."""
     warning: str = ""
-    """Why commits will wait afterwards. It is among the notes, and also in the reply to the request."""
+    """Why commits will wait afterwards, or what a rebuild risks. It is among the notes, and in the reply."""
 
     @property
     def switch(self) -> Step | None:

@@ -90,6 +90,7 @@ class StepKind(str, Enum):
     CHECK_REBUILD = "check-rebuild"
     COPY_DATA = "copy-data"
     AWAIT_RESTART = "await-restart"
+    DISABLE_EVENTS = "disable-events"
     # of durability policies
     RECORD_DURABILITY = "record-durability"
     AWAIT_REPLICAS = "await-replicas"

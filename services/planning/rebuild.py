@@ -23,13 +23,23 @@ from services.topology.merging import has_lossless_settings
 from services.topology.rejoining import why_not_comparable
 from services.topology.versions import Version
 
-__all__ = ["BY_HOOK", "MUST_BE_EMPTY", "REBUILD", "RebuildRequest", "plan_rebuild", "steps_after_copy"]
+__all__ = [
+    "ACCEPTS_LOSS",
+    "BY_HOOK",
+    "MUST_BE_EMPTY",
+    "REBUILD",
+    "RebuildRequest",
+    "plan_rebuild",
+    "steps_after_copy",
+]
 
 REBUILD = "rebuild"
 BY_HOOK = "by-hook"
 """Argument of CHECK_REBUILD and COPY_DATA: ``RebuildProcesses`` makes the copy."""
 MUST_BE_EMPTY = "must-be-empty"
 """Argument of CHECK_REBUILD: the server is new to the cluster."""
+ACCEPTS_LOSS = "accept-loss"
+"""Argument of CHECK_REBUILD and of the request: the operator accepts an incomplete copy."""
 
 _FIRST_WITH_CLONE = (8, 0, 17)
 _ANY_PATCH_RELEASE = (8, 0, 37)
@@ -41,8 +51,8 @@ class RebuildRequest:
     master: InstanceKey
     donor: InstanceKey = NO_KEY
     has_hook: bool = False
-    expendable: str | None = None
-    """Of an automatic rebuild: the only transactions that the target may have beyond the master's."""
+    is_automatic: bool = False
+    accepts_loss: bool = False
 
 
 def plan_rebuild(
@@ -63,17 +73,15 @@ def plan_rebuild(
             StepKind.CHECK_REBUILD,
             "check that the copy can be made",
             source=donor.key,
-            argument=f"{method} {MUST_BE_EMPTY if is_new else ''}",
+            argument=" ".join((method, MUST_BE_EMPTY * is_new, ACCEPTS_LOSS * request.accepts_loss)),
         ),
         step(target, StepKind.CLOSE, "set it read-only", argument="all"),
     ]
-    if request.expendable is not None:
-        what = "check that its extra transactions were never acknowledged"
-        before.append(
-            step(target, StepKind.CHECK_NO_EXTRA, what, source=master.key, gtid_set=request.expendable)
-        )
     if target.semi_sync_master_enabled:
         before.append(step(target, StepKind.SEMI_SYNC_SOURCE_OFF, "disable source-side semi-sync"))
+    if request.is_automatic:
+        what = "check that it has no extra transactions beyond those that were saved"
+        before.append(step(target, StepKind.CHECK_NO_EXTRA, what, source=master.key))
     before.append(
         step(target, StepKind.FORGET_SOURCE, "remove its replication channel, so that no failover uses it")
     )
@@ -117,7 +125,13 @@ def steps_after_copy(
         argument=str(delay_seconds),
         threads="receiver applier",
     )
-    return [*prepare, forget, join, *([delay] if delay_seconds else [])]
+    events = step(
+        target,
+        StepKind.DISABLE_EVENTS,
+        "disable the scheduled events that came with the copy",
+        required=False,
+    )
+    return [*prepare, events, forget, join, *([delay] if delay_seconds else [])]
 
 
 def _check_is_leaf(target: Instance, master: Instance, servers: Servers) -> None:
@@ -204,6 +218,7 @@ def _why_not_donor(donor: Instance, target: Instance, master: Instance, request:
             f"runs {donor.version}, and CLONE needs {target.version}",
         ),
         (donor.downtime_reason == REBUILDING, "is being rebuilt"),
+        (donor.has_incomplete_copy, "has an incomplete copy of the data"),
         (is_replica and not (donor.replication_running and uses_gtid(donor)), "does not replicate by GTID"),
         (is_replica and donor.master_key != master.key and request.donor == NO_KEY, "is an indirect replica"),
         (is_replica and donor.has_replication_filters, "has replication filters"),

@@ -23,6 +23,7 @@ from services.topology.keys import InstanceKey
 from services.topology.rejoining import (
     forgotten,
     own_transactions,
+    purged_advice,
     rebuild_advice,
     way_back,
     why_not_comparable,
@@ -52,14 +53,18 @@ class RejoinRules:
 
 
 def stranded_replicas(cluster: Cluster, instances: Iterable[Instance]) -> list[Instance]:
-    """Reachable ones that a failover may have lost, and that do not follow a current master."""
+    """Return the reachable replicas that a failover may have lost, or that need purged binary logs."""
+    servers = {server.key: server for server in instances}
     return [
-        one
-        for one in instances
-        if (cluster.is_fragment or one.downtime_reason == LOST_IN_RECOVERY)
-        and one.is_last_check_valid
-        and one.is_replica
-        and (cluster.is_fragment or one.master_key != cluster.master_key)
+        server
+        for server in servers.values()
+        if server.is_last_check_valid
+        and server.is_replica
+        and (
+            cluster.is_fragment
+            or (server.downtime_reason == LOST_IN_RECOVERY and server.master_key != cluster.master_key)
+            or purged_advice(server, servers.get(server.master_key))
+        )
     ]
 
 

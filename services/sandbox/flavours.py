@@ -99,7 +99,7 @@ MYSQL = Flavour(
     executed="gtid_executed",
     grants=tuple(each.name for each in MYSQL_PRIVILEGES),
     healing_settings={"plugin-load-add": "semisync_source.so;semisync_replica.so;mysql_clone.so"},
-    healing_grants=("CLONE_ADMIN", "BACKUP_ADMIN"),
+    healing_grants=("CLONE_ADMIN", "BACKUP_ADMIN", "SHOW VIEW"),
     reads=(MYSQL_READS, "mysql.slave_master_info"),
 )
 
@@ -135,6 +135,7 @@ MARIADB = Flavour(
     net_timeout="slave-net-timeout",
     executed="gtid_current_pos",
     grants=tuple(each.name for each in MARIADB_PRIVILEGES),
+    healing_grants=("SHOW VIEW",),
     account_table="sandbox.replication_account",
     has_old_words=True,
 )
@@ -168,7 +169,7 @@ _MYSQL_57 = replace(
     change_source=_MYSQL_80.change_source.replace(" GET_MASTER_PUBLIC_KEY = 1,", ""),
     grants=tuple(each.name for each in MYSQL_57_PRIVILEGES),
     healing_settings={"plugin-load-add": "semisync_master.so;semisync_slave.so"},
-    healing_grants=(),
+    healing_grants=("SHOW VIEW",),
 )
 
 FLAVOURS: Mapping[str, Flavour] = {flavour.name: flavour for flavour in (MYSQL, MARIADB)}

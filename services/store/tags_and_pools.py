@@ -54,6 +54,13 @@ class TagStore:
         """Of one server, or with NO_KEY of all; sorted by server, then name."""
         return await self._database.read(lambda connection: _tags(connection, key))
 
+    async def keys_with(self, name: str) -> frozenset[InstanceKey]:
+        """Return the servers that have a tag of this name."""
+        statement = select(INSTANCE_TAGS).where(INSTANCE_TAGS.c.name == name)
+        return await self._database.read(
+            lambda connection: frozenset(map(key_of, connection.execute(statement)))
+        )
+
 
 def _tags(connection: Connection, key: InstanceKey) -> tuple[InstanceTag, ...]:
     table = INSTANCE_TAGS

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from services.topology.gtid import GtidSet
+from services.topology.transactions import TransactionSet
 
 __all__ = ["files_with"]
 
 
 def files_with(
-    wanted: GtidSet, previous: Sequence[tuple[str, GtidSet]], executed: GtidSet
+    wanted: TransactionSet, previous: Sequence[tuple[str, TransactionSet]], executed: TransactionSet
 ) -> tuple[str, ...]:
     """Names of the files that hold a part of ``wanted``, in order.
 

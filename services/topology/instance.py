@@ -239,6 +239,7 @@ class Instance:
     downtimed_at: float | None = None
     """When the downtime began, in seconds of the snapshot's clock."""
     maintenance: str = ""  # owner and reason, while it lasts
+    has_incomplete_copy: bool = False  # it has the tag INCOMPLETE_COPY
     unresolved_hostname: str = ""
     durability: DurabilityRecord = NO_RECORD
 

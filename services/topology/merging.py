@@ -28,6 +28,7 @@ _REGISTERED = (
     "downtime_end_timestamp",
     "downtimed_at",
     "maintenance",
+    "has_incomplete_copy",
     "unresolved_hostname",
     "durability",
 )

@@ -7,12 +7,23 @@ from services.topology.gtid import GtidSyntaxError
 from services.topology.gtid_text import parse_gtids
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
+from services.topology.mariadb_gtid import MariadbGtidSet
 from services.topology.plurals import many
 from services.topology.transactions import TransactionSet
 
-__all__ = ["forgotten", "own_transactions", "rebuild_advice", "way_back", "why_not_comparable"]
+__all__ = [
+    "errant_or_extra",
+    "forgotten",
+    "needs_purged_logs",
+    "own_transactions",
+    "purged_advice",
+    "rebuild_advice",
+    "way_back",
+    "why_not_comparable",
+]
 
 _SHOWN_CHARACTERS = 1000
+_CANNOT_READ_BINLOG = frozenset({1236, 13114})
 
 
 def why_not_comparable(deposed: Instance, master: Instance) -> str:
@@ -30,6 +41,39 @@ def own_transactions(deposed: Instance, master: Instance) -> TransactionSet:
     theirs, ours = (parse_gtids(one.executed, mariadb=one.is_mariadb) for one in (master, deposed))
     retrieved = parse_gtids(deposed.retrieved_gtid_set or deposed.gtid_io_pos, mariadb=deposed.is_mariadb)
     return (ours | retrieved) - theirs
+
+
+def errant_or_extra(server: Instance, master: Instance | None) -> str:
+    """Return a server's errant transactions. One that a failover left behind is compared with ``master``."""
+    if master is None or master.cluster_name == server.cluster_name or why_not_comparable(server, master):
+        return server.gtid_errant
+    try:
+        ours, theirs = (parse_gtids(each.executed, mariadb=each.is_mariadb) for each in (server, master))
+    except GtidSyntaxError:
+        return server.gtid_errant
+    return str(ours - theirs)
+
+
+def needs_purged_logs(server: Instance, source: Instance) -> bool:
+    """Return whether ``source`` has purged transactions that the server has not received."""
+    if why_not_comparable(server, source):
+        return False
+    texts = (source.gtid_purged or source.gtid_binlog_start, server.executed, server.retrieved_gtid_set)
+    try:
+        purged, executed, retrieved = (parse_gtids(text, mariadb=server.is_mariadb) for text in texts)
+    except GtidSyntaxError:
+        return False
+    if isinstance(purged, MariadbGtidSet):  # a replica may know only the last GTID of each domain
+        executed = MariadbGtidSet.reached(server.executed, purged | MariadbGtidSet.parse(source.executed))
+    return bool(purged - executed - retrieved)
+
+
+def purged_advice(replica: Instance, source: Instance | None) -> str:
+    """Describe a replica that has stopped because its source purged binary logs; "" for any other server."""
+    has_failed = replica.last_io_errno in _CANNOT_READ_BINLOG and replica.is_last_check_valid
+    if not has_failed or source is None or not needs_purged_logs(replica, source):
+        return ""
+    return f"{replica.key} needs binary logs that {source.key} has purged: {rebuild_advice(replica.key)}"
 
 
 def rebuild_advice(key: InstanceKey) -> str:

@@ -20,8 +20,10 @@ from dataclasses import dataclass
 from services.topology.keys import InstanceKey
 from services.topology.registration_records import InstanceTag
 
-__all__ = ["InvalidTagError", "TagTerm", "matching", "parse_expression", "parse_term"]
+__all__ = ["INCOMPLETE_COPY", "InvalidTagError", "TagTerm", "matching", "parse_expression", "parse_term"]
 
+INCOMPLETE_COPY = "incomplete-copy"
+"""The tag of a server that may lack data after a rebuild. It is never promoted, and never a donor."""
 _NOT = ("~", "!")
 
 

@@ -70,6 +70,10 @@ class TransactionSet:
         """How many transactions; may exceed 64 bits."""
         return sum(end - start for _, bounds in self._runs for start, end in intervals_of(bounds))
 
+    def intervals(self) -> dict[Any, list[tuple[int, int]]]:
+        """Return the intervals of each source, with their ends excluded."""
+        return {source: list(intervals_of(bounds)) for source, bounds in self._runs}
+
     def _combined(self: _Set, other: _Set, keep: Callable[[bool, bool], bool]) -> _Set:
         if type(other) is not type(self):
             raise TypeError(f"{type(self).__name__} and {type(other).__name__} do not mix")

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from services.planning.operation import OperationPlan
-from services.planning.rebuild import REBUILD
+from services.planning.rebuild import ACCEPTS_LOSS, REBUILD
 from services.planning.request import FORCED_TAKEOVERS, TAKEOVERS, OperationRequest
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
@@ -203,7 +203,9 @@ def _command(request: OperationRequest, plan: OperationPlan) -> str:
     if plan.name in TAKEOVERS:
         other = plan.successor
     to = f" -d {other}" if other.names_a_server else ""
-    flag = " --confirm" if plan.name == REBUILD else ""
-    if request.force:
-        flag += {True: " --accept-loss", False: " --force"}[plan.name in FORCED_TAKEOVERS]
+    flag = ""
+    if plan.name == REBUILD:
+        flag = " --confirm --accept-loss" if request.argument == ACCEPTS_LOSS else " --confirm"
+    elif request.force:
+        flag = {True: " --accept-loss", False: " --force"}[plan.name in FORCED_TAKEOVERS]
     return f"orchestray -c {plan.name} -i {request.key}{to}{flag}"

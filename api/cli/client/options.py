@@ -136,7 +136,7 @@ Usage: orchestray -c <command> [flags...]
   -P, --path <path>                path for -c api
   --dry-run                        print what a command would do, and do nothing
   --end-transactions               kill the connections that block a takeover
-  --accept-loss                    fail over even if transactions are lost
+  --accept-loss                    fail over or rebuild even if data is lost
   --force                          move or restart a replica even if commits then wait for semi-sync
   --confirm                        let a rebuild delete all data on the server
   --uid <uid>                      operation, as -c operations shows it

@@ -73,7 +73,7 @@ function repairs(server) {
 
 /** @param {ServerState} server @returns {PlanAction[]} */
 function errant({ InstanceKey: key, Name: name, ...server }) {
-  if (!server.CountErrant) return [];
+  if (!server.CountErrant || server.Flavor === 'MariaDB') return [];
   const why = server.IsReachable ? '' : `${name} is unreachable.`;
   return [
     operation({ id: 'inject', group: 'data', text: 'Inject errant…', why, title: `Put empty transactions for the errant ones of ${name} on the master`, verb: 'Inject them', done: `${name} no longer has errant transactions.` }, `gtid-errant-inject-empty/${at(key)}`),

@@ -14,10 +14,12 @@ from services.node.interface import Node
 from services.planning.plan import Ranked
 from services.store.times import utc_now
 from services.topology.channel import Channel, ThreadState
-from services.topology.gtid import GtidSet, GtidSyntaxError
+from services.topology.gtid import GtidSyntaxError
+from services.topology.gtid_text import parse_gtids
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.registration_records import InstanceTag, PoolMember, RecoveriesOff
+from services.topology.rejoining import errant_or_extra
 from services.views.headline import headline_of
 from services.views.nodes import shown_names
 from services.views.overview import ClusterLine, Overview
@@ -176,7 +178,7 @@ def _server(
     count_replicas, place = more
     is_known = one.last_check_outcome is CheckOutcome.OK
     errors = (one.last_sql_error, one.last_io_error, "" if is_known else one.last_check_error)
-    is_master = one.key == line.cluster.master_key
+    is_master, errant = one.key == line.cluster.master_key, errant_or_extra(one, line.master)
     wire: dict[str, Any] = {
         "InstanceKey": key_to_wire(one.key),
         "Name": about.name(one.key),
@@ -206,8 +208,8 @@ def _server(
         "BinlogFormat": one.binlog_format,
         "IsSemiSync": one.semi_sync_master_status if is_master else one.semi_sync_replica_status,
         "GtidMode": one.gtid_mode or ("ON" if one.using_mariadb_gtid or one.gtid_binlog_state else ""),
-        "ErrantGtidSet": one.gtid_errant,
-        "CountErrant": _count(one.gtid_errant),
+        "ErrantGtidSet": errant,
+        "CountErrant": _count(errant, mariadb=one.is_mariadb),
         "PromotionRule": one.promotion_rule,
         "IfMasterDied": place or "Not in line: it does not replicate from the master",
         "Downtime": None,
@@ -265,8 +267,8 @@ def _channel(server: Instance, channel: Channel, line: ClusterLine) -> ChannelSt
     return cast(ChannelState, wire)
 
 
-def _count(gtids: str) -> int:
+def _count(gtids: str, *, mariadb: bool) -> int:
     try:
-        return GtidSet.parse(gtids).count if gtids else 0
+        return parse_gtids(gtids, mariadb=mariadb).count if gtids else 0
     except GtidSyntaxError:
         return 0

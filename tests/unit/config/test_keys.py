@@ -88,6 +88,8 @@ OWN_DEFAULTS = {
     "PreRebuildProcesses": (),
     "RebuildProcesses": (),
     "RebuildTimeoutSeconds": 86400,
+    "RebuildConcurrencyMax": 2,
+    "SavedTransactionsDirectory": "",
     "MySQLOrchestratorTableEngine": "InnoDB",
     "RestartLeaderAfterSeconds": 5,
     "FenceProcesses": (),

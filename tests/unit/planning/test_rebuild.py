@@ -7,15 +7,19 @@ from dataclasses import replace
 import pytest
 
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.eligibility import PromotionPolicy
+from services.planning.copy_checks import Catalog, clone_problems
+from services.planning.delete_evidence import may_have_lost_relay_log, why_not_blocked
+from services.planning.eligibility import PromotionPolicy, bans_of
 from services.planning.frozen import Frozen
 from services.planning.move_checks import Servers
 from services.planning.operation import OperationRefusal
 from services.planning.plan import StepKind
 from services.planning.rebuild import RebuildRequest, plan_rebuild
 from services.planning.rejoin import RejoinRules
-from services.planning.unacknowledged import why_unproven
+from services.topology.departure import Departure, DepartureCause, Position
+from services.topology.gtid import GtidSet
 from services.topology.instance import CheckOutcome, ThreadState
+from services.topology.keys import InstanceKey
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, replica, transactions
 
 
@@ -67,6 +71,7 @@ def test_without_clone_it_needs_the_hook():
         {"has_replication_filters": True},
         {"gtid_errant": transactions("b:1")},
         {"is_last_check_valid": False},
+        {"has_incomplete_copy": True},
         {"applier_state": ThreadState.STOPPED},
     ],
 )
@@ -76,11 +81,19 @@ def test_a_sound_replica_is_the_donor_and_otherwise_the_master(unfit):
     assert "no donor" in planned(master(), running("a"), running("b", **unfit), donor=key("b")).reason
 
 
-def test_an_automatic_rebuild_compares_again_once_the_server_is_read_only():
-    kinds = [one.kind for one in planned(master(), running("a"), expendable=transactions("m:1-6")).steps]
+def test_an_automatic_rebuild_compares_again_before_it_discards_the_relay_log():
+    kinds = [one.kind for one in planned(master(), running("a"), is_automatic=True).steps]
     assert (
-        kinds.index(StepKind.CLOSE) < kinds.index(StepKind.CHECK_NO_EXTRA) < kinds.index(StepKind.COPY_DATA)
+        kinds.index(StepKind.CLOSE)
+        < kinds.index(StepKind.CHECK_NO_EXTRA)
+        < kinds.index(StepKind.FORGET_SOURCE)
     )
+
+
+def test_a_server_with_an_incomplete_copy_is_not_promoted_even_by_force():
+    policy = PromotionPolicy(forced=True, designated=key("a"))
+    assert not bans_of(master(), running("a"), policy, "")
+    assert "incomplete copy" in bans_of(master(), running("a", has_incomplete_copy=True), policy, "")[0]
 
 
 CRASHED = master(started_at=1000, last_check_outcome=CheckOutcome.REFUSED, **LOSSLESS)
@@ -89,18 +102,64 @@ RESTARTED = master(started_at=2000)
 
 
 @pytest.mark.parametrize(
-    ("failed", "unreachable", "forced", "returned", "why"),
+    ("failed", "unreachable", "returned", "why"),
     [
-        (CRASHED, (), False, RESTARTED, ""),
-        (SILENT, (), False, SILENT, ""),
-        (CRASHED, (), True, RESTARTED, "was forced"),
-        (replace(CRASHED, semi_sync_master_timeout_ms=10_000), (), False, RESTARTED, "not lossless"),
-        (SILENT, (acknowledging("b"),), False, RESTARTED, "b:3306 may have acknowledged"),
-        (SILENT, (), False, replace(SILENT, semi_sync_master_enabled=False), "semi-sync was disabled"),
-        (SILENT, (), False, replace(SILENT, semi_sync_master_no_tx=1), "semi-sync was disabled"),
+        (CRASHED, (), RESTARTED, ""),
+        (SILENT, (), SILENT, ""),
+        (replace(CRASHED, semi_sync_master_timeout_ms=10_000), (), RESTARTED, "not lossless"),
+        (SILENT, (acknowledging("b"),), RESTARTED, "b:3306 may have acknowledged"),
+        (SILENT, (), replace(SILENT, semi_sync_master_enabled=False), "semi-sync was disabled"),
+        (SILENT, (), replace(SILENT, semi_sync_master_no_tx=1), "semi-sync was disabled"),
     ],
 )
-def test_the_proof(failed, unreachable, forced, returned, why):
+def test_the_proof(failed, unreachable, returned, why):
     frozen = Frozen(cluster_id="c", failed=failed, reachable=(acknowledging("a"),), unreachable=unreachable)
-    found = why_unproven(frozen, PromotionPolicy(forced=forced), returned)
+    found = why_not_blocked(frozen, returned)
     assert why in found and bool(found) == bool(why)
+
+
+LOST = Departure(key=key("a"), cause=DepartureCause.RELAY_LOG_LOST)
+
+
+@pytest.mark.parametrize(
+    ("facts", "departures", "expected"),
+    [
+        ({"uptime_seconds": 100, "sync_relay_log": 10_000}, (), False),
+        ({"uptime_seconds": 5, "sync_relay_log": 10_000}, (), True),
+        ({"uptime_seconds": 5, "sync_relay_log": 1}, (), False),
+        ({"uptime_seconds": 5, "sync_relay_log": 1, "relay_log_recovery": True}, (), True),
+        ({"uptime_seconds": 100}, (LOST,), True),
+        ({"uptime_seconds": 100}, (replace(LOST, bound=Position(transactions("m:1-5"))),), False),
+    ],
+)
+def test_a_replica_may_have_lost_its_relay_log(facts, departures, expected):
+    failed = replace(CRASHED, departures=departures)
+    frozen = Frozen(cluster_id="c", failed=failed, reachable=(acknowledging("a", **facts),), unreachable=())
+    assert may_have_lost_relay_log(frozen, 30, GtidSet.parse(transactions("m:1-5"))) is expected
+
+
+@pytest.mark.parametrize(
+    ("target", "donor", "uncloned", "problem"),
+    [
+        ({}, {}, (), ""),
+        ({}, {}, None, "GRANT SHOW VIEW"),
+        ({}, {}, ("app.legacy",), "not InnoDB (app.legacy)"),
+        ({}, {"is_encrypted": True, "has_tls": True}, (), "no writable keyring"),
+        ({"has_keyring": True}, {"is_encrypted": True}, (), "only over TLS"),
+        ({"has_keyring": True}, {"is_encrypted": True, "has_tls": True}, (), ""),
+        ({}, {"key": InstanceKey("::1", 3306)}, (), "IPv6"),
+        ({}, {"engines_and_keyrings": frozenset({"ROCKSDB"})}, (), "load ROCKSDB"),
+        ({}, {"lower_case_table_names": 1}, (), "lower_case_table_names = 1"),
+        ({"max_allowed_packet": 2**20}, {}, (), "max_allowed_packet"),
+        ({}, {"undo_files": ("./u.ibu", "/disk/u.ibu")}, (), "unique names"),
+        ({}, {"external_files": ("/disk/t.ibd",)}, (), "same host"),
+        ({"host": "a"}, {"external_files": ("/disk/t.ibd",)}, (), "innodb_directories"),
+        ({"host": "a", "directories": ("/disk/",)}, {"external_files": ("/disk/t.ibd",)}, (), ""),
+        ({}, {"has_enabled_events": True}, (), "GRANT EVENT"),
+        ({"may_alter_events": True}, {"has_enabled_events": True}, (), ""),
+    ],
+)
+def test_the_limitations_of_clone(target, donor, uncloned, problem):
+    catalogs = Catalog(key=key("a"), **target), Catalog(**{"key": key("m"), **donor})
+    found = list(clone_problems(*catalogs, uncloned, is_donor_master=True))
+    assert len(found) == bool(problem) and all(problem in text for text in found)

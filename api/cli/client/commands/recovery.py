@@ -130,7 +130,7 @@ RECOVERY = (
         "instance",
         "Replace all data on a server with a donor's (-d), and make it a replica; needs --confirm",
         plans=True,
-        flags=("confirm",),
+        flags=("confirm", "accept-loss"),
     ),
     query(
         "operations",

@@ -1,0 +1,119 @@
+"""Reads given transactions from a server's binary logs over the replication protocol."""
+
+from __future__ import annotations
+
+import struct
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from services.mysql.binlog_events import TooLargeError, TransactionCopier, encode_gtids
+from services.mysql.binlog_gtids import log_starts
+from services.mysql.connection import Connection
+from services.topology.gtid import GtidSet
+from services.topology.mariadb_gtid import MariadbGtidSet
+from services.topology.transactions import TransactionSet
+
+__all__ = ["DumpError", "DumpRequest", "Dumped", "dump_transactions", "prepare_dump"]
+
+_STATEMENT_SECONDS = 10.0
+_COM_BINLOG_DUMP, _COM_BINLOG_DUMP_GTID = 0x12, 0x1E
+_NON_BLOCK, _ANNOTATE_ROWS = 1, 2
+_FIRST_POSITION = 4
+_SERVER_ID = 0
+"""No replica has this id, so the server closes no replica's connection for ours."""
+
+
+class DumpError(Exception):
+    """The binary logs do not contain all the transactions."""
+
+
+@dataclass(frozen=True, slots=True)
+class DumpRequest:
+    command: int
+    payload: bytes
+    setup: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Dumped:
+    count: int
+    last_written_at: float
+    """Unix time, converted to the clock of this host."""
+    share_a_connection: bool
+
+
+async def prepare_dump(connection: Connection, wanted: TransactionSet) -> DumpRequest:
+    """Build a request that makes the server skip most other transactions. Raises MySQLError, DumpError."""
+    if isinstance(wanted, MariadbGtidSet):
+        return await _mariadb_request(connection, wanted)
+    assert isinstance(wanted, GtidSet)
+    ((row,),) = await connection.query(
+        "SELECT @@global.gtid_executed AS executed, @@global.gtid_purged AS purged",
+        timeout=_STATEMENT_SECONDS,
+    )
+    _refuse_purged(wanted & GtidSet.parse(row["purged"]))
+    skipped = encode_gtids(GtidSet.parse(row["executed"]) - wanted)
+    payload = struct.pack("<HIIQI", _NON_BLOCK, _SERVER_ID, 0, _FIRST_POSITION, len(skipped)) + skipped
+    setup = "SET @master_binlog_checksum = 'NONE', @source_binlog_checksum = 'NONE'"
+    return DumpRequest(_COM_BINLOG_DUMP_GTID, payload, setup)
+
+
+async def _mariadb_request(connection: Connection, wanted: MariadbGtidSet) -> DumpRequest:
+    starts = await log_starts(connection, mariadb=True)
+    _refuse_purged(starts[0][1] & wanted)
+    file, before = [(name, start) for name, start in starts if not start & wanted][-1]
+    setup = "SET @master_binlog_checksum = 'NONE', @mariadb_slave_capability = 4"
+    # If the transaction before the first wanted one is known, the server can skip to it within the file.
+    (source, intervals), *others = wanted.intervals().items()
+    previous = f"{source.domain}-{source.server}-{intervals[0][0] - 1}"
+    if not others and not before.contains(MariadbGtidSet.parse(previous)):
+        ((row,),) = await connection.query("SELECT @@gtid_binlog_pos AS pos", timeout=_STATEMENT_SECONDS)
+        ends = [gtid for gtid in row["pos"].split(",") if not gtid.startswith(f"{source.domain}-")]
+        state = MariadbGtidSet.parse(",".join((previous, *ends)))
+        setup += f", @slave_connect_state = '{state}'"
+    payload = struct.pack("<IHI", _FIRST_POSITION, _NON_BLOCK | _ANNOTATE_ROWS, _SERVER_ID) + file.encode()
+    return DumpRequest(_COM_BINLOG_DUMP, payload, setup)
+
+
+def _refuse_purged(purged: TransactionSet) -> None:
+    if purged:
+        raise DumpError(f"its binary logs no longer contain {purged}")
+
+
+async def dump_transactions(
+    connection: Connection,
+    request: DumpRequest,
+    wanted: TransactionSet,
+    write: Callable[[bytes], object],
+    *,
+    max_bytes: int,
+    timeout: float,
+) -> Dumped:
+    """Pass a binary log file with the transactions to ``write``. Raises MySQLError, DumpError.
+
+    The account needs REPLICATION SLAVE. The connection cannot be used afterwards.
+    """
+    _, (row,) = await connection.query(
+        f"{request.setup}; SELECT UNIX_TIMESTAMP(NOW(3)) AS now", timeout=_STATEMENT_SECONDS
+    )
+    clock_offset = time.time() - float(row["now"])
+    copier, failures = TransactionCopier(wanted, write, max_bytes), list[str]()
+
+    def consume(packet: bytes) -> bool:
+        try:
+            copier.feed(packet[1:])
+        except TooLargeError:
+            failures.append(f"they are larger than {max_bytes >> 20} MiB")
+        except OSError as error:
+            failures.append(f"the file cannot be written: {error.strerror}")
+        return not failures
+
+    await connection.stream(request.command, request.payload, consume, timeout=timeout)
+    if failures or not copier.is_complete:
+        raise DumpError(failures[0] if failures else "its binary logs do not contain all of them")
+    return Dumped(
+        count=copier.count,
+        last_written_at=copier.last_timestamp + clock_offset,
+        share_a_connection=copier.share_a_connection,
+    )

@@ -1,0 +1,124 @@
+"""Picks transactions out of a stream of binary log events, and writes them as a binary log file."""
+
+from __future__ import annotations
+
+import struct
+import uuid
+from collections.abc import Callable
+
+from services.topology.gtid import GtidSet
+from services.topology.mariadb_gtid import MariadbGtidSet
+from services.topology.transactions import TransactionSet
+
+__all__ = ["TooLargeError", "TransactionCopier", "encode_gtids"]
+
+_MAGIC = b"\xfebin"
+_HEADER = struct.Struct("<IBI")  # timestamp, type, server id
+_BODY = 19
+_QUERY, _FORMAT, _GTID, _ANONYMOUS_GTID, _TAGGED_GTID, _MARIADB_GTID = 2, 15, 33, 34, 42, 162
+_OUTSIDE_TRANSACTIONS = frozenset({3, 4, 27, 35, 41, 161, 163, 164})
+"""Stop, rotate, heartbeats, the GTID state at the start of a file, checkpoints and start of encryption."""
+_CONNECTIONS_KEPT = 100_001
+"""One more than the largest ``max_connections``."""
+
+
+class TooLargeError(Exception):
+    """The transactions exceed the size limit."""
+
+
+class TransactionCopier:
+    """Passes the events of the ``wanted`` transactions to ``write``, with the headers that a file needs."""
+
+    def __init__(self, wanted: TransactionSet, write: Callable[[bytes], object], max_bytes: int) -> None:
+        self.count = self.last_timestamp = 0
+        self.share_a_connection = False
+        self._wanted, self._write, self._bytes_left = wanted, write, max_bytes
+        self._pending, self._format = _MAGIC, b""
+        self._is_copying = self._awaits_query = False
+        self._connections: set[bytes] = set()
+        self._last_gtids: dict[tuple[int, int], int] = {}
+
+    @property
+    def is_complete(self) -> bool:
+        """MariaDB's sequence numbers have gaps, so there only the last GTID of each origin is expected."""
+        if isinstance(self._wanted, GtidSet):
+            return self.count >= self._wanted.count
+        last = ",".join(
+            f"{domain}-{server}-{number}" for (domain, server), number in self._last_gtids.items()
+        )
+        return MariadbGtidSet.parse(last).contains(self._wanted)  # type: ignore[arg-type]
+
+    def feed(self, event: bytes) -> None:
+        """Raises TooLargeError."""
+        timestamp, kind, server_id = _HEADER.unpack_from(event)
+        if kind == _FORMAT:
+            self._format, self._is_copying = event, False
+        elif kind in (_GTID, _ANONYMOUS_GTID, _TAGGED_GTID, _MARIADB_GTID):
+            self._is_copying = self._awaits_query = self._is_wanted(event, kind, server_id)
+            self.count += self._is_copying
+        if not self._is_copying or kind in _OUTSIDE_TRANSACTIONS:
+            return
+        # MariaDB logs no BEGIN, so it names the connection only for some transactions.
+        if kind == _QUERY and self._awaits_query:
+            self._note_connection(event[5:9] + event[_BODY : _BODY + 4])
+        self.last_timestamp = max(self.last_timestamp, timestamp)
+        data, self._pending, self._format = self._pending + self._format + event, b"", b""
+        self._bytes_left -= len(data)
+        if self._bytes_left < 0:
+            raise TooLargeError
+        self._write(data)
+
+    def _note_connection(self, connection: bytes) -> None:
+        self._awaits_query = False
+        self.share_a_connection |= connection in self._connections
+        if len(self._connections) < _CONNECTIONS_KEPT:
+            self._connections.add(connection)
+
+    def _is_wanted(self, event: bytes, kind: int, server_id: int) -> bool:
+        if kind == _ANONYMOUS_GTID:
+            return False
+        if kind == _MARIADB_GTID:
+            number, domain = struct.unpack_from("<QI", event, _BODY)
+            is_wanted = self._wanted.contains(
+                MariadbGtidSet.parse(f"{domain}-{server_id}-{number}..{number}")
+            )
+            if is_wanted:
+                self._last_gtids[domain, server_id] = max(
+                    number, self._last_gtids.get((domain, server_id), 0)
+                )
+            return is_wanted
+        if kind == _TAGGED_GTID:
+            return self._wanted.contains(GtidSet.parse(_tagged_gtid(event)))
+        origin, number = struct.unpack_from("<16sQ", event, _BODY + 1)
+        return self._wanted.contains(GtidSet.parse(f"{origin.hex()}:{number}"))
+
+
+def _tagged_gtid(event: bytes) -> str:
+    """Read the GTID from an event in the serialization format of MySQL 8.3, where each field has an id."""
+    position = _BODY
+
+    def integer() -> int:
+        nonlocal position
+        first = event[position]
+        size = (~first & (first + 1)).bit_length()  # the trailing one bits count the further bytes
+        value = int.from_bytes(event[position : position + size], "little") >> min(size, 8)
+        position += size
+        return value
+
+    for _ in ("version", "size", "last required field", "id", "flags", "id"):
+        integer()
+    origin = bytes(integer() for _ in range(16))
+    _, number, _, length = integer(), integer() >> 1, integer(), integer()
+    return f"{origin.hex()}:{event[position : position + length].decode()}:{number}"
+
+
+def encode_gtids(gtids: GtidSet) -> bytes:
+    """Encode a set for COM_BINLOG_DUMP_GTID. The format with tags is used only if the set has any."""
+    runs = gtids.intervals()
+    has_tags = any(source.tag for source in runs)
+    parts = [struct.pack("<Q", 1 << 56 | len(runs) << 8 | 1 if has_tags else len(runs))]
+    for source, intervals in runs.items():
+        tag = bytes([len(source.tag) << 1]) + source.tag.encode() if has_tags else b""
+        parts += (uuid.UUID(source.uuid).bytes, tag, struct.pack("<Q", len(intervals)))
+        parts += (struct.pack("<QQ", *interval) for interval in intervals)
+    return b"".join(parts)

@@ -1,0 +1,214 @@
+"""Reads what a server contains, for the checks before a rebuild.
+
+An account without a privilege on tables does not see them in information_schema.TABLES. PROCESS still shows
+all InnoDB tables, and the Performance Schema shows the files of other tables that mysqld has used.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from pathlib import PurePosixPath
+
+from services.mysql.connection import Connection, Login, Row
+from services.mysql.errors import StatementError
+from services.mysql.literals import quoted_file
+from services.mysql.privileges import SHOW_GRANTS, is_granted, sees_all_tables
+from services.planning.copy_checks import Catalog
+from services.topology.keys import InstanceKey
+
+__all__ = ["read_catalog", "read_emptied_tables"]
+
+_CONNECT_SECONDS = 5.0
+_READ_SECONDS = 30.0
+_SETTINGS = (
+    "SELECT @@version AS version, @@lower_case_table_names AS lower_case, @@hostname AS host, "
+    "@@global.max_allowed_packet AS packet, @@datadir AS datadir"
+)
+_PLUGINS = (
+    "SELECT PLUGIN_NAME AS name, PLUGIN_TYPE AS type FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = "
+    "'ACTIVE' AND PLUGIN_TYPE IN ('STORAGE ENGINE', 'KEYRING', 'ENCRYPTION') AND PLUGIN_LIBRARY IS NOT NULL"
+)
+_TABLES = (
+    "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) AS name, ENGINE AS engine FROM information_schema.TABLES "
+    "WHERE TABLE_TYPE <> 'VIEW' AND TABLE_SCHEMA NOT IN ('information_schema', 'performance_schema')"
+)
+_WITHOUT_OWN_ROWS = frozenset({"BLACKHOLE", "FEDERATED", "MRG_MYISAM"})
+_LOG_TABLES = frozenset({"mysql.general_log", "mysql.slow_log"})
+_INTERNAL = re.compile(r"/(#sql|fts_[0-9a-f]{16}_)", re.IGNORECASE)
+_TABLE_FILES = (
+    "SELECT FILE_NAME AS file FROM performance_schema.file_instances "
+    "WHERE FILE_NAME REGEXP '[.](MYD|MAD|CSV|ARZ|sdi)$'"
+)
+_TRACKS_FILES = (
+    "SELECT VARIABLE_VALUE AS lost FROM performance_schema.global_status "
+    "WHERE VARIABLE_NAME = 'Performance_schema_file_instances_lost' AND EXISTS (SELECT 1 FROM "
+    "performance_schema.setup_instruments WHERE NAME = 'wait/io/file/sql/SDI' AND ENABLED = 'YES')"
+)
+_LOG_WRITES = (
+    "SELECT FILE_NAME AS file, SUM_NUMBER_OF_BYTES_WRITE AS written FROM "
+    "performance_schema.file_summary_by_instance WHERE EVENT_NAME = 'wait/io/file/sql/binlog'"
+)
+_UP_SINCE_CLONE = (
+    "SELECT END_TIME FROM performance_schema.clone_status WHERE STATE = 'Completed' AND "
+    "@@log_error_verbosity > 1 AND END_TIME >= (SELECT MAX(LOGGED) FROM performance_schema.error_log WHERE "
+    "ERROR_CODE = 'MY-010116')"  # the start of this mysqld
+)
+_NOT_CLONED = (
+    "SELECT DATA AS message FROM performance_schema.error_log WHERE ERROR_CODE = 'MY-013461' AND LOGGED >= "
+    "(SELECT BEGIN_TIME FROM performance_schema.clone_status)"
+)
+_ENCRYPTED = (
+    "SELECT @@innodb_redo_log_encrypt OR @@innodb_undo_log_encrypt OR EXISTS (SELECT 1 FROM "
+    "information_schema.INNODB_TABLESPACES WHERE ENCRYPTION = 'Y') AS is_encrypted, @@innodb_directories AS "
+    "directories, @@innodb_data_home_dir AS home, @@innodb_undo_directory AS undo_directory"
+)
+_KEYRING = "SELECT STATUS_KEY AS name, STATUS_VALUE AS value FROM performance_schema.keyring_component_status"
+_FILES = (
+    "SELECT FILE_NAME AS file, FILE_TYPE AS type FROM information_schema.FILES WHERE FILE_TYPE = 'UNDO LOG' "
+    "OR (FILE_NAME LIKE '/%.ibd' AND TABLESPACE_NAME <> 'mysql')"
+)
+_TLS = "SHOW GLOBAL STATUS LIKE 'Ssl_server_not_after'"
+_LOADED_EVENTS = (
+    "SELECT 1 FROM performance_schema.memory_summary_global_by_event_name WHERE EVENT_NAME = "
+    "'memory/sql/Event_basic::mem_root' AND CURRENT_COUNT_USED > 0"
+)
+_ENABLED_EVENTS = "SELECT 1 FROM information_schema.EVENTS WHERE STATUS = 'ENABLED' LIMIT 1"
+
+
+async def read_catalog(key: InstanceKey, login: Login, *, for_clone: bool) -> Catalog:
+    """Raises MySQLError."""
+    connection = await Connection.open(key, login, timeout=_CONNECT_SECONDS)
+    try:
+        (settings,), grants, plugins = await connection.query(
+            f"{_SETTINGS}; {SHOW_GRANTS}; {_PLUGINS}", timeout=_READ_SECONDS
+        )
+        catalog = Catalog(
+            key=key,
+            engines_and_keyrings=frozenset(row["name"] for row in plugins),
+            lower_case_table_names=int(settings["lower_case"]),
+            max_allowed_packet=int(settings["packet"]),
+            has_keyring=any(row["type"] == "KEYRING" for row in plugins),
+            host=settings["host"],
+        )
+        if sees_all_tables(grants):
+            catalog = await _with_all_tables(connection, catalog)
+        else:
+            catalog = await _with_visible_tables(connection, catalog, settings, for_clone=for_clone)
+        return await _with_clone_facts(connection, catalog, settings, grants) if for_clone else catalog
+    finally:
+        await connection.close()
+
+
+async def read_emptied_tables(key: InstanceKey, login: Login) -> tuple[str, ...] | None:
+    """Return the tables that a server reports as empty after its clone, or None if that is unknown."""
+    connection = await Connection.open(key, login, timeout=_CONNECT_SECONDS)
+    try:
+        return await _emptied_tables(connection)
+    finally:
+        await connection.close()
+
+
+async def _rows(connection: Connection, query: str) -> list[Row]:
+    return (await connection.query(query, timeout=_READ_SECONDS))[0]
+
+
+async def _optional_rows(connection: Connection, query: str) -> list[Row]:
+    """Return no rows if the version lacks the table, or the account may not read it."""
+    try:
+        return await _rows(connection, query)
+    except StatementError:
+        return []
+
+
+async def _with_all_tables(connection: Connection, catalog: Catalog) -> Catalog:
+    engines = {row["name"]: (row["engine"] or "").upper() for row in await _rows(connection, _TABLES)}
+    innodb = frozenset(name for name, engine in engines.items() if engine == "INNODB")
+    others = {name for name, engine in engines.items() if engine not in _WITHOUT_OWN_ROWS}
+    return replace(
+        catalog,
+        innodb_tables=innodb,
+        other_tables=frozenset(others - innodb - _LOG_TABLES),
+        knows_other_tables=True,
+    )
+
+
+async def _with_visible_tables(
+    connection: Connection, catalog: Catalog, settings: Row, *, for_clone: bool
+) -> Catalog:
+    is_old = "mariadb" in settings["version"].lower() or settings["version"].startswith("5.")
+    view = "INNODB_SYS_TABLES" if is_old else "INNODB_TABLES"
+    innodb = [row["NAME"] for row in await _rows(connection, f"SELECT NAME FROM information_schema.{view}")]
+    files = [
+        re.sub(r"(_\d+\.sdi|\.\w+)$", "", "/".join(PurePosixPath(row["file"]).parts[-2:]))
+        for row in await _optional_rows(connection, _TABLE_FILES)
+        if "/performance_schema/" not in row["file"]
+    ]
+    others, is_known = _table_names(files) - _LOG_TABLES, False
+    if for_clone and [row["lost"] for row in await _optional_rows(connection, _TRACKS_FILES)] == ["0"]:
+        emptied = await _emptied_tables(connection)
+        others |= frozenset(emptied or ())
+        is_known = emptied is not None or await _has_run_since_first_transaction(connection)
+    return replace(
+        catalog, innodb_tables=_table_names(innodb), other_tables=others, knows_other_tables=is_known
+    )
+
+
+def _table_names(paths: list[str]) -> frozenset[str]:
+    """Turn ``schema/table#p#partition`` into ``schema.table``, and drop InnoDB's own tables."""
+    names = (
+        path.split("#")[0].replace("/", ".") for path in paths if "/" in path and not _INTERNAL.search(path)
+    )
+    return frozenset(re.sub("@([0-9a-f]{4})", lambda code: chr(int(code[1], 16)), name) for name in names)
+
+
+async def _emptied_tables(connection: Connection) -> tuple[str, ...] | None:
+    if not await _optional_rows(connection, _UP_SINCE_CLONE):
+        return None
+    messages = [row["message"] for row in await _rows(connection, _NOT_CLONED)]
+    return tuple(re.sub(r"^.*?: | is not cloned.*", "", message) for message in messages)
+
+
+async def _has_run_since_first_transaction(connection: Connection) -> bool:
+    """Return whether this mysqld process wrote a whole binary log that no transaction precedes.
+
+    It has then created the files of every replicated table.
+    """
+    logs = await _optional_rows(connection, "SHOW BINARY LOGS")
+    written = {
+        PurePosixPath(row["file"]).name: int(row["written"])
+        for row in await _optional_rows(connection, _LOG_WRITES)
+    }
+    first = next((log["Log_name"] for log in logs if written.get(log["Log_name"], 0) >= log["File_size"]), "")
+    if not first:
+        return False
+    events = await _optional_rows(connection, f"SHOW BINLOG EVENTS IN {quoted_file(first)} LIMIT 3")
+    return any(event["Event_type"] == "Previous_gtids" and not event["Info"] for event in events)
+
+
+async def _with_clone_facts(
+    connection: Connection, catalog: Catalog, settings: Row, grants: list[Row]
+) -> Catalog:
+    (innodb,), files, tls = await connection.query(f"{_ENCRYPTED}; {_FILES}; {_TLS}", timeout=_READ_SECONDS)
+    keyring = {row["name"]: row["value"] for row in await _optional_rows(connection, _KEYRING)}
+    has_component = keyring.get("Component_status") == "Active" and keyring.get("Read_only") != "Yes"
+    directories = (settings["datadir"], innodb["home"], innodb["undo_directory"], innodb["directories"])
+    sees_events = is_granted("EVENT", grants)
+    return replace(
+        catalog,
+        is_encrypted=bool(innodb["is_encrypted"]),
+        has_keyring=catalog.has_keyring or has_component,
+        has_tls=any(row["Value"] for row in tls),
+        external_files=tuple(
+            row["file"]
+            for row in files
+            if row["type"] != "UNDO LOG" and not row["file"].startswith(settings["datadir"])
+        ),
+        directories=tuple(path for paths in directories for path in (paths or "").split(";") if path),
+        undo_files=tuple(row["file"] for row in files if row["type"] == "UNDO LOG"),
+        has_enabled_events=bool(
+            await _optional_rows(connection, _ENABLED_EVENTS if sees_events else _LOADED_EVENTS)
+        ),
+        may_alter_events=sees_events
+        and any(is_granted(name, grants) for name in ("SET_ANY_DEFINER", "SET_USER_ID", "SUPER")),
+    )

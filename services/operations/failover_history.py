@@ -1,0 +1,93 @@
+"""Reads from the store what the delete gate must know about a failover and the promotions since."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from services.lifecycle.explanation import RecordedDecision, record_from
+from services.operations.lost_servers import Loss
+from services.planning.delete_evidence import may_have_lost_relay_log
+from services.planning.delete_gate import Promotion
+from services.planning.request import FORCED_TAKEOVERS, TAKEOVERS
+from services.store.recoveries import RecoveryFilter
+from services.store.store import Store
+from services.store.times import seconds_between, utc_now
+from services.topology.instance import Instance
+from services.topology.keys import InstanceKey
+from services.topology.lossless import lossless_settings
+from services.topology.records import Recovery
+from services.topology.transactions import TransactionSet
+
+__all__ = ["FailoverRecord", "promotions_since", "read_failover"]
+
+_PAGES = 50
+
+
+@dataclass(frozen=True, slots=True)
+class FailoverRecord:
+    recovery: Recovery
+    decision: RecordedDecision
+
+    def server(self, key: InstanceKey) -> Instance | None:
+        """Return the server as the failover knew it."""
+        frozen = self.decision.frozen
+        servers = (frozen.failed, *frozen.reachable, *frozen.unreachable, *frozen.below)
+        return next((server for server in servers if server.key == key and server.server_id), None)
+
+
+async def read_failover(store: Store, loss: Loss | None) -> FailoverRecord | None:
+    """Return None if the failover left no record, or the record has been purged."""
+    if loss is None or not loss.recovery_uid:
+        return None
+    found = await store.recoveries.page(RecoveryFilter(uid=loss.recovery_uid), now=utc_now())
+    return await _with_decision(store, found[0]) if found else None
+
+
+async def _with_decision(store: Store, recovery: Recovery) -> FailoverRecord | None:
+    decisions = record_from(await store.journal.entries(recovery.uid)).decisions
+    return FailoverRecord(recovery, decisions[-1]) if decisions else None
+
+
+async def promotions_since(
+    store: Store, first: Recovery, master: InstanceKey, master_executed: TransactionSet
+) -> tuple[Promotion, ...] | None:
+    """Return the promotions from ``first`` to ``master``, or None if one of them left no record."""
+    which, later = RecoveryFilter(cluster_id=first.analysis_entry.cluster_id), list[Recovery]()
+    for number in range(_PAGES):
+        page = await store.recoveries.page(which, page=number, now=utc_now())
+        later += (recovery for recovery in page if recovery.id >= first.id)
+        if not page or page[-1].id <= first.id:
+            break
+    current, promotions = first.analysis_entry.analyzed_instance_key, []
+    for recovery in reversed(later):
+        if recovery.analysis_entry.analyzed_instance_key != current:
+            continue
+        if recovery.successor_key.names_a_server and recovery.successor_key != current:
+            title = (
+                "the failover" if recovery.id == first.id else f"the promotion of {recovery.successor_key}"
+            )
+            promotion = await _promotion(store, recovery, title, master_executed)
+            if promotion is None:
+                return None
+            current = recovery.successor_key
+            promotions.append(promotion)
+    return tuple(promotions) if promotions and current == master else None
+
+
+async def _promotion(
+    store: Store, recovery: Recovery, title: str, master_executed: TransactionSet
+) -> Promotion | None:
+    record = await _with_decision(store, recovery)
+    if record is None:
+        if recovery.type not in TAKEOVERS:
+            return None
+        return Promotion(title=title, is_forced=recovery.type in FORCED_TAKEOVERS, is_lossless=True)
+    frozen, began = record.decision.frozen, recovery.recovery_start_timestamp
+    last_seen = frozen.failed.last_seen_timestamp
+    return Promotion(
+        title=title,
+        is_forced=record.decision.policy.forced,
+        is_lossless=not lossless_settings(frozen.failed),
+        may_have_lost_relay_log=not last_seen
+        or may_have_lost_relay_log(frozen, seconds_between(last_seen, began), master_executed),
+    )

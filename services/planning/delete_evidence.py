@@ -1,0 +1,108 @@
+"""Derives the delete gate's plain values from polls and from the record of a failover."""
+
+from __future__ import annotations
+
+from services.planning.acknowledgers import after_replica_poll, clients_of, includes
+from services.planning.delete_gate import Identity
+from services.planning.frozen import Frozen, acknowledges
+from services.topology.aliases import REBUILDING
+from services.topology.departure import DepartureCause
+from services.topology.durability import is_left_alone
+from services.topology.gtid_text import parse_gtids
+from services.topology.instance import CheckOutcome, Instance, ThreadState
+from services.topology.merging import has_lossless_settings
+from services.topology.transactions import TransactionSet
+
+__all__ = [
+    "has_restarted_since",
+    "identity_of",
+    "manual_changes",
+    "may_have_lost_relay_log",
+    "operator_pauses",
+    "special_role",
+    "why_not_blocked",
+]
+
+_ROUNDING_SECONDS = 2
+
+
+def identity_of(server: Instance) -> Identity:
+    return Identity(
+        name=f"server_id {server.server_id}" if server.is_mariadb else server.server_uuid,
+        executed=parse_gtids(server.executed, mariadb=server.is_mariadb),
+    )
+
+
+def has_restarted_since(failed: Instance, returned: Instance) -> bool:
+    return abs(returned.started_at - failed.started_at) > 1
+
+
+def why_not_blocked(frozen: Frozen, returned: Instance) -> str:
+    """Return a sign that the old master could confirm commits after the failover, or "" if there is none.
+
+    ``returned`` is its first poll after the failover. What it did before a restart leaves no sign here, so
+    the gate also examines its binary log.
+    """
+    failed = frozen.failed
+    if not has_lossless_settings(failed):
+        return "the failover was not lossless"
+    if not failed.started_at:
+        return "it is unknown whether it has restarted"
+    has_restarted = has_restarted_since(failed, returned)
+    if has_restarted and failed.last_check_outcome is CheckOutcome.REFUSED:
+        return ""
+    clients = clients_of(failed, (*frozen.reachable, *frozen.unreachable))
+    unstopped = [str(replica.key) for replica in frozen.unreachable if clients.may_include(replica)]
+    if len(unstopped) >= max(1, failed.semi_sync_master_wait_count):
+        return f"it may have kept running, and {', '.join(unstopped)} may have acknowledged for it"
+    is_still_blocked = (
+        has_lossless_settings(returned) and returned.semi_sync_master_no_tx == failed.semi_sync_master_no_tx
+    )
+    return "" if has_restarted or is_still_blocked else "its semi-sync was disabled after the failover"
+
+
+def may_have_lost_relay_log(frozen: Frozen, unseen_seconds: float, master_executed: TransactionSet) -> bool:
+    """Return whether a replica may have lost transactions that it had acknowledged to the failed master.
+
+    ``unseen_seconds`` is the time from that master's last poll to the failover.
+    """
+    failed, before = frozen.failed, {replica.key: replica for replica in frozen.seen}
+    for replica in frozen.reachable:
+        has_restarted = replica.uptime_seconds + _ROUNDING_SECONDS < unseen_seconds
+        is_volatile = replica.restart_discards_relay_log or replica.sync_relay_log != 1
+        has_acknowledged = acknowledges(replica) or replica.key in frozen.failed.durability.replicas
+        if has_restarted and is_volatile and has_acknowledged:
+            return True
+        if replica.key in before and replica.last_check_outcome is CheckOutcome.OK:
+            failed = after_replica_poll(failed, before[replica.key], replica, replica.checked_at)
+    return any(
+        departure.cause is DepartureCause.RELAY_LOG_LOST and not includes(master_executed, departure.bound)
+        for departure in failed.departures
+    )
+
+
+def operator_pauses(*servers: Instance) -> list[str]:
+    """Describe the maintenance and downtimes that an operator has registered for these servers."""
+    return [
+        f"{server.key} is {'in maintenance' if server.maintenance else 'downtimed'}"
+        for server in servers
+        if server.maintenance or (is_left_alone(server) and server.downtime_reason != REBUILDING)
+    ]
+
+
+def manual_changes(server: Instance) -> list[str]:
+    """Describe the signs that a DBA is working on a server that has left its cluster."""
+    is_stopped = server.is_replica and server.receiver_state is ThreadState.STOPPED
+    signs = {
+        f"{server.key} is writable": not server.read_only,
+        f"the IO thread of {server.key} was stopped": is_stopped and not server.last_io_errno,
+        f"an earlier rebuild of {server.key} did not complete": server.downtime_reason == REBUILDING,
+    }
+    return [sign for sign, applies in signs.items() if applies]
+
+
+def special_role(server: Instance) -> list[str]:
+    """Describe why a replica is meant to differ from the master, so that a copy would destroy its purpose."""
+    is_stopped = server.is_replica and server.applier_state is ThreadState.STOPPED
+    is_special = server.sql_delay_seconds or server.has_replication_filters or is_stopped
+    return ["a delayed, filtered or stopped replica is rebuilt only on request"] if is_special else []
