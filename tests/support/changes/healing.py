@@ -142,6 +142,12 @@ class Healing:
         self.node.start().wait_instances(self.topology.servers)
         return self
 
+    @contextlib.contextmanager
+    def node_down(self):
+        self.node.stop()
+        yield
+        self.node.start()
+
     def supervise(self, *servers, delay=1.0):
         supervisor = Supervisor(servers or self.servers, delay_seconds=delay)
         self._endings.callback(supervisor.stop)

@@ -1,0 +1,269 @@
+"""The delete gate on real servers: what it refuses, what it holds back, and what it still heals."""
+
+import json
+import shutil
+from contextlib import suppress
+from dataclasses import replace
+
+import pymysql
+import pytest
+
+from services.sandbox.binaries import find_mysqld
+from tests.support.changes.healing import healing
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+WITH_SCHEMA = {"performance-schema": "ON"}
+
+
+def fail_over(cluster):
+    """Crash the master with an extra transaction. Returns it, still down, and its successor."""
+    old = cluster.master()
+    cluster.crash_with_extra(old)
+    return old, cluster.master()
+
+
+def refused(cluster, server, why):
+    cluster.node.wait_said(f"{server.key} does not rejoin by itself.*{why}.*-c rebuild -i {server.key}", 60)
+    assert not cluster.operations("rebuild")
+
+
+def unlogged(server, *statements):
+    server.execute("SET sql_log_bin = 0", *statements)
+
+
+def purge_logs(cluster, server):
+    """MariaDB keeps a log until its checkpoint is written."""
+    server.execute("FLUSH LOCAL BINARY LOGS")
+    purge = f"PURGE BINARY LOGS TO '{server.query('SHOW BINARY LOGS')[-1]['Log_name']}'"
+    cluster.until(lambda: server.execute(purge) or len(server.query("SHOW BINARY LOGS")) == 1)
+
+
+def test_writes_after_the_failover_are_saved_and_shown_but_not_deleted(program, tmp_path):
+    with healing(program) as cluster:
+        old = cluster.watch(SavedTransactionsDirectory=str(tmp_path)).settled()
+        old.pause()
+        cluster.master(cluster.servers[1:])
+        cluster.node.wait_said("promoted .* in place of")
+        with cluster.node_down():  # so that it does not see semi-sync being disabled
+            old.resume()
+            old.execute(old.flavour.worded("SET GLOBAL rpl_semi_sync_source_enabled = OFF"))
+            old.execute("SET GLOBAL read_only = 0", "DO SLEEP(2)", "INSERT INTO app.written VALUES (1, 1)")
+            old.restart()
+        refused(cluster, old, "s after the failover began")
+        assert old.query("SELECT id FROM app.written")
+        (file,) = tmp_path.glob("*.binlog")
+        assert str(file) in str(cluster.node.api(f"audit/instance/{old.host}/{old.port}"))
+        assert cluster.client("locate-gtid-errant", "-i", old.key).stdout.split() == ["binlog.000001"]
+        page = cluster.node.api(f"v2/clusters/{cluster.master().key}/tree")
+        assert [one["CountErrant"] for one in page["Servers"] if one["InstanceKey"]["Port"] == old.port] == [
+            1
+        ]
+        assert "may have been acknowledged" in cluster.client("rebuild", "-i", old.key, "--dry-run").stdout
+
+
+def test_a_forced_failover_after_a_power_cut_keeps_the_old_master(mysqld):
+    with healing(mysqld, options={"relay-log-recovery": "ON"}) as cluster:
+        old, *replicas = cluster.servers
+        cluster.watch().settled()
+        with cluster.node_down():
+            for replica in replicas:
+                replica.execute("STOP REPLICA SQL_THREAD")
+            old.execute("INSERT INTO app.written VALUES (1, 1)")
+            for server in cluster.servers:
+                server.kill()
+            for replica in replicas:
+                replica.start()
+        cluster.until(
+            lambda: not cluster.client("force-master-failover", "-i", old.key, "--accept-loss").returncode
+        )
+        old.start()
+        refused(cluster, old, "the failover was forced")
+        assert old.query("SELECT id FROM app.written")
+
+
+@pytest.mark.parametrize("sees_tables", [True, False])
+def test_clone_does_not_empty_a_myisam_table_unless_that_is_accepted(mysqld, sees_tables):
+    with healing(mysqld, options=WITH_SCHEMA) as cluster:
+        cluster.topology.master.execute(
+            "CREATE TABLE app.legacy (id INT) ENGINE = MyISAM",
+            "INSERT INTO app.legacy VALUES (1)",
+            "DO 1" if sees_tables else "REVOKE SHOW VIEW ON *.* FROM orchestray",
+        )
+        cluster.watch().settled()
+        old, new = fail_over(cluster)
+        old.start()
+        refused(cluster, old, r"not InnoDB \(app.legacy\)")
+        assert "--accept-loss" in cluster.client("rebuild", "-i", old.key, "--confirm").stderr
+        assert old.query("SELECT id FROM app.legacy")
+
+        cluster.supervise(old)
+        assert "not InnoDB" in cluster.client("rebuild", "-i", old.key, "--confirm", "--accept-loss").stdout
+        cluster.node.wait_said(f"-c untag -i {old.key} --tag incomplete-copy", 90)
+        (other,) = set(cluster.servers) - {old, new}
+        assert (
+            "incomplete copy" in cluster.client("rebuild", "-i", other.key, "-d", old.key, "--dry-run").stderr
+        )
+        takeover = "graceful-master-takeover-auto", "-i", new.key, "-d", old.key, "--dry-run"
+        assert "incomplete copy" in cluster.client(*takeover).stderr
+        cluster.client("untag", "-i", old.key, "--tag", "incomplete-copy")
+        cluster.until(lambda: not cluster.client(*takeover).returncode)
+
+
+def test_clone_is_refused_while_the_engines_are_unknown(mysqld):
+    with healing(mysqld, options=WITH_SCHEMA) as cluster:
+        master, donor, target = cluster.servers
+        master.execute("REVOKE SHOW VIEW ON *.* FROM orchestray")
+        cluster.synchronise()
+        for server in (donor, master):
+            server.restart()
+        master.execute("SET GLOBAL read_only = 0")
+        cluster.watch().settled()
+        assert "GRANT SHOW VIEW" in cluster.client("rebuild", "-i", target.key, "--confirm").stderr
+        master.execute("GRANT SHOW VIEW ON *.* TO orchestray")
+        cluster.synchronise()
+        assert cluster.client("rebuild", "-i", target.key, "--dry-run").stderr == ""
+
+
+def test_an_encrypted_donor_needs_a_keyring_on_the_server(tmp_path):
+    with healing(private_mysqld(tmp_path), 1, options=WITH_SCHEMA) as cluster:
+        donor, target = cluster.servers
+        (donor.data_directory / "mysqld.my").write_text('{"components": "file://component_keyring_file"}')
+        donor.restart()
+        donor.execute("SET GLOBAL read_only = 0", "CREATE TABLE app.secret (id INT) ENCRYPTION = 'Y'")
+        cluster.watch(DurabilityPolicy="unmanaged")
+        assert "no writable keyring" in cluster.client("rebuild", "-i", target.key, "--confirm").stderr
+        assert not cluster.operations("rebuild")
+
+
+def private_mysqld(folder):
+    """Return a MySQL 8.4 whose servers read a keyring manifest from their data directory."""
+    shared = find_mysqld("8.4")
+    prefix, plugins = shared.path.parents[1], folder / "plugin"
+    (folder / "bin").mkdir()
+    (folder / "lib").symlink_to(prefix / "lib")
+    shutil.copy(shared.path, folder / "bin")
+    (folder / "bin" / "mysqld.my").write_text('{"read_local_manifest": true}')
+    plugins.mkdir()
+    for name in ("component_keyring_file", "mysql_clone", "semisync_source", "semisync_replica"):
+        shutil.copy(prefix / "lib" / "plugin" / f"{name}.so", plugins)
+    (plugins / "component_keyring_file.cnf").write_text(
+        json.dumps({"path": f"{folder}/keys", "read_only": False})
+    )
+    return replace(
+        shared, path=folder / "bin" / "mysqld", settings={**shared.settings, "plugin-dir": str(plugins)}
+    )
+
+
+def test_a_table_that_only_the_old_master_has_is_kept(program):
+    with healing(program) as cluster:
+        unlogged(cluster.topology.master, "CREATE TABLE app.notes (id INT)")
+        cluster.watch().settled()
+        old, _ = fail_over(cluster)
+        old.start()
+        refused(cluster, old, r"1 table that the donor lacks \(app.notes\)")
+
+
+@pytest.mark.parametrize("brake", ["downtime", "switch"])
+def test_a_pause_during_the_hook_holds_the_rebuild_back_until_it_ends(program, tmp_path, brake):
+    with healing(program) as cluster:
+        hook = f"touch {tmp_path}/began; until [ -e {tmp_path}/go ]; do sleep 0.1; done"
+        cluster.watch(PreRebuildProcesses=[hook]).settled()
+        old, new = fail_over(cluster)
+        cluster.supervise(old)
+        cluster.until((tmp_path / "began").exists, 60)
+        begin, end = {
+            "downtime": (
+                f"begin-downtime/{old.host}/{old.port}/dba/forensics/1h",
+                f"end-downtime/{old.host}/{old.port}",
+            ),
+            "switch": ("disable-global-recoveries", "enable-global-recoveries"),
+        }[brake]
+        cluster.node.api(begin)
+        (tmp_path / "go").touch()
+        cluster.node.wait_said("(is downtimed|recoveries are disabled); its data is unchanged", 30)
+        assert old.query("SELECT id FROM app.written")
+        cluster.node.api(end)
+        assert cluster.settled(seconds=90) is new
+
+
+def test_two_old_masters_are_rebuilt_one_after_the_other(program, tmp_path):
+    with healing(program, 3) as cluster:
+        hook = f"until [ -e {tmp_path}/go ]; do sleep 0.1; done"
+        cluster.watch(RebuildConcurrencyMax=1, PreRebuildProcesses=[hook]).settled()
+        first, second = fail_over(cluster)
+        cluster.settled(set(cluster.running) - {second})
+        _, third = fail_over(cluster)
+        cluster.supervise(first, second)
+        cluster.node.wait_said(r"RebuildConcurrencyMax \(1\) is reached", 60)
+        assert len(cluster.operations("rebuild")) == 1
+        (tmp_path / "go").touch()
+        assert cluster.settled(seconds=150) is third
+
+
+def test_a_donor_that_becomes_the_master_completes_the_clone(mysqld):
+    with healing(mysqld, options=WITH_SCHEMA) as cluster:
+        master, donor, target = cluster.servers
+        cluster.watch().settled()
+        cluster.write()
+        cluster.supervise(target)
+        target.execute("SET GLOBAL clone_max_data_bandwidth = 1, GLOBAL clone_max_concurrency = 1")
+        uid = cluster.client("rebuild", "-i", target.key, "-d", donor.key, "--confirm").stdout.split()[-1]
+        cluster.until(lambda: "% of" in cluster.client("operation", "--uid", uid).stdout)
+        master.kill()
+        cluster.node.wait_said(f"promoted {donor.key}", 30)
+        target.execute("SET GLOBAL clone_max_data_bandwidth = 0")
+        cluster.resume(120)
+        cluster.until(lambda: cluster.source_of(target) == donor.port)
+        cluster.check_data()
+
+
+def test_a_copy_of_the_master_has_all_databases_and_no_enabled_event(program):
+    with healing(program, 1) as cluster:
+        master, target = cluster.servers
+        master.execute(
+            "CREATE DATABASE backup_2025",
+            "CREATE DATABASE old_backup_binlog_info",
+            "CREATE EVENT app.nightly ON SCHEDULE EVERY 1 DAY DO DO 1",
+            "DO 1" if cluster.is_mariadb else "GRANT EVENT, SET_ANY_DEFINER ON *.* TO orchestray",
+        )
+        cluster.synchronise()
+        cluster.watch(DurabilityPolicy="unmanaged").supervise(target)
+        assert cluster.client("rebuild", "-i", target.key, "--confirm").stderr == ""
+        cluster.node.wait_said(f"rebuild of {target.key} done", 120)
+        assert target.query("SHOW DATABASES") == master.query("SHOW DATABASES")
+        (event,) = target.query("SELECT STATUS FROM information_schema.EVENTS")
+        assert event["STATUS"].endswith("SIDE_DISABLED")
+        cluster.synchronise()
+
+
+def test_a_replica_that_needs_purged_logs_is_rebuilt(program):
+    with healing(program) as cluster:
+        master, _, absent = cluster.servers
+        cluster.watch().settled()
+        absent.kill()
+        master.execute("INSERT INTO app.written VALUES (1, 1)")
+        purge_logs(cluster, master)
+        cluster.supervise(absent)
+        cluster.node.wait_said(f"rebuild of {absent.key} done", 120)
+        assert cluster.settled() is master and absent.query("SELECT id FROM app.written")
+
+
+def test_a_relay_log_is_saved_before_it_is_discarded(mysqld, tmp_path):
+    with healing(mysqld, 3) as cluster:
+        old, delayed, *others = cluster.servers
+        delayed.execute("STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600", "START REPLICA")
+        cluster.watch(SavedTransactionsDirectory=str(tmp_path)).settled(others)
+        for replica in others:
+            replica.execute("STOP REPLICA IO_THREAD")
+        with suppress(pymysql.OperationalError):
+            old.execute("INSERT INTO app.written VALUES (1, 1)", timeout_seconds=1)
+        delayed.kill()
+        old.kill()
+        for replica in others:
+            replica.execute("START REPLICA IO_THREAD")
+        new = cluster.master(others)
+        delayed.start()
+        cluster.node.wait_said(f"{delayed.key} does not rejoin by itself.*are not saved", 60)
+        cluster.supervise(old)
+        cluster.until(lambda: cluster.source_of(delayed) == new.port, 120)
+        assert list(tmp_path.glob("*.binlog"))
