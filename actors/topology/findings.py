@@ -15,6 +15,7 @@ from services.inventory.inventory import Inventory
 from services.lifecycle.cluster_view import ClusterView
 from services.planning.acknowledgers import still_connected
 from services.planning.durability import due_plans
+from services.planning.membership_updates import strays_of
 from services.planning.rejoin import stranded_replicas
 from services.requests.errors import NodeError
 from services.topology.durability import awaits_reopening
@@ -257,19 +258,18 @@ def _to_heal(
         return
     if awaits_reopening(master):
         yield master.key, "restarted"
-    yield from (
-        (master.key, plan.name) for plan in due_plans(master, topology.instances_of(cluster), durability)
-    )
+    servers = (*topology.instances_of(cluster), *strays_of(cluster, topology))
+    yield from ((master.key, plan.name) for plan in due_plans(master, servers, durability))
 
 
 def view_of(inventory: Inventory, key: InstanceKey) -> ClusterView | None:
     """The cluster of a server, with all that is wrong in it now; None if it has none."""
     now = time.monotonic()
-    topology = inventory.topology(now)
+    findings, topology = inventory.findings(now), inventory.topology(now)
     cluster = topology.cluster_of(key)
     if cluster is None:
         return None
-    return _view(inventory, topology, cluster, inventory.findings(now).of(cluster.name), now)
+    return _view(inventory, topology, cluster, findings.of(cluster.name), now)
 
 
 def _view(
@@ -283,6 +283,7 @@ def _view(
         cluster=cluster,
         instances=topology.instances_of(cluster),
         side_replicas=topology.side_replicas_of(cluster.master_key),
+        strays=strays_of(cluster, topology),
         findings=findings,
         unread=inventory.polls.awaiting_first(cluster, topology, now) if findings else (),
         relatives=possible_successors(cluster, topology, inventory.transaction_origins(now))

@@ -135,6 +135,7 @@ class RunningTopology:
         self._periodic.spawn(self._poll_undecided())
         self._periodic.spawn(servers.store_sync.identify(servers.now()))
         self._periodic.spawn(servers.follow_deposed())
+        self._periodic.spawn(servers.store_sync.save_memberships())
 
     async def _report_masters(self) -> None:
         await self._masters.send(self.servers.inventory.topology(time.monotonic()), self.settings)

@@ -73,6 +73,7 @@ class AnalysisCode(str, Enum):
     DURABILITY_POLICY_NOT_MET = "DurabilityPolicyNotMetStructureWarning"  # ours
     APPLIER_BLOCKED = "SemiSyncBlocksReplicaStructureWarning"  # ours
     EVENTS_ON_REPLICA = "ScheduledEventsOnReplicaStructureWarning"  # ours
+    MASTER_LOST_DATA = "MasterLostDataStructureWarning"  # ours
     DEPOSED_MASTER = "DeposedMasterStructureWarning"  # ours
 
     def __str__(self) -> str:
@@ -97,6 +98,8 @@ class RecoveryKind(Enum):
     DEAD_MASTER = "dead master"
     LIVING_MASTER = "living master"
     """It is closed before another one takes its place."""
+    LOST_DATA = "master that has lost data"
+    """It is up and read-only, and is replaced like a dead one."""
     DEAD_CO_MASTER = "dead co-master"
     DEAD_INTERMEDIATE_MASTER = "dead intermediate master"
     DEAD_GROUP_MEMBER = "dead group member"

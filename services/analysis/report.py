@@ -14,6 +14,7 @@ from services.analysis.living_masters import more_exact
 from services.analysis.outages import way_out
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.problems import NO_PROBLEM, Problem, as_disputed, problem_of
+from services.analysis.restored_masters import with_write_gate
 from services.analysis.severity import Severity, severity_of
 from services.analysis.structure import structure_problems_of
 from services.analysis.structure_advice import advice_for
@@ -203,6 +204,7 @@ def analyze_instances(
         if policy.reduce_analysis_count and not gaps and _is_reduced_away(facts):
             continue
         problem, structure = more_exact(problem_of(facts), facts), structure_problems_of(facts)
+        problem = with_write_gate(problem, facts, topology)
         if instance.is_downtimed and instance.downtime_reason == REBUILDING and not replicas:
             # It has no source and restarts during the copy, which makes it look like a failed master.
             problem, structure = NO_PROBLEM, ()
@@ -255,7 +257,7 @@ def _entry(
     details = _cluster_details(instance, topology, policy)
     verdict = weigh(problem, facts, failed_witness, details.is_fragment)
     is_top = str(instance.key) == details.cluster_name and not details.is_fragment
-    way = way_out(facts) if is_top and not verdict.actionable and not facts.is_group_member else ""
+    way = way_out(facts, topology) if is_top and not verdict.actionable and not facts.is_group_member else ""
     is_replicas_downtimed = problem.is_skipped_with_replicas and facts.count_downtimed == facts.count_replicas
     advice = {code: gaps.get(code) or advice_for(code, facts) for code in structure}
     if not details.is_fragment:  # only `way` knows whether a server may be made writable

@@ -33,7 +33,15 @@ from services.mysql.errors import ConnectError, LostError, MySQLError, Statement
 from services.mysql.instance_from_rows import apply_semi_sync
 from services.mysql.poll_queries import SEMI_SYNC_VARIABLES
 from services.mysql.session import ActingSession, MandateOverError
-from services.planning.plan import EVEN_IF_STALLED, START_APPLIER, SemiSync, Step, StepKind
+from services.planning.plan import (
+    EVEN_IF_STALLED,
+    EVEN_IF_WRITABLE,
+    HAS_LOST_DATA,
+    START_APPLIER,
+    SemiSync,
+    Step,
+    StepKind,
+)
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.plurals import many
@@ -104,6 +112,11 @@ async def dial_old_master(step: Step, env: Environment) -> None:
     for _ in range(_DIALS):
         try:
             session = await env.sessions.dial(step.instance)
+            if step.argument == HAS_LOST_DATA:
+                if not await session.is_read_only():
+                    raise MasterAnswersError(step, "it has been made writable meanwhile")
+                remark("it is read-only")
+                return
             executed = await fence_and_read(step, env, session)
         except ConnectError as error:
             if not error.outcome.is_answer:
@@ -114,6 +127,8 @@ async def dial_old_master(step: Step, env: Environment) -> None:
             continue  # it answered a moment ago: it is dead only if it does not answer when dialled again
         except StatementError as error:
             raise MasterAnswersError(step, f"it is reachable, but cannot be fenced: {error.text}") from None
+        if step.argument == EVEN_IF_WRITABLE:
+            return
         is_read_only = env.before[step.instance].read_only
         if step.by_position and is_read_only:
             await env.journal.note(

@@ -10,7 +10,7 @@ the deposal of the failed master in the store.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 
 from services.execution.environment import Environment
@@ -26,7 +26,7 @@ from services.execution.interrupted_promotion import promoted_candidate
 from services.execution.journalled_plan import plan_entry, restore_environment
 from services.execution.living_master import as_closed
 from services.execution.recovery_record import Decision
-from services.execution.replica_reads import read_again, why_commits_hang, with_progress
+from services.execution.replica_reads import acknowledges_again, read_again, why_commits_hang, with_progress
 from services.execution.results import RecoveryResult
 from services.execution.source_names import names_of
 from services.planning.eligibility import PromotionPolicy, for_co_master
@@ -91,6 +91,7 @@ class DeadMasterRecovery:
         *,
         is_alive: bool = False,
         below: Sequence[Instance] = (),
+        strays: Sequence[Instance] = (),
     ) -> RecoveryResult:
         """Freeze, read, decide, promote. A master that ``is_alive`` is closed first.
 
@@ -115,7 +116,12 @@ class DeadMasterRecovery:
             failed = as_closed(failed, self._env.decided[freeze.steps[0].number])
         seen = tuple(one for one in replicas if one.seen_at)
         frozen = replace(
-            self._frozen, failed=failed, reachable=tuple(replicas), seen=seen, below=tuple(below)
+            self._frozen,
+            failed=failed,
+            reachable=tuple(replicas),
+            seen=seen,
+            below=tuple(below),
+            strays=tuple(strays),
         )
         self._frozen = await read_again(self._env, frozen, unstopped)
         await self._drain_by_position()
@@ -259,7 +265,8 @@ class DeadMasterRecovery:
             raise RecoveryInterruptedError(unknown) from None
         text = f"{plan.candidate} is writable"
         if turning.kind is not StepKind.OPEN:
-            text = f"{plan.candidate} is the master, but was not made writable: {_NOT_OPENED}"
+            why = "the cluster was read-only" if self._policy.apply_promotion else _NOT_OPENED
+            text = f"{plan.candidate} is the master, but was not made writable: {why}"
         await self._env.journal.note(text)
         rest = [step for step in plan.steps if step.stage > opening]
         outcome = await self._complete(plan.candidate, turning, rest, dict(plan.lost))
@@ -270,18 +277,28 @@ class DeadMasterRecovery:
         return replace(
             outcome,
             errors=(*errors, *outcome.errors),
-            warning=await self._secure_acknowledgements(plan, outcome.lost),
+            warning=await self._secure_acknowledgements(plan, outcome),
             abandoned=plan.abandoned,
         )
 
-    async def _secure_acknowledgements(self, plan: Plan, lost: Mapping[InstanceKey, str]) -> str:
+    async def _secure_acknowledgements(self, plan: Plan, outcome: RecoveryResult) -> str:
         """Replace acknowledging replicas that failed to follow. Returns why commits still hang, or ""."""
-        failed = {key for key, why in lost.items() if plan.lost.get(key) != why}
+        failed = {key for key, why in outcome.lost.items() if plan.lost.get(key) != why}
         steps = plan_substitutes(plan, failed)
         failed |= (await self._executor.run(steps)).keys() - {plan.candidate}
         await self._executor.flush()
         able = {*plan.acknowledging, *(step.instance for step in steps)} - failed - {plan.candidate}
-        return await why_commits_hang(self._env, plan.candidate, plan.steps, at_most=len(able))
+        warning = await why_commits_hang(self._env, plan.candidate, plan.steps, at_most=len(able))
+        old = self._frozen.failed
+        is_follower = old.master_key == plan.candidate and old.semi_sync_replica_enabled
+        if not warning or not is_follower or old.last_check_outcome.is_unanswered:
+            return warning
+        # The host of the old co-master is up, and it acknowledges as soon as its mysqld has restarted.
+        if self._announce is not None:
+            await self._announce(outcome)
+        if not await acknowledges_again(self._env, old):
+            return warning
+        return await why_commits_hang(self._env, plan.candidate, plan.steps, at_most=len(able) + 1)
 
     async def _complete(
         self, successor: InstanceKey, turning: Step, rest: Sequence[Step], lost: dict[InstanceKey, str]

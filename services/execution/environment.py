@@ -199,6 +199,10 @@ async def _is_not(_key: InstanceKey) -> bool:
     return False
 
 
+async def _no_objection(_key: InstanceKey) -> str:
+    return ""
+
+
 async def _keep_waiting(_step: Step, _seconds: float) -> None:
     return
 
@@ -246,6 +250,8 @@ class Environment:
     """The facts for the hooks of this recovery, for a later term; "" if it is to run none."""
     is_master: Callable[[InstanceKey], Awaitable[bool]] = _is_not
     """Whether the store has this server as the cluster's master by now."""
+    why_not_reopen: Callable[[InstanceKey], Awaitable[str]] = _no_objection
+    """Runs the write gate on new polls, for a rollback or a resumed step. Returns its refusal, or ""."""
     store_durability: Callable[[InstanceKey, DurabilityRecord], Awaitable[None]] = _no_store
     copy_by_hook: Callable[[Step], Awaitable[str]] | None = None
     """Runs RebuildProcesses; gives why they failed, "" if they did not."""

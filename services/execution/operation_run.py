@@ -94,9 +94,15 @@ class OperationRun:
                 if is_gone
                 else "it was interrupted before the new master was writable"
             )
+        return await self._continue(plan, done)
+
+    async def _continue(self, plan: OperationPlan, done: Sequence[Step]) -> OperationOutcome:
         if any(step.kind is StepKind.REJOIN and step not in done for step in plan.steps):
             done = []  # the old master may have restarted meanwhile, and take writes again
         left = [step for step in plan.steps if step not in done and step.kind not in NOT_REPEATED]
+        for step in left:  # much may have changed since the write gate granted it
+            if step.kind is StepKind.OPEN and (why := await self._env.why_not_reopen(step.instance)):
+                return OperationOutcome(error=f"it was interrupted, and is no longer safe: {why}")
         return await self._through(plan, left)
 
     async def _may_have_switched(self, switch: Step) -> bool:

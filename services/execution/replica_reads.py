@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from services.execution.environment import Environment
 from services.execution.source_names import named_as_known
+from services.mysql.connection import Connection
 from services.mysql.errors import MySQLError
 from services.planning.frozen import Frozen, is_spared
 from services.planning.hanging_writes import hanging_writes, semi_sync_of
@@ -16,10 +18,12 @@ from services.planning.plan import Step
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
 
-__all__ = ["read_again", "why_commits_hang", "with_progress"]
+__all__ = ["acknowledges_again", "read_again", "why_commits_hang", "with_progress"]
 
 _CLIENTS = r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_clients'"
 _CLIENTS_SECONDS = 2.0
+_RESTART_SECONDS = 8.0
+_RESTART_PAUSE_SECONDS = 0.2
 
 
 async def read_again(env: Environment, frozen: Frozen, unstopped: Mapping[InstanceKey, str]) -> Frozen:
@@ -101,3 +105,23 @@ async def why_commits_hang(
         if warning := hanging_writes(master, semi_sync, sum(int(row["Value"]) for row in rows)):
             await asyncio.sleep(env.timing.poll * 10)
     return warning
+
+
+async def acknowledges_again(env: Environment, server: Instance) -> bool:
+    """Wait briefly for a restarting replica to enable semi-sync on its IO thread.
+
+    This uses no acting session, which would end the one that fences a deposed master.
+    """
+    query = f"SHOW GLOBAL STATUS LIKE '{server.semi_sync_replica_names.replica_status}'"
+    deadline = time.monotonic() + _RESTART_SECONDS
+    while time.monotonic() < deadline and env.mandate.remaining_seconds() > 0:
+        with suppress(MySQLError):
+            connection = await Connection.open(server.key, env.login, timeout=env.timing.dial)
+            try:
+                (rows,) = await connection.query(query, timeout=env.timing.statement)
+            finally:
+                await connection.close()
+            if any(row["Value"] == "ON" for row in rows):
+                return True
+        await asyncio.sleep(_RESTART_PAUSE_SECONDS)
+    return False

@@ -39,6 +39,8 @@ async def restore_writes(step: Step, env: Environment) -> None:
         await restore_semi_sync_source(step, env)
     if not before.read_only:
         if await session.is_read_only():
+            if why := await env.why_not_reopen(step.instance):
+                raise StepFailedError(step, f"it stays read-only: {why}")
             await session.set_writable(step=_label(step))
     elif not before.super_read_only and session.dialect.allow_privileged_writes:
         await session.act(session.dialect.allow_privileged_writes, step=_label(step))

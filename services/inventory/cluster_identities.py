@@ -17,6 +17,7 @@ import structlog
 from services.inventory.cluster_aliases import ClusterAliases
 from services.inventory.empty_clusters import EmptyClusters
 from services.inventory.inventory import Inventory
+from services.planning.membership_updates import promoted_by_hand
 from services.store.clusters import ClusterRecord
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
@@ -218,6 +219,8 @@ class ClusterIdentities:
 
     async def _record_external_changes(self, topology: Topology) -> None:
         await self._follow_imported(topology)
+        for cluster_id in list(self._inventory.memberships.unsettled):
+            await self._follow_members(cluster_id, topology)
         for one in self._deposed:
             record = self._records.get(one.cluster_id)
             if record is None or not one.seen_again_at:  # first it is fenced, and its loss reported
@@ -232,6 +235,23 @@ class ClusterIdentities:
             master = another_master(topology, cluster, record.master_key) if record is not None else None
             if record is not None and master is not None and master not in self.deposed_keys:
                 await self._change_master(record, master)
+
+    async def _follow_members(self, cluster_id: str, topology: Topology) -> None:
+        """Follow a promotion by hand whose successor was taken for a cluster of its own in the meantime."""
+        record = self._records.get(cluster_id)
+        old = topology.instances.get(record.master_key) if record is not None else None
+        successor = promoted_by_hand(old, topology) if old is not None else None
+        if record is None or old is None or successor is None or successor in self.deposed_keys:
+            return
+        own = next((one for one in self._records.values() if one.master_key == successor), None)
+        if own is not None:
+            if own.alias:  # a DBA has declared it a cluster of its own
+                return
+            await self._forget(own, f"it is the successor of {old.key}")
+        if old.cluster_name == topology.instances[successor].cluster_name:
+            await self._change_master(record, successor)
+        else:
+            await self._follow_failover(cluster_id, old, successor)
 
     def _has_merged(self, record: ClusterRecord, topology: Topology) -> bool:
         """Such a record would claim the other cluster when its server is promoted or deposed there.

@@ -33,6 +33,7 @@ _NOT_STORED = frozenset(
         "checked_at", "seen_at", "last_check_outcome", "last_check_error",
         "binlog_coordinates_stale_seconds", "lacking_privileges", "downtimed_at",
         "last_check_errno", "refused_connections", "is_refusing_connections", "commit_wait",
+        "membership",  # stored by cluster
     }
 )  # fmt: skip
 _ENUMS: dict[str, type[Enum]] = {

@@ -11,6 +11,7 @@ from dataclasses import replace
 from services.analysis import ReplicationAnalysis
 from services.analysis.live_analysis import LiveAnalysis
 from services.inventory.death_evidence import DeathEvidence
+from services.inventory.membership_tracker import MembershipTracker
 from services.inventory.named_instances import NamedInstances
 from services.inventory.policy import InventoryPolicy
 from services.inventory.poll_changes import (
@@ -54,6 +55,7 @@ class Inventory(NamedInstances):
         self._deposed: frozenset[InstanceKey] = frozenset()
         self.evidence = DeathEvidence(self._instances)
         self.semi_sync = SemiSyncTracker(self._known, self._absent_seconds)
+        self.memberships = MembershipTracker(self._known, lambda: self._identities)
         self._origins: tuple[float, Mapping[str, Collection[InstanceKey]]] = (0.0, {})
         """Until when they count, and the origins of transactions."""
 
@@ -89,6 +91,7 @@ class Inventory(NamedInstances):
     def findings(self, now: float) -> LiveAnalysis:
         """The same by cluster. The result is brought up to date by each call."""
         evidence = self.evidence
+        self.memberships.update(now)
         self._known.analysis.update(
             self.topology(now), evidence.failed_witnesses(now), evidence.disputed(now)
         )
@@ -182,6 +185,7 @@ class Inventory(NamedInstances):
         self._identities = {identity.id: identity for identity in identities}
         self._deposed = frozenset(key for one in self._identities.values() for key in one.deposed)
         self._known.topology.set_identities(self._identities.values())
+        self.memberships.identities_changed()
 
     def promoted(self, successor: InstanceKey, failed: InstanceKey) -> None:
         """Show it as a master, although its last poll, from before the promotion, says otherwise."""
@@ -289,6 +293,7 @@ class Inventory(NamedInstances):
             failed = self._new_partial_failure(merged)
             merged = self._put(merged)
             self.semi_sync.observed(known, merged, now)
+            self.memberships.polled(merged.key)
             ended = outcome_message(known, merged)
             texts = ended, privileges_message(known, merged), failed
             messages += [(seen.key, text) for text in texts if text]

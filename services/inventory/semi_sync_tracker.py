@@ -10,6 +10,7 @@ from services.inventory.known_instances import KnownInstances
 from services.inventory.poll_changes import Changes
 from services.planning.acknowledgers import after_master_poll, after_replica_poll, may_be_out_of_order
 from services.planning.frozen import acknowledges
+from services.planning.lost_data import lost_data
 from services.topology.departure import NO_POSITION, Departure, DepartureCause, Position
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import InstanceKey
@@ -67,7 +68,8 @@ class SemiSyncTracker:
         for replica in replicas:  # it may have failed before semi-sync was enabled
             if replica.last_check_outcome.is_silence and has_lossless_settings(master):
                 master = after_replica_poll(master, replica, replica, now)
-        if master.seen_at:
+        # The position of a master that has lost data does not bound what its replicas acknowledged.
+        if master.seen_at and not (master.read_only and lost_data(master, replicas)):
             seconds = self._absent_seconds(key, now) if master.departures else 0.0
             master = after_master_poll(master, replicas, seconds)
         self._put(master)

@@ -15,6 +15,7 @@ from services.inventory.instance_json import instance_from_json
 from services.inventory.instance_writer import InstanceWriter
 from services.inventory.inventory import Inventory
 from services.inventory.lost_server_downtimes import lift_or_renew
+from services.inventory.membership_sync import MembershipSync
 from services.measuring.samples import Samples
 from services.store.errors import StoreError
 from services.store.store import Store
@@ -44,6 +45,7 @@ class StoreSync:
         self.recoveries_enabled = True
         self.measured = Samples()
         self.clusters = ClusterIdentities(store, inventory, event)
+        self._memberships = MembershipSync(store.memberships, inventory.memberships)
         self._in_raft = in_raft
         self._store = store
         self._inventory = inventory
@@ -82,6 +84,8 @@ class StoreSync:
         self._inventory.restore(known, time.monotonic())
         await self.synchronise()
         self.clusters.apply_promotions()
+        # A store without records gets them from its instances, before a poll replaces those.
+        self._inventory.memberships.update(time.monotonic())
         self._is_loaded = True
         self._writer.start()
 
@@ -187,6 +191,7 @@ class StoreSync:
         self.clusters.take_over(clusters, report=self._is_loaded)
         self._registrations = registrations
         self.apply_registrations(utc_now())
+        await self._memberships.read(acts=self.acts)
         return has_changed
 
     def _notice_another_store(self, writes: int | None) -> None:
@@ -205,6 +210,7 @@ class StoreSync:
             self._in_store = frozenset()
             self._writer.write_all_again()
             self.clusters.write_all_again()
+            self._memberships.write_all_again()
         self._writes = writes
 
     def apply_registrations(self, now: str) -> None:
@@ -230,6 +236,10 @@ class StoreSync:
     def _is_stored(self, key: InstanceKey) -> bool:
         is_agreed = not self._in_raft or key in self._in_store
         return is_agreed and key in self._inventory.instances
+
+    async def save_memberships(self) -> None:
+        if self.acts:
+            await self._memberships.write()
 
     async def identify(self, topology: Topology) -> None:
         """Store new servers, and give an identity to clusters that have none."""

@@ -29,6 +29,15 @@ class ClusterView:
     side_replicas: tuple[Instance, ...] = ()
     """Of its master: see ``Topology.side_replicas_of``."""
 
+    strays: tuple[Instance, ...] = ()
+    """Recorded members that appear in other clusters, and their sources."""
+
+    @property
+    def with_strays(self) -> tuple[Instance, ...]:
+        """All servers that the write gate has to see."""
+        inside = {one.key for one in self.instances} if self.strays else ()
+        return (*self.instances, *(one for one in self.strays if one.key not in inside))
+
     def instance(self, key: InstanceKey) -> Instance | None:
         return next((instance for instance in self.instances if instance.key == key), None)
 

@@ -9,13 +9,16 @@ from functools import partial
 from services.config import EffectiveSettings
 from services.execution.clients import Clients
 from services.execution.environment import Environment, Journal, Sessions
+from services.execution.errors import RecoveryInterruptedError
 from services.execution.replication_account import read_account
 from services.execution.wait_reports import Waits
 from services.lifecycle.change import ChangeObserver
 from services.mysql.session import Mandate
 from services.planning.request import TAKEOVERS
+from services.planning.write_gate import Claim, write_gate
 from services.policies.polling import login
 from services.policies.recovery import timing
+from services.requests.errors import NodeError
 from services.store.errors import MasterChangedError
 from services.store.store import Store
 from services.store.times import shifted, utc_now
@@ -107,6 +110,20 @@ class Environments:
                 (one.id, one.master_key) == (entry.cluster_id, server) for one in await clusters.load()
             )
 
+        async def why_not_reopen(server: InstanceKey) -> str:
+            try:
+                view = await self.observer.fresh_view_of(server)
+                if strays := tuple(one.key for one in view.strays):
+                    view = await self.observer.fresh_view_of(server, strays)
+            except NodeError as error:
+                raise RecoveryInterruptedError(f"{server} could not be polled: {error}") from None
+            master = view.instance(server)
+            if master is None or view.cluster.is_fragment or view.cluster.master_key != server:
+                return f"{server} is not the master of its cluster"
+            if view.unread:
+                raise RecoveryInterruptedError(f"{view.unread[0]} has not been polled yet")
+            return write_gate(Claim.ROLLBACK, master, master, view.with_strays).refusal
+
         def report_wait(what: str) -> None:
             is_requested = recovery.recovery_type == OPERATION or recovery.type in TAKEOVERS
             kind, name = ("operation", recovery.type) if is_requested else ("recovery", "recovery")
@@ -121,6 +138,7 @@ class Environments:
             depose=depose,
             hand_over=hand_over,
             is_master=is_master,
+            why_not_reopen=why_not_reopen,
             store_durability=partial(self.store.durability.put, entry.cluster_id, term=mandate.term),
             hold_clients=partial(self.clients.held, entry.cluster_id, note=journal.note),
             detach_lost=settings.DetachLostReplicasAfterMasterFailover,

@@ -20,6 +20,7 @@ from services.planning.plan import Cause, Plan, Ranked, Refusal, RefusalCode, St
 from services.topology.durability import DurabilityPolicy
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.membership import Membership
 from services.topology.records import JournalEntry
 from services.version import VERSION
 
@@ -108,9 +109,10 @@ def _decision(decision: Decision) -> dict[str, Any]:
     return {
         "cluster_id": frozen.cluster_id,
         "failed": _server(frozen.failed),
+        "membership": frozen.failed.membership.to_json(),
         **{
             name: [_server(one) for one in getattr(frozen, name)]
-            for name in ("reachable", "unreachable", "seen", "below")
+            for name in ("reachable", "unreachable", "seen", "below", "strays")
         },
         "why": _reasons(frozen.why),
         "policy": {
@@ -179,14 +181,18 @@ def record_from(entries: Iterable[JournalEntry]) -> Explained:
 def _decision_from(values: Mapping[str, Any]) -> RecordedDecision:
     policy = values["policy"]
     ignored = frozenset(map(_key, policy["ignored"]))
+    failed = _server_from(values["failed"])
+    if "membership" in values:
+        failed = replace(failed, membership=Membership.from_json(values["membership"]))
     return RecordedDecision(
         frozen=Frozen(
             cluster_id=values["cluster_id"],
-            failed=_server_from(values["failed"]),
+            failed=failed,
             reachable=_servers_from(values["reachable"]),
             unreachable=_servers_from(values["unreachable"]),
             seen=_servers_from(values["seen"]),
             below=_servers_from(values.get("below", ())),
+            strays=_servers_from(values.get("strays", ())),
             why=_reasons_from(values["why"]),
         ),
         policy=PromotionPolicy(

@@ -7,7 +7,7 @@ from typing import Any
 
 from services.mysql.column_values import flag, in_one_line, named_values, text
 from services.mysql.connection import Row
-from services.mysql.poll_queries import REFUSED_CONNECTIONS
+from services.mysql.poll_queries import GALERA_PROVIDER, REFUSED_CONNECTIONS
 from services.topology.instance import Instance
 from services.topology.instance_fields import with_fields
 from services.topology.keys import NO_KEY, InstanceKey
@@ -75,6 +75,7 @@ def apply_semi_sync(instance: Instance, variables: Iterable[Row], status: Iterab
         {
             "uptime_seconds": _number(states, "uptime"),
             "refused_connections": _number(states, REFUSED_CONNECTIONS.lower()),
+            "is_galera_node": states.get(GALERA_PROVIDER, "").lower() not in ("", "none"),
             "semi_sync_available": source.source_enabled in values and replica.replica_enabled in values,
             "semi_sync_master_new_names": source is NEW_NAMES,
             "semi_sync_replica_new_names": replica is NEW_NAMES,
@@ -118,6 +119,8 @@ def apply_group(instance: Instance, variables: Iterable[Row], members: Iterable[
         if text(row["role"]) == "PRIMARY":
             primary = key
     name = values.get("group_replication_group_name", "")
+    state = (text(mine["state"]) if mine is not None else "OFFLINE") if name else ""
+    instance = with_fields(instance, {"group_state": state})
     if mine is None or not name or not flag(values.get("group_replication_single_primary_mode")):
         return with_fields(instance, _NO_GROUP)
     return with_fields(

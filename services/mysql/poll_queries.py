@@ -10,6 +10,7 @@ from services.mysql.dialect import Dialect
 from services.mysql.privileges import SHOW_GRANTS
 
 __all__ = [
+    "GALERA_PROVIDER",
     "READER_COUNTS",
     "REFUSED_CONNECTIONS",
     "SEMI_SYNC_VARIABLES",
@@ -31,9 +32,10 @@ READER_COUNTS = ("Slave_connections", "Slaves_connected")
 """MariaDB: how often replicas have connected since the start, and how many are connected now."""
 REFUSED_CONNECTIONS = "Connection_errors_max_connections"
 """How often the server has refused one because all were in use. It stands still on others."""
+GALERA_PROVIDER = "wsrep_provider_name"
 _STATUS = (
     r"SHOW GLOBAL STATUS WHERE Variable_name LIKE 'Rpl\_semi\_sync\_%' "
-    f"OR Variable_name IN ('Uptime', '{REFUSED_CONNECTIONS}'{{}})"
+    f"OR Variable_name IN ('Uptime', '{REFUSED_CONNECTIONS}', '{GALERA_PROVIDER}'{{}})"
 )
 _EVENTS = (
     "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name FROM information_schema.EVENTS WHERE STATUS = 'ENABLED'"

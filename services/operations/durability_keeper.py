@@ -13,8 +13,8 @@ from services.operations.attempts import Attempts
 from services.operations.service import OperationService
 from services.planning.durability import due_plans
 from services.planning.operation import OperationPlan
-from services.planning.read_only_master import why_not_reopen
 from services.planning.request import OperationRequest
+from services.planning.write_gate import Claim, write_gate
 from services.policies.durability import durability_policy
 from services.recovery.coordinator import Coordinator
 from services.recovery.reason_events import NotRecovered
@@ -45,7 +45,7 @@ class DurabilityKeeper:
         master = view.instance(view.cluster.master_key)
         if master is None or not master.is_last_check_valid or not awaits_reopening(master):
             return ()
-        why = why_not_reopen(master, view.instances)
+        why = write_gate(Claim.RESTARTED, master, master, view.with_strays).refusal
         return ((master.key, f"it stays read-only: {why}"),) if why else ()
 
     def _report_observed(self, view: ClusterView, plan: OperationPlan | None) -> None:
@@ -64,12 +64,18 @@ class DurabilityKeeper:
 
     def _next_plan(self, view: ClusterView, *, is_needed: bool = False) -> OperationPlan | None:
         cluster, master = view.cluster, view.instance(view.cluster.master_key)
-        if master is None or cluster.is_fragment or view.unread or not self._coordinator.may_heal(cluster.id):
+        if (
+            master is None
+            or cluster.is_fragment
+            or view.unread
+            or not self._coordinator.knows_switches(cluster.id)
+        ):
             return None
         if not self._runner.locks.is_free(cluster.id, State.OPERATING):
             return None
         policy = durability_policy(self._runner.settings_of(view))
-        plans = due_plans(master, view.instances, policy, is_needed=is_needed)
+        policy = replace(policy, is_paused=not self._coordinator.may_heal(cluster.id))
+        plans = due_plans(master, view.with_strays, policy, is_needed=is_needed)
         return next((plan for plan in plans if self._attempts.is_due(plan.id)), None)
 
     async def _converge(self, view: ClusterView, mandate: Mandate, *, is_needed: bool = False) -> None:
@@ -83,7 +89,7 @@ class DurabilityKeeper:
             polled = await self._runner.observer.fresh_view_of(cluster.master_key, (*others, *recorded))
             view = polled.with_durability(records)
             if polled.cluster.master_key != cluster.master_key or polled.cluster.is_fragment:
-                view = replace(view, instances=())  # nothing can be planned for a former master
+                view = replace(view, instances=(), strays=())  # nothing can be planned for a former master
             return view
 
         view = view.with_durability(await store.durability.of_cluster(cluster.id))
@@ -92,7 +98,11 @@ class DurabilityKeeper:
             if plan is None:
                 return
             request = OperationRequest(
-                name=plan.name, key=plan.subject, argument=plan.id, by="DurabilityPolicy"
+                name=plan.name,
+                key=plan.subject,
+                argument=plan.id,
+                by="DurabilityPolicy",
+                is_paused=not self._coordinator.may_heal(cluster.id),
             )
             try:
                 await self._operations.run_planned(request, plan, view, view_of, mandate)

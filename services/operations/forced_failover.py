@@ -9,6 +9,7 @@ from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.lifecycle.cluster_view import ClusterView
 from services.lifecycle.errors import ChangeRefusedError, TryAgainError
 from services.planning.eligibility import PromotionPolicy
+from services.planning.lost_data import left_ahead
 from services.planning.operation import OperationPlan, OperationResult
 from services.planning.plan import Refusal
 from services.planning.rehearsal import rehearse
@@ -25,8 +26,10 @@ _ATTEMPTS = 5
 
 
 def is_failover(request: OperationRequest, master: Instance) -> bool:
-    """The command that a refusal names must also work once the master has restarted read-only."""
-    takes_no_writes = not master.is_last_check_valid or (request.force and master.read_only)
+    """The command that a refusal names must also work on a master that is read-only or has lost data."""
+    takes_no_writes = not master.is_last_check_valid or (
+        request.force and (master.read_only or left_ahead(master.membership)[1])
+    )
     return request.name in FORCED_TAKEOVERS and takes_no_writes
 
 
@@ -59,6 +62,7 @@ def rehearsed(request: OperationRequest, view: ClusterView, policy: PromotionPol
         policy,
         view.instances,
         side_replicas=view.side_replicas,
+        strays=view.strays,
     )
     found = rehearsal.decided
     if isinstance(found, Refusal):

@@ -21,6 +21,7 @@ from services.operations.progress import request_entry
 from services.operations.takeover_hooks import context_of, result_of
 from services.planning.durability import DURABILITY_OPERATIONS
 from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.plan import StepKind
 from services.planning.rejoin import REJOIN
 from services.planning.request import FORCED_TAKEOVERS, TAKEOVERS, OperationRequest, plan_operation
 from services.policies.operations import operation_policy
@@ -75,7 +76,7 @@ class OperationChange(Change):
     @property
     def _servers(self) -> tuple[Instance, ...]:
         side = self.view.side_replicas if self._request.name in TAKEOVERS else ()
-        return tuple({one.key: one for one in (*self.view.instances, *side)}.values())
+        return tuple({one.key: one for one in (*self.view.with_strays, *side)}.values())
 
     async def make_plan(self, polled: Iterable[InstanceKey], *, is_draft: bool = False) -> None:
         """Only for servers that were polled just now. ``polled`` are those of which the view shows that.
@@ -107,6 +108,8 @@ class OperationChange(Change):
         """Under semi-sync, the master and its acknowledging replicas decide whether a step is safe."""
         if isinstance(plan, OperationRefusal):
             return {one.key for one in self._servers}
+        if any(step.kind is StepKind.OPEN for step in plan.steps):  # the write gate judges all members
+            return {one.key for one in self._servers if not one.last_check_outcome.is_unanswered}
         master = self.view.instance(self.view.cluster.master_key)
         if master is None or not master.semi_sync_master_enabled:
             return set(plan.servers)

@@ -129,6 +129,8 @@ def _departure(
             new = replace(new, since=absence.since, bound=absence.bound)
         return replace(new, cause=DepartureCause.RELAY_LOG_LOST)
     if after.master_key != master.key or (acknowledges(before) and not acknowledges(after)):
+        if after.master_key != master.key and _has_restarted(before, after):  # perhaps with other data
+            return replace(new, cause=DepartureCause.RECONFIGURED, bound=(absence or new).bound)
         return _reconfigured(new, master, before, after)
     return None
 
@@ -144,14 +146,18 @@ def _reconfigured(new: Departure, master: Instance, before: Instance, after: Ins
     return replace(new, cause=DepartureCause.RECONFIGURED, bound=bound)
 
 
-def _lost_relay_log(master: Instance, before: Instance, after: Instance) -> bool:
+def _has_restarted(before: Instance, after: Instance) -> bool:
     unseen_seconds = after.seen_at - before.seen_at if before.seen_at and not _is_up(before) else -1.0
-    has_restarted = (
+    return (
         after.uptime_seconds < before.uptime_seconds
         or after.uptime_seconds < unseen_seconds + 1
         or (before.master_server_id != 0 and after.master_server_id == 0 and not _is_up(before))
+        or (before.started_at != 0 and after.started_at > before.started_at + 1)
     )
-    if has_restarted and after.restart_discards_relay_log:
+
+
+def _lost_relay_log(master: Instance, before: Instance, after: Instance) -> bool:
+    if _has_restarted(before, after) and after.restart_may_lose_relay_log:
         return True
     none = none_of(master, [after])
     had, has = (holdings_of(master, one, none) for one in (before, after))

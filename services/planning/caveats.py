@@ -36,8 +36,8 @@ _OF_ACKNOWLEDGERS: tuple[tuple[Callable[[Instance], bool], str], ...] = (
     ),
     (
         lambda one: not one.restart_discards_relay_log and one.sync_relay_log not in (None, 1),
-        "sync_relay_log is not 1 on {}: acknowledged writes can be lost unnoticed if such a replica loses "
-        "power together with the master",
+        "sync_relay_log is not 1 on {}: a power loss can drop acknowledged writes there, so a failover is "
+        "refused if such a replica restarts together with the master; set sync_relay_log = 1",
     ),
 )
 

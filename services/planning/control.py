@@ -9,9 +9,14 @@ from services.planning import control_gtid, control_logs, control_replication
 from services.planning.control_subject import Subject, step
 from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.plan import Step, StepKind, in_sequence
+from services.planning.write_gate import Claim, Verdict, write_gate
 from services.topology.instance import Instance
 
-__all__ = ["CONTROLS", "Control", "plan_control"]
+__all__ = ["CONTROLS", "Control", "opening_steps", "plan_control"]
+
+
+def _no_warning(_subject: Subject) -> str:
+    return ""
 
 
 def _no_notes(_subject: Subject) -> tuple[str, ...]:
@@ -28,6 +33,7 @@ class Control:
     checks: tuple[str, ...] = ()
     """What holds if ``why_not`` has no reason."""
     notes: Callable[[Subject], tuple[str, ...]] = _no_notes
+    warning: Callable[[Subject], str] = _no_warning
 
 
 def plan_control(name: str, subject: Subject) -> OperationPlan | OperationRefusal:
@@ -40,7 +46,14 @@ def plan_control(name: str, subject: Subject) -> OperationPlan | OperationRefusa
     steps = in_sequence(control.steps(subject))
     checks = (f"{instance.key} is reachable", *control.checks)
     notes = control.notes(subject)
-    return OperationPlan(name=name, subject=instance.key, steps=steps, checks=checks, notes=notes)
+    return OperationPlan(
+        name=name,
+        subject=instance.key,
+        steps=steps,
+        checks=checks,
+        notes=notes,
+        warning=control.warning(subject),
+    )
 
 
 def _why_no_answer(instance: Instance) -> str:
@@ -74,9 +87,20 @@ def _why_not_open(subject: Subject) -> str:
     )
 
 
+def _gate(subject: Subject) -> Verdict:
+    return write_gate(Claim.REQUEST, subject.instance, subject.instance, subject.cluster, override=True)
+
+
 def _open(subject: Subject) -> tuple[Step, ...]:
-    instance = subject.instance
-    steps = [step(instance, StepKind.OPEN, "make writable")]
+    return opening_steps(subject.instance, _gate(subject))
+
+
+def _overridden(subject: Subject) -> str:
+    return _gate(subject).warning if subject.instance.read_only else ""
+
+
+def opening_steps(instance: Instance, gate: Verdict) -> tuple[Step, ...]:
+    steps = [gate.step("make writable")]
     if instance.semi_sync_priority > 0 and not instance.semi_sync_master_enabled:
         what = "enable source-side semi-sync"
         steps.insert(0, step(instance, StepKind.SEMI_SYNC_SOURCE_ON, what))
@@ -183,6 +207,6 @@ CONTROLS: Mapping[str, Control] = {
     ),
     "kill-query": Control("Kill the query of a connection", _why_no_query, _kill_query),
     "set-read-only": Control("Set an instance read-only", _anything, _close),
-    "set-writeable": Control("Make an instance writable", _why_not_open, _open),
+    "set-writeable": Control("Make an instance writable", _why_not_open, _open, warning=_overridden),
 }
 """By the name that the API has for it."""

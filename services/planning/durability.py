@@ -19,10 +19,11 @@ from services.planning.acknowledgers import clients_of
 from services.planning.control_replication import semi_sync_replica_off, semi_sync_replica_on
 from services.planning.control_subject import Subject, step
 from services.planning.frozen import acknowledges
+from services.planning.lost_data import lost_data
 from services.planning.operation import OperationPlan
 from services.planning.plan import COMMITS_WAIT, ENDING_SESSIONS, Step, StepKind, in_sequence
-from services.planning.read_only_master import why_not_only_master, why_not_reopen
 from services.planning.scheduled_events import restarting_events
+from services.planning.write_gate import Claim, write_gate
 from services.topology.commit_wait import lacks_acknowledgement
 from services.topology.durability import (
     DurabilityPolicy,
@@ -34,6 +35,7 @@ from services.topology.durability import (
 )
 from services.topology.durability_record import HELD, NO_RECORD, DurabilityRecord, Protection
 from services.topology.instance import CheckOutcome, Instance, ThreadState
+from services.topology.membership import Role, Writes
 from services.topology.merging import has_lossless_settings
 from services.topology.network_errors import NETWORK_ERRNOS
 
@@ -69,14 +71,35 @@ def due_plans(
     """
     is_up = master.is_last_check_valid or master.may_await_acknowledgement
     has_source = master.is_replica and not master.is_co_master
-    if not is_up or has_source or master.is_group_member or master.is_downtimed or master.maintenance:
+    if not is_up or has_source or master.in_group or _is_doubtful(master, cluster):
         return
-    if policy.is_managed:
+    if policy.is_paused or master.is_downtimed or master.maintenance:
+        yield from _Planner(master, cluster, policy).restoring_plans() if policy.is_managed else ()
+    elif policy.is_managed:
         planner = _Planner(master, cluster, policy)
         yield from planner.plans()
         yield from planner.hold() if is_needed else ()
     elif master.durability != NO_RECORD:
         yield _plan(Transition.RECORD, master, recording(master, NO_RECORD))
+
+
+def _is_doubtful(master: Instance, cluster: Sequence[Instance]) -> bool:
+    """Return whether this root is a former replica or group member, or a master that has lost data."""
+    own = master.membership.member(master.key)
+    is_other = own is not None and own.role is not Role.MASTER
+    return master.read_only and (is_other or bool(lost_data(master, cluster)))
+
+
+def _has_other_writer(master: Instance, cluster: Sequence[Instance]) -> bool:
+    """Return whether commits that wait are all that keeps the master from being a second writer."""
+    return any(
+        one.key != master.key
+        and (one.cluster_name == master.cluster_name or one.key in master.durability.replicas)
+        and (one.is_co_master or not one.replication_running)
+        and one.is_last_check_valid
+        and not one.read_only
+        for one in cluster
+    )
 
 
 def _plan(transition: Transition, master: Instance, *steps: Step) -> OperationPlan:
@@ -95,6 +118,7 @@ class _Planner:
             and one.is_last_check_valid
             and not is_left_alone(one)
         ]
+        self._is_paused = policy.is_paused or master.is_downtimed or bool(master.maintenance)
         self._is_booted = awaits_reopening(master)
         self._count = max(1, master.semi_sync_master_wait_count)
         self._waits = master.semi_sync_master_enabled and not master.read_only
@@ -134,7 +158,7 @@ class _Planner:
             or (
                 one.is_last_check_valid
                 and one.replication_running
-                and not is_left_alone(one)
+                and self._may_join(one)
                 and (is_urgent or not self._lags(one))
             )
         ]
@@ -145,6 +169,16 @@ class _Planner:
         chosen = suitable(master, ready, policy)
         return chosen[: full_count(master)] if policy.is_exact else chosen
 
+    def _has_lost_setting(self, replica: Instance) -> bool:
+        """Return whether a restart, rather than a DBA, has disabled semi-sync on a recorded replica."""
+        member = self._master.membership.member(replica.key)
+        run = member.acknowledging_run if member is not None else 0
+        return bool(run) and abs(replica.started_at - run) > 1
+
+    def _may_join(self, replica: Instance) -> bool:
+        is_paused = self._is_paused or is_left_alone(replica)
+        return not replica.maintenance and (not is_paused or self._has_lost_setting(replica))
+
     def _lags(self, replica: Instance) -> bool:
         return (replica.replication_lag_seconds or 0) > self._policy.lag_seconds
 
@@ -152,8 +186,7 @@ class _Planner:
         if self._record == NO_RECORD and not self._direct:
             return
         if (observed := self._observed()) != self._record:
-            is_lapse = self._record.is_protected and not observed.is_protected
-            yield self._plan(Transition.SUSPEND if is_lapse else Transition.RECORD, self._recording(observed))
+            yield self._record_plan(observed)
             return
         yield from self._unblock_replicas()
         yield from self._reconnect() if self._is_booted and not self._reliable else ()
@@ -170,11 +203,30 @@ class _Planner:
             yield from self._forget()
         yield from self._give_up_on_replicas() if self._is_booted else ()
 
+    def restoring_plans(self) -> Iterator[OperationPlan]:
+        """Plan only what a pause allows: restoring the semi-sync settings that a restart has reset."""
+        master, record = self._master, self._record
+        if record == NO_RECORD:
+            return
+        if (observed := self._observed()) != record:
+            yield self._record_plan(observed)
+            return
+        yield from self._join()
+        count = min(full_count(master), len(self._reliable))
+        is_reset = self._is_booted and record.is_protected and not has_lossless_settings(master)
+        if is_reset and count and not master.maintenance:  # so that set-writeable keeps it protected
+            proof = self._caught_up(self._reliable, count)
+            yield self._plan(Transition.PROTECT, proof, *self._waiting_for(count))
+
+    def _record_plan(self, observed: DurabilityRecord) -> OperationPlan:
+        is_lapse = self._record.is_protected and not observed.is_protected
+        return self._plan(Transition.SUSPEND if is_lapse else Transition.RECORD, self._recording(observed))
+
     def _observed(self) -> DurabilityRecord:
         """The record, weakened to what others have done to the servers."""
         master, record = self._master, self._record
         if record == NO_RECORD:
-            is_deliberate = master.read_only and master.semi_sync_master_enabled
+            is_deliberate = master.read_only and master.membership.writes is not Writes.WRITABLE
             record = DurabilityRecord(
                 protection=Protection.PENDING,
                 full_count=max(one.durability.full_count for one in self._cluster),  # after a takeover
@@ -206,7 +258,7 @@ class _Planner:
 
     def _join(self) -> Iterator[OperationPlan]:
         for one in self._wanted:
-            if (one.semi_sync_replica_enabled and one.semi_sync_replica_status) or is_left_alone(one):
+            if (one.semi_sync_replica_enabled and one.semi_sync_replica_status) or not self._may_join(one):
                 continue
             steps = [
                 self._recording(_including(self._record, one)),
@@ -214,13 +266,13 @@ class _Planner:
             ]
             if one.semi_sync_replica_status:
                 steps.pop()  # its connection acknowledges already
-            if self._is_blocked:
+            if not self._is_blocked:
+                steps.insert(0, self._caught_up([one], 1))
+            elif not self._master.maintenance:
                 what = "release commits that wait for an acknowledgement"
                 steps.append(
                     step(self._master, StepKind.RELEASE_WRITES, what, source=one.key, required=False)
                 )
-            else:
-                steps.insert(0, self._caught_up([one], 1))
             yield self._plan(Transition.JOIN, *steps)
 
     def _leave(self) -> Iterator[OperationPlan]:
@@ -256,7 +308,7 @@ class _Planner:
             )
 
     def _degrade(self) -> Iterator[OperationPlan]:
-        if why_not_only_master(self._master, self._cluster):
+        if _has_other_writer(self._master, self._cluster):
             return
         if self._available:
             yield self._plan(
@@ -282,7 +334,10 @@ class _Planner:
 
     def _give_up_on_replicas(self) -> Iterator[OperationPlan]:
         is_needed = self._record.is_protected or self._master.semi_sync_master_enabled
-        is_allowed = self._policy.may_continue and not why_not_reopen(self._master, self._cluster)
+        is_allowed = (
+            self._policy.may_continue
+            and write_gate(Claim.RESTARTED, self._master, self._master, self._cluster).is_granted
+        )
         if is_needed and is_allowed and not self._reliable:
             yield self._suspend()
 
@@ -324,13 +379,14 @@ class _Planner:
         needs_replicas = (
             record.is_protected or master.semi_sync_master_enabled or record.started_at in (0, HELD)
         )
-        if why_not_reopen(master, self._cluster) or (needs_replicas and not count):
+        gate = write_gate(Claim.RESTARTED, master, master, self._cluster)
+        if not gate.is_granted or (needs_replicas and not count):
             return
         protection = (self._caught_up(self._reliable, count), *self._waiting_for(count))
         yield self._plan(
             Transition.REOPEN,
             *(protection if needs_replicas else (self._recording(record),)),
-            step(master, StepKind.OPEN, "make it writable again"),
+            gate.step("make it writable again"),
             *restarting_events(master, self._policy),
         )
 

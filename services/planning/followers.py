@@ -82,6 +82,10 @@ def _as_before(
     """With the semi-sync settings of the failed master."""
     wait_count = max(1, failed.semi_sync_master_wait_count)
     able = _able_to_acknowledge([*(one.instance for one in followers.repointed), *own])
+    # Replicas that survived, and that only the choice of the successor leaves behind, must not block it.
+    left = [one for one in followers.left if acknowledges(one.instance)]
+    if 0 < len(able) < wait_count <= len(able) + len(left):
+        wait_count = len(able)
     count = max(sum(map(acknowledges, able)), wait_count)
     # Waiting for replicas that do not exist protects nothing, unless the wait is the guarantee.
     waits = len(able) >= wait_count or (has_lossless_settings(failed) and not policy.forced)

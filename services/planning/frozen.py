@@ -28,6 +28,8 @@ class Frozen:
     """Why each of the unreachable ones is left out."""
     below: tuple[Instance, ...] = ()
     """The other servers of the cluster and the master's side replicas, as last seen."""
+    strays: tuple[Instance, ...] = ()
+    """Recorded members that appear in other clusters, and their sources."""
 
 
 def acknowledges(replica: Instance) -> bool:

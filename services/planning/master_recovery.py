@@ -34,6 +34,7 @@ from services.planning.refusals import (
     refusal_of_any,
     way_to_a_candidate,
 )
+from services.planning.succession import Succession
 from services.topology.durability_record import NO_RECORD
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import NO_KEY
@@ -104,6 +105,8 @@ def plan_promotion(frozen: Frozen, policy: PromotionPolicy, *, first_step: int =
     refusal = refusal_of_any(frozen)
     if refusal is not None:
         return refusal
+    succession = Succession(frozen, policy)
+    frozen, policy = succession.frozen, succession.policy
     if not policy.durability.is_managed and frozen.failed.durability != NO_RECORD:
         frozen = replace(frozen, failed=replace(frozen.failed, durability=NO_RECORD))
     candidates = assess(frozen.failed, frozen.reachable, policy, frozen.unreachable)
@@ -120,8 +123,19 @@ def plan_promotion(frozen: Frozen, policy: PromotionPolicy, *, first_step: int =
     chosen = next((one for one in eligible if doubts[one.abandoned] is None), None)
     if policy.forced and eligible and (chosen is None or eligible[0].candidate.key == policy.designated):
         chosen = eligible[0]
+    if refusal := succession.refusal(chosen or next(iter(eligible), None)):
+        return replace(refusal, ranking=ranking)
     if chosen is not None:
-        return promotion_of(chosen, frozen, candidates, ranking, first_step=first_step, policy=policy)
+        plan = promotion_of(
+            chosen,
+            frozen,
+            candidates,
+            ranking,
+            first_step=first_step,
+            policy=policy,
+            gate=succession.gate(chosen),
+        )
+        return succession.completed(plan)
     if eligible:
         doubt, way = doubts[min(doubts, key=lambda lost: lost.count)], accepting_loss(frozen.failed.key)
     else:

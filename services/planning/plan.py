@@ -16,7 +16,9 @@ __all__ = [
     "DISCARD_SURPLUS",
     "ENDING_SESSIONS",
     "EVEN_IF_STALLED",
+    "EVEN_IF_WRITABLE",
     "FOLLOWING",
+    "HAS_LOST_DATA",
     "MOVING",
     "NOT_REPEATED",
     "START_APPLIER",
@@ -110,6 +112,10 @@ DISCARD_SURPLUS = "discard-surplus"
 """Argument of REPOINT by GTID: its relay log ends with transactions that were never acknowledged."""
 ENDING_SESSIONS = "ending-sessions"
 """Argument of CLOSE: clients are disconnected, and their waiting commits end unconfirmed."""
+HAS_LOST_DATA = "has-lost-data"
+"""Argument of DIAL_OLD_MASTER: its transactions are not the cluster's, so they are not fetched."""
+EVEN_IF_WRITABLE = "even-if-writable"
+"""The same in a forced failover, which also fences such a master if it takes writes."""
 COMMITS_WAIT = "commits-wait"
 """Argument of CONFIRM_BLOCKED: waiting commits are the only evidence, so they must still wait."""
 
@@ -256,6 +262,7 @@ class RefusalCode(str, Enum):
     MAY_LOSE_ACKNOWLEDGED_WRITES = "may-lose-acknowledged-writes"
     TOPOLOGY_CHANGED = "topology-changed"
     NOT_COMPARABLE = "not-comparable"
+    WRITE_GATE = "write-gate"
 
 
 _RULE_NUMBERS = {
@@ -265,6 +272,7 @@ _RULE_NUMBERS = {
     RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES: 3,
     RefusalCode.TOPOLOGY_CHANGED: 6,
     RefusalCode.NOT_COMPARABLE: 10,
+    RefusalCode.WRITE_GATE: 10,
 }
 
 

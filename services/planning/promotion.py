@@ -14,10 +14,12 @@ from services.planning.hanging_writes import hanging_writes
 from services.planning.plan import DISCARD_SURPLUS, START_APPLIER, Plan, Ranked, SemiSync, StepKind, StepList
 from services.planning.ranking import Option
 from services.planning.scheduled_events import events_warning, moving_events
+from services.planning.write_gate import Verdict
 from services.topology.durability_record import NO_RECORD, Protection
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.merging import LOSSLESS_TIMEOUT_MS
+from services.topology.plurals import many
 
 __all__ = ["promotion_of"]
 
@@ -30,7 +32,9 @@ def promotion_of(
     *,
     first_step: int,
     policy: PromotionPolicy,
+    gate: Verdict | None,
 ) -> Plan:
+    """Plan the promotion. Without a ``gate`` the successor stays read-only."""
     steps, chosen = StepList(first_step, first_stage=2), option.candidate
     key, failed = chosen.key, frozen.failed.key
     followers = followers_of(frozen, candidates, option, policy)
@@ -49,9 +53,9 @@ def promotion_of(
     if place:
         what = f"verify that its binary log still ends at {place}, where the others will begin"
         steps.add(next(steps.stages), StepKind.VERIFY, key, what, place=place)
-    _repoint(steps, _turn(steps, key, failed, policy), option, followers, place)
-    _finish(steps, key, failed, policy)
-    if policy.apply_promotion:
+    _repoint(steps, _turn(steps, key, failed, gate), option, followers, place)
+    _finish(steps, key, failed, policy, is_opened=gate is not None)
+    if gate is not None:
         steps.add_stage(moving_events(frozen.failed, chosen.instance, policy.durability))
     warning = hanging_writes(key, followers.semi_sync, len(followers.acknowledging))
     return Plan(
@@ -61,7 +65,12 @@ def promotion_of(
         steps=tuple(steps.made),
         ranking=ranking,
         lost=followers.lost,
-        notes=tuple(filter(None, (warning, *_notes(frozen.failed, option, followers, policy)))),
+        notes=tuple(
+            filter(
+                None,
+                (warning, gate.warning if gate else "", *_notes(frozen.failed, option, followers, policy)),
+            )
+        ),
         abandoned="" if is_guaranteed(frozen.failed, policy) else str(option.abandoned),
         acknowledging=tuple(one.key for one in followers.acknowledging),
         substitutes=tuple(one.key for one in followers.substitutes),
@@ -86,24 +95,26 @@ def _run_fences(
     steps.add(next(steps.stages), StepKind.DIAL_OLD_MASTER, failed, what, **dialled)
 
 
-def _turn(steps: StepList, key: InstanceKey, failed: InstanceKey, policy: PromotionPolicy) -> int:
+def _turn(steps: StepList, key: InstanceKey, failed: InstanceKey, gate: Verdict | None) -> int:
     """From here on the recovery is completed. Returns the stage in which others may follow (rule 9)."""
+    if gate is not None:
+        steps.add_stage([gate.step("make writable")])
     stage = next(steps.stages)
-    if policy.apply_promotion:
-        steps.add(stage, StepKind.OPEN, key, "make writable")
-        stage = next(steps.stages)
     steps.add(stage, StepKind.DEPOSE, failed, "record it as deposed", source=key)
     # If nothing is opened, the deposal is what makes the other one the master.
-    return stage if policy.apply_promotion else next(steps.stages)
+    return stage if gate is not None else next(steps.stages)
 
 
-def _finish(steps: StepList, key: InstanceKey, failed: InstanceKey, policy: PromotionPolicy) -> None:
+def _finish(
+    steps: StepList, key: InstanceKey, failed: InstanceKey, policy: PromotionPolicy, *, is_opened: bool
+) -> None:
     stages = steps.stages
     if policy.apply_promotion:
         # Last, because it writes a lot, and only a restart of the server would read what is forgotten here.
         steps.add(next(stages), StepKind.FORGET_SOURCE, key, "reset its replication settings", required=False)
-        what = "verify that it is writable and its replicas are connected"
-        steps.add(next(stages), StepKind.VERIFY, key, what)
+        if is_opened:
+            what = "verify that it is writable and its replicas are connected"
+            steps.add(next(stages), StepKind.VERIFY, key, what)
     elif policy.detach_promoted:
         what = "detach it from the failed master"
         steps.add(next(stages), StepKind.DETACH, key, what, source=failed, required=False)
@@ -211,6 +222,16 @@ def _notes(failed: Instance, option: Option, followers: Followers, policy: Promo
         yield (
             f"too few replicas are left to acknowledge, so {chosen.key} commits without them; once they "
             f"are back, run SET GLOBAL {restore} there"
+        )
+    if (
+        followers.record == NO_RECORD
+        and semi_sync
+        and semi_sync.wait_count < failed.semi_sync_master_wait_count
+    ):
+        name = chosen.instance.semi_sync_source_names.wait_count
+        yield (
+            f"{chosen.key} waits for only {many(semi_sync.wait_count, 'replica')}; once the lost ones are back, "
+            f"run SET GLOBAL {name} = {failed.semi_sync_master_wait_count} there"
         )
     if not policy.apply_promotion and failed.semi_sync_master_enabled:
         yield (

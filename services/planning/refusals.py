@@ -123,8 +123,8 @@ def may_still_acknowledge(frozen: Frozen, candidates: Sequence[Candidate], optio
 
 _DEPARTED = {
     DepartureCause.PROMOTED: "failed before any replica had fetched the last commits of the previous master",
-    DepartureCause.RELAY_LOG_LOST: "discarded its relay log in a restart, possibly with the only copy of "
-    "acknowledged transactions",
+    DepartureCause.RELAY_LOG_LOST: "discarded its relay log in a restart, or had not synced it "
+    "(sync_relay_log), possibly with the only copy of acknowledged transactions",
     DepartureCause.RECONFIGURED: "was just moved or reconfigured, and may have acknowledged transactions "
     "that the other replicas lack",
 }

@@ -37,6 +37,7 @@ def rehearse(
     cluster: Sequence[Instance] = (),
     *,
     side_replicas: Sequence[Instance] = (),
+    strays: Sequence[Instance] = (),
 ) -> Rehearsal:
     """The plan or the refusal on what is known now, with each replica ranked and the reasons."""
     seen, policy = caught_up(master, replicas), for_co_master(master, replicas, policy)
@@ -46,6 +47,7 @@ def rehearse(
         reachable=tuple(one for one in seen if one.is_last_check_valid),
         unreachable=tuple(one for one in seen if not one.is_last_check_valid),
         below=(*indirect_replicas(master, cluster), *side_replicas),
+        strays=tuple(strays),
     )
     steps = plan_freeze(cluster_id, master, seen).steps
     drain = plan_drain(frozen, policy, first_step=len(steps) + 1)

@@ -45,6 +45,9 @@ class OperationRequest:
     plan: str = ""
     """The id of the plan that was confirmed: with another one the operation is refused."""
 
+    is_paused: bool = False
+    """Of a durability policy: the cluster's recoveries are switched off."""
+
     def __str__(self) -> str:
         other = f" {self.other}" if self.other != NO_KEY else ""
         by = f", requested by {self.by}" if self.by else ""
@@ -123,7 +126,8 @@ def _if_still_due(
     if instance.key in policy.control.deposed:
         return OperationRefusal(f"{instance.key} is a deposed master")
     is_needed = request.name == Transition.HOLD
-    plans = due_plans(instance, instances, policy.takeover.promotion.durability, is_needed=is_needed)
+    durability = replace(policy.takeover.promotion.durability, is_paused=request.is_paused)
+    plans = due_plans(instance, instances, durability, is_needed=is_needed)
     due = (one for one in plans if one.id == request.argument)
     return next(due, OperationPlan(name=request.name, subject=request.key, steps=()))
 

@@ -22,6 +22,7 @@ from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.plan import SemiSync, Step, StepKind, StepList
 from services.planning.ranking import rank
 from services.planning.scheduled_events import events_warning, moving_events, stopping_events
+from services.planning.write_gate import Claim, Condition, Verdict, write_gate
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import NO_KEY, InstanceKey
 
@@ -116,6 +117,12 @@ def _why_not_master(master: Instance, policy: TakeoverPolicy) -> str:
 def _plan_for(
     master: Instance, chosen: Instance, instances: Sequence[Instance], policy: TakeoverPolicy, argument: str
 ) -> OperationPlan | OperationRefusal:
+    gate = write_gate(Claim.TAKEOVER, chosen, master, instances, override=True)
+    # Nothing sets a group read-only, so it would keep taking writes beside the successor.
+    if group := next((one for one in gate.objections if one.condition is Condition.NO_GROUP), None):
+        return OperationRefusal(
+            f"{chosen.key} cannot take over: {group.text}; change the writer within the group instead"
+        )
     siblings = [
         one for one in instances if one.master_key == master.key and one.key not in (master.key, chosen.key)
     ]
@@ -134,7 +141,7 @@ def _plan_for(
     order = _Takeover(
         master, chosen, followers, instances, old_follows=master.key not in left, forced=policy.forced
     )
-    steps = order.steps(argument, moving_events(master, chosen, policy.promotion.durability))
+    steps = order.steps(gate, argument, moving_events(master, chosen, policy.promotion.durability))
     if shortage := first_shortage(steps, instances):
         return OperationRefusal("; ".join((str(shortage), *(f"{key}: {why}" for key, why in left.items()))))
     downtimed = (
@@ -147,7 +154,7 @@ def _plan_for(
         successor=chosen.key,
         steps=steps,
         left_out=tuple(left.items()),
-        warning=events_warning(master, policy.promotion.durability),
+        warning="; ".join(filter(None, (gate.warning, events_warning(master, policy.promotion.durability)))),
         notes=(
             *(f"{key}: {why}" for key, why in left.items()),
             *downtimed,
@@ -189,7 +196,7 @@ class _Takeover:
         self._awaited = max(1, old.semi_sync_master_wait_count) if old.semi_sync_master_enabled else 0
         self._by_position = not replicates_by_gtid(new)
 
-    def steps(self, argument: str, last: Sequence[Step]) -> tuple[Step, ...]:
+    def steps(self, gate: Verdict, argument: str, last: Sequence[Step]) -> tuple[Step, ...]:
         old, new, made = self._old, self._new, StepList()
         before, during, after = self._schedule()
         check = self._of_both(
@@ -206,9 +213,11 @@ class _Takeover:
         made.add_stage([one for one in before if one.kind is not StepKind.MOVE_BELOW])
         made.add_stage(stopping_events(old, required=not self._forced))
         made.add_stage([check])
-        switch = self._of_both(
-            StepKind.SWITCH,
+        switch = gate.step(
             f"set {old.key} read-only, wait for {new.key} to catch up, make it writable",
+            is_switch=True,
+            source=old.key,
+            by_position=self._by_position,
             semi_sync=SemiSync.of(old) if self._awaited else None,
             undo="" if old.read_only else f"make {old.key} writable again",
         )

@@ -102,6 +102,10 @@ class Coordinator:
         """As `Detections.unstored`."""
         return self._detections.unstored
 
+    def knows_switches(self, cluster_id: str) -> bool:
+        """Return whether the cluster has an id, and the recovery switches have been read from the store."""
+        return bool(cluster_id) and self._preconditions.recoveries_enabled is not None
+
     def may_heal(self, cluster_id: str) -> bool:
         """Whether the recovery switches allow automatic operations in this cluster."""
         switches = self._preconditions

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -26,6 +26,7 @@ from services.recovery.ready_sessions import ReadySessions
 from services.recovery.recovery_change import RecoveryChange, RecoveryContext, RecoveryRequest, outcome_of
 from services.recovery.silent_masters import SilentMasters
 from services.recovery.start_queue import Urgency, urgency_of
+from services.requests.errors import NodeError
 from services.store.times import seconds_until, utc_now
 from services.topology.aliases import LOST_IN_RECOVERY
 from services.topology.instance import Instance
@@ -86,7 +87,21 @@ class Failover(RecoveryChange):
             self.context.detections.report(self.view, self.finding, skip_hooks=self.skips_hooks)
             waited = f"a majority of the raft members sees it; waited for {time.monotonic() - began:.3f} s"
             self.finding = replace(self.finding, reasons=(*self.finding.reasons, waited, *agreement.facts))
+        await self._read_doubtful()
         return Registration(entry_of(self.view, self.finding), MASTER_RECOVERY, "MasterRecoveryGTID")
+
+    async def _read_doubtful(self) -> None:
+        """Poll again what the freeze does not read: detached members, and a master that has lost data."""
+        fresh_view_of = self.context.runner.observer.fresh_view_of
+        if self.finding.recovery is RecoveryKind.LOST_DATA:
+            self.view = await fresh_view_of(self.subject)
+            if not any(one.recovery is RecoveryKind.LOST_DATA for one in self.view.findings):
+                raise ChangeRefusedError(f"{self.subject} no longer has to be replaced")
+        if keys := tuple(one.key for one in self.view.strays if one.is_last_check_valid):
+            with suppress(NodeError):  # the last polls still count
+                polled = await fresh_view_of(keys[0], keys[1:])
+                strays = {one.key: polled.instance(one.key) or one for one in self.view.strays}
+                self.view = replace(self.view, strays=tuple(strays.values()))
 
     async def begin(self, run: ChangeRun) -> None:
         await super().begin(run)
@@ -119,7 +134,7 @@ class Failover(RecoveryChange):
         below = (*indirect_replicas(failed, view.instances), *view.side_replicas)
         with runner.clients.kept_from_failed(view.cluster.id):
             result = await _promotion(self._shared, run).run(
-                failed, replicas, policy, is_alive=self._is_alive, below=below
+                failed, replicas, policy, is_alive=self._is_alive, below=below, strays=view.strays
             )
         return _conclusion(self._shared, run, result, view)
 

@@ -61,7 +61,9 @@ class Failovers:
             view.instance(key) or Instance(key=key),
             promotion_policy(self._runner.settings_of(view)),
         )
-        decided = rehearse(view.cluster.id, master, view.replicas_of(key), policy, view.instances).decided
+        decided = rehearse(
+            view.cluster.id, master, view.replicas_of(key), policy, view.instances, strays=view.strays
+        ).decided
         return only_observed(
             f"refuse the failover: {decided}"
             if isinstance(decided, Refusal)

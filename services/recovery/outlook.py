@@ -14,6 +14,7 @@ from services.analysis.supposed_death import finding_if_dead
 from services.config import Settings, hold_down_milliseconds, settings_for
 from services.lifecycle.reasons import OBSERVING, WhyNot, blocked_by, switched_off
 from services.planning.ahead_replicas import seen_ahead
+from services.planning.membership_updates import strays_of
 from services.planning.plan import Plan
 from services.planning.rehearsal import Rehearsal, rehearse
 from services.planning.survival import Outcome, Survival, survivals
@@ -132,9 +133,11 @@ def suppose_death(cluster: Cluster, topology: Topology, settings: Settings) -> S
     replicas = topology.replicas_of(master.key)
     finding = finding_if_dead(master.key, topology, analysis_policy(settings))
     policy, members = promotion_policy(settings), topology.instances_of(cluster)
-    side = topology.side_replicas_of(master.key)
+    side, strays = topology.side_replicas_of(master.key), strays_of(cluster, topology)
     rehearsal = (
-        rehearse(cluster.id, master, replicas, policy, members, side_replicas=side) if replicas else None
+        rehearse(cluster.id, master, replicas, policy, members, side_replicas=side, strays=strays)
+        if replicas
+        else None
     )
     return Supposed(
         cluster=cluster,

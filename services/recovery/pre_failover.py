@@ -34,7 +34,7 @@ async def view_after_hooks(
     after = await _read_again(context.runner.observer, view, finding.analyzed_instance_key)
     if why := _why_not_any_more(context.preconditions, view, after, finding, automatic=automatic):
         raise ChangeRefusedError(f"after PreFailoverProcesses: {why}")
-    return replace(view, instances=after.instances, findings=after.findings)
+    return replace(view, instances=after.instances, strays=after.strays, findings=after.findings)
 
 
 async def _read_again(views: FreshViews, view: ClusterView, failed: InstanceKey) -> ClusterView:

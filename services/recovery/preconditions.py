@@ -200,7 +200,7 @@ class Preconditions:
         if master is None:
             return ""
         policy = promotion_policy(self._of(view.cluster))
-        planned = rehearse(view.cluster.id, master, view.replicas_of(master.key), policy)
+        planned = rehearse(view.cluster.id, master, view.replicas_of(master.key), policy, strays=view.strays)
         return str(planned.decided) if isinstance(planned.decided, Refusal) else ""
 
     def seen(self, key: InstanceKey) -> None:
@@ -312,7 +312,7 @@ _REFUSED_FOR = (
     "server_uuid", "version", "binlog_format", "log_bin_enabled", "log_replica_updates_enabled",
     "has_replication_filters", "sql_delay_seconds", "applier_state", "last_sql_errno", "promotion_rule",
     "data_center", "region", "semi_sync_replica_enabled", "semi_sync_master_clients", "departures",
-    "is_downtimed", "maintenance", "durability",
+    "is_downtimed", "maintenance", "durability", "read_only", "membership",
 )  # fmt: skip
 """What planning decides on: a refusal depends on it."""
 
@@ -324,7 +324,7 @@ def repair_name(cluster_id: str, failed: InstanceKey) -> str:
 
 def _signature(view: ClusterView) -> object:
     """What a refusal depends on: if it is the same, so is the refusal."""
-    return tuple(tuple(getattr(instance, name) for name in _REFUSED_FOR) for instance in view.instances)
+    return tuple(tuple(getattr(instance, name) for name in _REFUSED_FOR) for instance in view.with_strays)
 
 
 def _polled_since(view: ClusterView, failed: InstanceKey, due: float) -> bool:

@@ -45,7 +45,7 @@ class RepairChange(RecoveryChange):
         request: RecoveryRequest,
     ) -> None:
         super().__init__(context, view, finding, request)
-        self._repair, self._members = REPAIRS[finding.recovery], tuple(one.key for one in view.instances)
+        self._repair, self._members = REPAIRS[finding.recovery], tuple(one.key for one in view.with_strays)
         self._deposed: frozenset[InstanceKey] = frozenset()
         self.backoff_name = repair_name(view.cluster.id, self.subject)
         self.hooks_before = self.hooks_before if self._repair.runs_pre_hooks else ()

@@ -9,7 +9,6 @@ from functools import partial
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.config import EffectiveSettings
 from services.lifecycle.cluster_view import ClusterView
-from services.planning.control_subject import ControlPolicy
 from services.planning.move_checks import Servers
 from services.planning.operation import OperationPlan
 from services.planning.orphans import (
@@ -34,8 +33,7 @@ Planner = Callable[[InstanceKey, Servers, Rounds], OperationPlan]
 class Repair:
     type: str
     """As the store has it, beside ``MASTER_RECOVERY``."""
-    planner: Callable[[EffectiveSettings, frozenset[InstanceKey]], Planner]
-    """For these settings and deposed masters."""
+    planner: Callable[[EffectiveSettings], Planner]
     moves_replicas: bool = False
     """One that was moved is a success, and the others are lost."""
     done: str = ""
@@ -46,17 +44,12 @@ class Repair:
     RecoveryPeriodBlockSeconds."""
 
 
-def _always(planner: Planner) -> Callable[[EffectiveSettings, frozenset[InstanceKey]], Planner]:
-    return lambda _settings, _deposed: planner
+def _always(planner: Planner) -> Callable[[EffectiveSettings], Planner]:
+    return lambda _settings: planner
 
 
-def _semi_sync(settings: EffectiveSettings, _deposed: frozenset[InstanceKey]) -> Planner:
+def _semi_sync(settings: EffectiveSettings) -> Planner:
     return partial(plan_semi_sync, exact=settings.EnforceExactSemiSyncReplicas)
-
-
-def _opening(settings: EffectiveSettings, deposed: frozenset[InstanceKey]) -> Planner:
-    policy = ControlPolicy(use_super_read_only=settings.UseSuperReadOnly, deposed=deposed)
-    return lambda master, servers, _before: plan_opening(master, servers, policy)
 
 
 _SEMI_SYNC = Repair(
@@ -77,7 +70,9 @@ REPAIRS: Mapping[RecoveryKind, Repair] = {
     RecoveryKind.DEAD_GROUP_MEMBER: Repair(
         type="ReplicationGroupMemberRecovery", planner=_always(plan_for_group_member), moves_replicas=True
     ),
-    RecoveryKind.SET_WRITEABLE: Repair(type="ReadOnlyMasterRecovery", planner=_opening, done="opened"),
+    RecoveryKind.SET_WRITEABLE: Repair(
+        type="ReadOnlyMasterRecovery", planner=_always(plan_opening), done="opened"
+    ),
     RecoveryKind.LOCKED_SEMI_SYNC: _SEMI_SYNC,
     RecoveryKind.EXACT_SEMI_SYNC: _SEMI_SYNC,
 }
@@ -92,8 +87,8 @@ def plan_repair(
     before: Rounds = NO_ROUNDS,
 ) -> OperationPlan:
     """The next round."""
-    key, servers = finding.analyzed_instance_key, operation_policy(settings, "").servers(view.instances)
-    plan = REPAIRS[finding.recovery].planner(settings, deposed)(key, servers, before)
+    key, servers = finding.analyzed_instance_key, operation_policy(settings, "").servers(view.with_strays)
+    plan = REPAIRS[finding.recovery].planner(settings)(key, servers, before)
     # A master that waits for its replicas is no worse than a read-only one.
     checked = reviewed(
         plan, view.instances, deposed, may_block=finding.recovery is RecoveryKind.SET_WRITEABLE
@@ -109,4 +104,4 @@ def replaces_master(view: ClusterView, finding: ReplicationAnalysis) -> bool:
     """Whether another server has to be promoted. Of two co-masters one is the cluster's master."""
     if finding.recovery is RecoveryKind.DEAD_CO_MASTER:
         return view.cluster.master_key == finding.analyzed_instance_key
-    return finding.recovery is RecoveryKind.DEAD_MASTER
+    return finding.recovery in (RecoveryKind.DEAD_MASTER, RecoveryKind.LOST_DATA)

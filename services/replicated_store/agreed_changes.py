@@ -20,6 +20,7 @@ from services.store.detections import DetectionStore
 from services.store.durability import DurabilityStore
 from services.store.instances import InstanceStore
 from services.store.journal import JournalStore
+from services.store.memberships import MembershipStore
 from services.store.nodes import NodeStore
 from services.store.operations import OperationStore
 from services.store.orchestrator_import import ImportStore
@@ -72,6 +73,7 @@ PARTS: dict[str, tuple[type[Any], tuple[str, ...]]] = {
     "audit": (AuditStore, ("add", "purge")),
     "witnesses": (WitnessStore, ("begin", "end")),
     "durability": (DurabilityStore, ("put",)),
+    "memberships": (MembershipStore, ("put",)),
     "tokens": (TokenStore, ("use",)),
     "imports": (ImportStore, ("add",)),
     "nodes": (NodeStore, ()),

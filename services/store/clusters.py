@@ -12,6 +12,7 @@ from services.store.audit import note_in
 from services.store.database import Database
 from services.store.durability import row_name
 from services.store.errors import MasterChangedError
+from services.store.memberships import delete_membership
 from services.store.rows import is_server, key_columns, key_of, refuse_stale_term, upsert
 from services.store.schema import CLUSTERS, DEPOSED_MASTERS, SETTINGS
 from services.topology.keys import NO_KEY, InstanceKey
@@ -80,6 +81,7 @@ class ClusterStore:
         def work(connection: Connection) -> None:
             connection.execute(delete(DEPOSED_MASTERS).where(DEPOSED_MASTERS.c.cluster_id == cluster_id))
             connection.execute(delete(SETTINGS).where(SETTINGS.c.name == row_name(cluster_id)))
+            delete_membership(connection, cluster_id)
             connection.execute(delete(CLUSTERS).where(CLUSTERS.c.id == cluster_id))
 
         await self._database.write(work)

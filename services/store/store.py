@@ -20,6 +20,7 @@ from services.store.durability import DurabilityStore
 from services.store.errors import StoreBusyError
 from services.store.instances import InstanceStore
 from services.store.journal import JournalStore, OpenRecovery, open_recoveries_in
+from services.store.memberships import MembershipStore
 from services.store.migrate import OPEN_LIMIT_SECONDS, prepare, verify
 from services.store.mysql import MySQLDatabase
 from services.store.mysql_migrate import prepare_mysql, verify_mysql
@@ -69,6 +70,7 @@ class Store:
         self.audit = AuditStore(database)
         self.witnesses = WitnessStore(database)
         self.durability = DurabilityStore(database)
+        self.memberships = MembershipStore(database)
         self.tokens = TokenStore(database)
         self.imports = ImportStore(database)
         self.nodes = NodeStore(database)

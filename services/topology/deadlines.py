@@ -26,6 +26,10 @@ class Deadlines:
         if at < self._queued.get(key, float("inf")):
             self._queue_at(key, at)
 
+    def set_if_none(self, key: InstanceKey, at: float) -> None:
+        if key not in self._at:
+            self.set(key, at)
+
     def _queue_at(self, key: InstanceKey, at: float) -> None:
         self._queued[key] = at
         heapq.heappush(self._queue, (at, key))

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from services.topology.aliases import LOST_IN_RECOVERY
 from services.topology.durability_record import NO_RECORD, Protection
 from services.topology.instance import Instance, ThreadState
+from services.topology.membership import Writes
 from services.topology.merging import has_lossless_settings
 
 __all__ = [
@@ -34,6 +35,8 @@ class DurabilityPolicy:
     """A replica that lags more has not caught up."""
     moves_events: bool = False
     """``MoveScheduledEvents``."""
+    is_paused: bool = False
+    """A recovery switch is off, so only the recorded state is restored."""
 
     @property
     def is_managed(self) -> bool:
@@ -93,4 +96,8 @@ def is_left_alone(server: Instance) -> bool:
 
 def awaits_reopening(master: Instance) -> bool:
     """It is read-only because it booted so or its writes are held, and not because a DBA has set that."""
-    return master.read_only and master.durability != NO_RECORD and has_restarted(master)
+    if not master.read_only or master.durability == NO_RECORD:
+        return False
+    return master.durability.is_held or (
+        master.membership.writes is Writes.WRITABLE and has_restarted(master)
+    )

@@ -40,6 +40,10 @@ class DurabilityRecord:
     def is_protected(self) -> bool:
         return self.protection is Protection.PROTECTED
 
+    @property
+    def is_held(self) -> bool:
+        return self.started_at == HELD
+
     def to_json(self) -> str:
         return json.dumps(asdict(self))
 

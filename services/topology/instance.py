@@ -15,6 +15,7 @@ from services.topology.departure import NO_POSITION, Departure, Position
 from services.topology.durability_record import NO_RECORD, DurabilityRecord
 from services.topology.fast_pickle import fast_pickle
 from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.membership import NO_MEMBERSHIP, Membership
 from services.topology.reported_replica import ReportedReplica
 from services.topology.scheduled_event import ScheduledEvent
 from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES, SemiSyncNames
@@ -188,6 +189,9 @@ class Instance:
     replication_group_member_role: str = ""
     replication_group_members: tuple[InstanceKey, ...] = ()
     replication_group_primary_key: InstanceKey = NO_KEY
+    group_state: str = ""
+    """Its member state in any mode of Group Replication; OFFLINE if a group is only configured."""
+    is_galera_node: bool = False
 
     lacking_privileges: str = ""
     """Privileges that orchestray's account lacks there for a recovery, with the GRANT that adds them."""
@@ -241,6 +245,8 @@ class Instance:
     maintenance: str = ""  # owner and reason, while it lasts
     unresolved_hostname: str = ""
     durability: DurabilityRecord = NO_RECORD
+    membership: Membership = NO_MEMBERSHIP
+    """The record of the cluster whose master it is."""
 
     # derived for a snapshot
     cluster_name: str = ""
@@ -303,6 +309,11 @@ class Instance:
         return bool(self.replication_group_name) and self.replication_group_member_state != "OFFLINE"
 
     @property
+    def in_group(self) -> bool:
+        """Whether it takes part in Group Replication, in any mode, or in a Galera cluster."""
+        return self.is_galera_node or self.is_group_member or self.group_state not in ("", "OFFLINE")
+
+    @property
     def supports_oracle_gtid(self) -> bool:
         return self.gtid_mode not in ("", "OFF")
 
@@ -348,6 +359,11 @@ class Instance:
     @property
     def restart_discards_relay_log(self) -> bool:
         return self.relay_log_recovery or self.using_mariadb_gtid
+
+    @property
+    def restart_may_lose_relay_log(self) -> bool:
+        """A restart may have been a power loss, which drops what was not synced."""
+        return self.restart_discards_relay_log or self.sync_relay_log not in (None, 1)
 
     @property
     def is_mariadb(self) -> bool:

@@ -106,6 +106,10 @@ class LiveTopology:
         """Servers that name this one as their source, or as the primary of their group."""
         return self._links.replicas_of(key)
 
+    def identities_of(self, key: InstanceKey) -> frozenset[str]:
+        """Return the ids of the clusters that have this server as their master or as a deposed one."""
+        return self._identities_of.get(key, frozenset())
+
     @property
     def last(self) -> Topology:
         """As of the last call of `at`."""

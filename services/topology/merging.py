@@ -30,6 +30,7 @@ _REGISTERED = (
     "maintenance",
     "unresolved_hostname",
     "durability",
+    "membership",
 )
 
 

@@ -21,6 +21,7 @@ from services.lifecycle.cluster_view import ClusterView
 from services.mysql.watcher import Watcher, WatchPolicy
 from services.operations.self_healing import SelfHealing
 from services.operations.service import OperationService
+from services.planning.membership_updates import strays_of
 from services.policies.polling import inventory_policy, login, watch_policy
 from services.recovery.coordinator import Coordinator
 from services.sandbox.topology import MySQLTopology
@@ -126,6 +127,7 @@ class LiveNode:
         while True:
             await asyncio.sleep(1.0)
             self.judge()
+            await self._store_sync.save_memberships()
             await self.coordinator.resume_open()
             if await self._store_sync.clusters.record_external_changes(
                 self.inventory.topology(time.monotonic())
@@ -139,13 +141,14 @@ class LiveNode:
 
     def views(self) -> list[ClusterView]:
         now = time.monotonic()
-        topology, findings = self.inventory.topology(now), self.inventory.analysis(now)
+        findings, topology = self.inventory.analysis(now), self.inventory.topology(now)
         return [
             ClusterView(
                 cluster=cluster,
                 instances=topology.instances_of(cluster),
                 findings=tuple(one for one in findings if one.cluster_details.cluster_name == cluster.name),
                 side_replicas=topology.side_replicas_of(cluster.master_key),
+                strays=strays_of(cluster, topology),
                 unread=self.inventory.polls.awaiting_first(cluster, topology, now),
             )
             for cluster in topology.clusters

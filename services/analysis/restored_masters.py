@@ -1,0 +1,71 @@
+"""Findings about a root that the cluster record does not vouch for."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from services.analysis.codes import AnalysisCode, RecoveryKind
+from services.analysis.facts import Facts
+from services.analysis.problems import NO_PROBLEM, Problem
+from services.planning.lost_data import held_by, left_ahead, lost_data, parsed_for
+from services.planning.membership_updates import strays_of
+from services.planning.write_gate import Claim, Verdict, write_gate
+from services.topology.instance import Instance
+from services.topology.membership import Role
+from services.topology.tree import Topology
+
+__all__ = ["gate_of", "lost_data_gap", "with_write_gate"]
+
+_LOST_DATA = Problem(
+    AnalysisCode.DEAD_MASTER,
+    lambda _: True,
+    "The master is read-only and has lost data that its replicas have",
+    is_detected=True,
+    recovery=RecoveryKind.LOST_DATA,
+)
+
+
+def gate_of(claim: Claim, master: Instance, topology: Topology) -> Verdict:
+    cluster = topology.cluster_of(master.key)
+    servers = (*topology.instances_of(cluster), *strays_of(cluster, topology)) if cluster is not None else ()
+    return write_gate(claim, master, master, servers)
+
+
+def with_write_gate(problem: Problem, facts: Facts, topology: Topology) -> Problem:
+    """Treat a master that has lost data as dead, and do not offer a repair that the write gate refuses."""
+    master = facts.instance
+    own = master.membership.member(master.key)
+    if own is None or not facts.is_seen_master or not master.read_only:
+        return problem
+    if own.role is Role.MASTER and (loss := _loss(facts)):
+        return replace(_LOST_DATA, facts=(f"{master.key} has lost data: {loss}",))
+    is_repair = problem.recovery is RecoveryKind.SET_WRITEABLE
+    return NO_PROBLEM if is_repair and gate_of(Claim.READ_ONLY_ROOT, master, topology).refusal else problem
+
+
+def _loss(facts: Facts) -> str:
+    """Describe the master's loss, if a replica has more. Otherwise all servers may have been restored."""
+    master = facts.instance
+    # A replica that was polled later may have what the master wrote after a DBA made it writable.
+    earlier = [one for one in facts.replicas if one.seen_at <= master.seen_at or not one.replication_running]
+    loss = lost_data(master, earlier)
+    if not loss:
+        return ""
+    executed, recorded = (parsed_for(master, one) for one in (master.executed, master.membership.gtid_set))
+    held = [held_by(one, master) for one in facts.replicas if one.is_last_check_valid]
+    wanted = recorded - executed
+    return loss if any(one & wanted if wanted else one and one >= recorded for one in held) else ""
+
+
+def lost_data_gap(facts: Facts) -> str:
+    """Describe a master that takes writes although its replicas have transactions that it has lost."""
+    master = facts.instance
+    ahead, are_all = left_ahead(master.membership)
+    if not ahead or not facts.is_valid or master.read_only:
+        return ""
+    names = ", ".join(str(one.key) for one in ahead)
+    revert = f"`orchestray -c force-master-failover -i {master.key} --accept-loss`"
+    return (
+        f"{master.key} was restored or reinstalled, and lacks transactions that are still on {names}; to "
+        f"keep its present data, run `orchestray -c rebuild -i {ahead[0].key} --confirm`"
+    ) + (f"; to go back to a replica's data, run {revert}" if are_all else "")

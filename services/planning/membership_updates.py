@@ -1,0 +1,260 @@
+"""Updates the cluster record from polls, so that it follows a DBA's finished work without any command."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from services.planning.holdings import numbered_by_others
+from services.planning.lost_data import held_by, is_recorded_server, lost_data, parsed_for
+from services.topology.ancestry import is_unread
+from services.topology.instance import Instance, ThreadState
+from services.topology.keys import InstanceKey
+from services.topology.membership import (
+    SEMI_SYNC_FIELDS,
+    ClusterKind,
+    History,
+    Member,
+    Membership,
+    Role,
+    Writes,
+)
+from services.topology.tree import Cluster, Topology
+
+__all__ = ["SETTLED_SECONDS", "Pending", "promoted_by_hand", "strays_of", "updated"]
+
+SETTLED_SECONDS = 60.0
+"""After this long, a detached member has left its cluster, and a read-only master is a standby."""
+
+Pending = Mapping[InstanceKey, tuple[object, float]]
+"""States of servers that change the record if they last, each with the time when it was first seen."""
+
+
+def updated(
+    record: Membership,
+    master: Instance,
+    topology: Topology,
+    pending: Pending,
+    former_role: Role = Role.MASTER,
+) -> tuple[Membership, Pending]:
+    """Return the record after the latest polls. ``former_role`` is the master's role in any other record."""
+    cluster = topology.cluster_of(master.key)
+    if cluster is None or is_unread(master):
+        return record, {}
+    if record.master != master.key:
+        record = _with_master(record, master, former_role)
+    if cluster.master_key != master.key:  # it has become a replica, and must not be reopened after a reset
+        demoted = replace(_own(record), role=Role.GROUP_MEMBER if master.in_group else Role.REPLICA)
+        is_switch = record.member(cluster.master_key) is not None  # see `promoted_by_hand`
+        pending = {master.key: ("replica", topology.now)} if is_switch else {}
+        return replace(_with_member(record, demoted), writes=Writes.NEVER), pending
+    update = _Update(record, master, topology, pending)
+    return update.record(topology.instances_of(cluster)), update.pending
+
+
+def _own(record: Membership) -> Member:
+    member = record.member(record.master)
+    assert member is not None, "the master is always a member"
+    return member
+
+
+def _with_member(record: Membership, member: Member) -> Membership:
+    others = (one for one in record.members if one.key != member.key)
+    return replace(record, members=tuple(sorted((*others, member), key=lambda one: one.key)))
+
+
+def _with_master(record: Membership, master: Instance, former_role: Role) -> Membership:
+    if record.master in master.also_known_as:  # it was only renamed
+        return _with_member(replace(record, master=master.key), replace(_own(record), key=master.key))
+    if not record.members:
+        was_replica = master.former_master_key.names_a_server and former_role is Role.MASTER
+        role = Role.REPLICA if was_replica else former_role
+        kind = ClusterKind.STANDBY if role is Role.MASTER else ClusterKind.ASYNCHRONOUS
+    else:
+        kind = record.kind
+        role = Role.MASTER if kind is ClusterKind.STANDBY else Role.REPLICA
+    # A released store shows by its durability record that the master was writable before it booted.
+    was_writable = not record.members and master.durability.is_protected and master.durability.started_at
+    new = Membership(
+        kind=ClusterKind.ASYNCHRONOUS if was_writable else kind,
+        members=record.members,
+        master=master.key,
+        writes=Writes.WRITABLE if was_writable else Writes.NEVER,
+        started_at=master.durability.started_at if was_writable else master.started_at,
+    )
+    return _with_member(new, Member(key=master.key, server_uuid=master.server_uuid, role=role))
+
+
+class _Update:
+    """One update of the record of a master that is at the top of its cluster."""
+
+    def __init__(self, record: Membership, master: Instance, topology: Topology, pending: Pending) -> None:
+        self._before, self._master, self._topology, self._was_pending = record, master, topology, pending
+        self._takes_writes = master.is_last_check_valid and not master.read_only
+        self.pending: dict[InstanceKey, tuple[object, float]] = {}
+
+    def record(self, cluster: Sequence[Instance]) -> Membership:
+        before, master = self._before, self._master
+        # A replica that was polled later may have transactions that the master has written since.
+        earlier = [one for one in cluster if one.seen_at <= master.seen_at or not one.replication_running]
+        has_lost = bool(lost_data(master, earlier, before))
+        inside = {one.key for one in cluster if not is_unread(one)}
+        members = [self._master_entry()]
+        for key in (inside | {one.key for one in before.members}) - {master.key}:
+            if (server := self._topology.instances.get(key)) is not None:  # otherwise it was forgotten
+                member = before.member(key) or Member(key=key, server_uuid=server.server_uuid)
+                if key in inside:
+                    member = self._compared(_attached(member, server), server, has_lost=has_lost)
+                members.append(self._confirmed(member, server, is_detached=key not in inside))
+        record = replace(before, members=tuple(sorted(members, key=lambda one: one.key)))
+        if not master.read_only:
+            return self._of_writable(record)
+        return record if has_lost else self._of_read_only(record)
+
+    def _master_entry(self) -> Member:
+        master, own = self._master, _own(self._before)
+        if master.in_group or (master.group_state and master.read_only and self._may_be_in_group()):
+            return replace(own, role=Role.GROUP_MEMBER, server_uuid=master.server_uuid)
+        if master.read_only:
+            return own
+        return Member(key=master.key, server_uuid=master.server_uuid, role=Role.MASTER)
+
+    def _may_be_in_group(self) -> bool:
+        """A configured group that is not running counts, unless the server has been a master outside it."""
+        return self._before.writes is Writes.NEVER or _own(self._before).role is Role.GROUP_MEMBER
+
+    def _of_writable(self, record: Membership) -> Membership:
+        master = self._master
+        return replace(
+            record,
+            kind=_group_kind(master) if master.in_group else ClusterKind.ASYNCHRONOUS,
+            writes=Writes.WRITABLE,
+            started_at=master.started_at if record.is_other_run(master.started_at) else record.started_at,
+            gtid_set=master.executed,
+            semi_sync=tuple(getattr(master, name) for name in SEMI_SYNC_FIELDS),
+        )
+
+    def _of_read_only(self, record: Membership) -> Membership:
+        master, kind, writes = self._master, record.kind, record.writes
+        if writes is Writes.WRITABLE and not record.is_other_run(master.started_at):
+            writes = Writes.READ_ONLY
+        if _own(record).role is Role.GROUP_MEMBER:
+            kind = _group_kind(master) if master.group_state else kind
+        elif writes is Writes.READ_ONLY and kind is ClusterKind.ASYNCHRONOUS:
+            is_deliberate = master.is_last_check_valid and not master.durability.is_held
+            if is_deliberate and self._lasted(master.key, "read-only") >= SETTLED_SECONDS:
+                kind = ClusterKind.STANDBY
+        return replace(record, kind=kind, writes=writes, gtid_set=master.executed)
+
+    def _lasted(self, key: InstanceKey, state: object) -> float:
+        """Return for how long the master has been polled while a server was in this state."""
+        before, since = self._was_pending.get(key, (None, 0.0))
+        self.pending[key] = state, since if before == state else self._topology.now
+        return self._master.seen_at - self.pending[key][1]
+
+    def _confirmed(self, member: Member, server: Instance, *, is_detached: bool) -> Member:
+        """Record that a member is detached or writable only once the master was seen writable afterwards."""
+        if not is_detached:
+            member = replace(member, is_detached=False, has_left=False)
+        if server.read_only:
+            member = replace(member, is_writable=False)
+        is_new = is_detached or member.is_writable == server.read_only
+        if member.has_left or not is_new:
+            return member
+        state = is_detached, not server.read_only, self._takes_writes
+        seconds = self._lasted(member.key, state)
+        if not self._takes_writes or seconds <= 0:
+            return member
+        has_left = is_detached and seconds >= SETTLED_SECONDS
+        return replace(member, is_detached=is_detached, is_writable=not server.read_only, has_left=has_left)
+
+    def _compared(self, member: Member, server: Instance, *, has_lost: bool) -> Member:
+        """Mark the members that have what a master lacks which was made writable despite its loss."""
+        master = self._master
+        if master.read_only or not (has_lost or member.history is not History.SAME):
+            return member
+        extra = held_by(server, master) - parsed_for(master, master.executed)
+        extra = numbered_by_others(extra, server, ()) if not server.is_mariadb else extra  # merely errant
+        is_following = server.is_last_check_valid and server.replication_running
+        if is_following:  # it may have been polled after the master
+            history = History.AHEAD if numbered_by_others(extra, master, ()) else History.SAME
+        elif master.is_last_check_valid and extra:
+            history = History.DIVERGED
+        else:  # the master may since have reused the numbers of the transactions that it lost
+            history = member.history
+        if history is not History.SAME:
+            self._lasted(member.key, history)
+        return replace(member, history=history)
+
+
+def _group_kind(server: Instance) -> ClusterKind:
+    return ClusterKind.GALERA if server.is_galera_node else ClusterKind.GROUP
+
+
+def _attached(member: Member, server: Instance) -> Member:
+    """Return the entry of a server in the master's tree. One that replicates has the identity it has now."""
+    run = member.acknowledging_run
+    if server.semi_sync_replica_enabled:
+        run = run if abs(run - server.started_at) <= 1 else server.started_at
+    elif abs(run - server.started_at) <= 1:
+        run = 0
+    return replace(
+        member,
+        role=Role.GROUP_MEMBER if server.in_group else Role.REPLICA,
+        server_uuid=server.server_uuid if server.replication_running else member.server_uuid,
+        acknowledging_run=run,
+    )
+
+
+def strays_of(cluster: Cluster, topology: Topology) -> tuple[Instance, ...]:
+    """Return the recorded members that appear in other clusters now, and their sources."""
+    found: dict[InstanceKey, Instance] = {}
+    master = topology.instances.get(cluster.master_key)
+    for member in master.membership.members if master is not None else ():
+        server = None if member.has_left else topology.instances.get(member.key)
+        while server is not None and server.cluster_name != cluster.name and server.key not in found:
+            found[server.key] = server
+            server = topology.instances.get(server.master_key)
+    return tuple(found.values())
+
+
+def promoted_by_hand(master: Instance, topology: Topology) -> InstanceKey | None:
+    """Return the writable root that has replaced the recorded master, once the other members follow it."""
+    record = master.membership
+    members = list(_reachable_replicas(record, topology))
+    top = _writable_top(master, topology)
+    if top is not None and top.key != master.key:  # the old master replicates from it already
+        return top.key if master.receiver_state is ThreadState.RUNNING and record.member(top.key) else None
+    is_out = master.last_check_outcome.is_silence or (master.is_last_check_valid and master.read_only)
+    if not is_out or not members or len({server.cluster_name for server in members}) > 1:
+        return None
+    top = _writable_top(members[0], topology)
+    if top is None or top.key == master.key:
+        return None
+    member = record.member(top.key)
+    if member is not None and member.role is Role.MASTER:  # a deposed master that is about to be fenced
+        return None
+    is_followed = any(one.key != top.key and one.receiver_state is ThreadState.RUNNING for one in members)
+    is_new = member is not None and not member.is_writable and top in members
+    return top.key if is_followed or is_new else None
+
+
+def _reachable_replicas(record: Membership, topology: Topology) -> Iterator[Instance]:
+    for member in record.members:
+        server = topology.instances.get(member.key)
+        is_replica = member.key != record.master and member.role is Role.REPLICA and not member.has_left
+        if (
+            is_replica
+            and server
+            and server.is_last_check_valid
+            and is_recorded_server(server, member, record)
+        ):
+            yield server
+
+
+def _writable_top(server: Instance, topology: Topology) -> Instance | None:
+    cluster = topology.cluster_of(server.key)
+    top = topology.instances.get(cluster.master_key) if cluster and not cluster.is_fragment else None
+    if top is None or not top.is_last_check_valid or top.read_only or top.is_replica:
+        return None
+    return top

@@ -1,0 +1,60 @@
+"""Stores the cluster records as JSON, in the settings table."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+
+from sqlalchemy import Connection, delete, select
+
+from services.store.database import Database
+from services.store.rows import upsert
+from services.store.schema import CLUSTERS, SETTINGS
+
+__all__ = ["MembershipStore", "delete_membership"]
+
+_PREFIX = "members:"
+_PART_CHARACTERS = 60_000
+"""A TEXT column holds 64 KiB, so the record of a very large cluster takes several rows. JSON is ASCII."""
+_ALL = select(SETTINGS).where(SETTINGS.c.name.like(_PREFIX + "%")).order_by(SETTINGS.c.name)
+
+
+class MembershipStore:
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    async def put(self, records: Sequence[tuple[str, str]]) -> None:
+        """Write records, each as cluster id and JSON. Those of forgotten clusters are skipped."""
+
+        def work(connection: Connection) -> None:
+            wanted = CLUSTERS.c.id.in_([cluster_id for cluster_id, _ in records])
+            known = set(connection.execute(select(CLUSTERS.c.id).where(wanted)).scalars())
+            for cluster_id, text in records:
+                if cluster_id in known:
+                    delete_membership(connection, cluster_id)
+                    upsert(connection, SETTINGS, _rows(cluster_id, text))
+
+        await self._database.write(work)
+
+    async def load(self) -> dict[str, str]:
+        """Return the JSON of all records, by cluster id."""
+
+        def work(connection: Connection) -> dict[str, str]:
+            texts: defaultdict[str, str] = defaultdict(str)
+            for row in connection.execute(_ALL):
+                texts[row.name.removeprefix(_PREFIX).rpartition(":")[0]] += row.value
+            return dict(texts)
+
+        return await self._database.read(work)
+
+
+def delete_membership(connection: Connection, cluster_id: str) -> None:
+    name = f"{_PREFIX}{cluster_id}:"
+    connection.execute(delete(SETTINGS).where(SETTINGS.c.name.between(f"{name}000", f"{name}999")))
+
+
+def _rows(cluster_id: str, text: str) -> list[dict[str, str]]:
+    return [
+        {"name": f"{_PREFIX}{cluster_id}:{part:03d}", "value": text[start : start + _PART_CHARACTERS]}
+        for part, start in enumerate(range(0, len(text), _PART_CHARACTERS))
+    ]
