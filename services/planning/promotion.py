@@ -230,8 +230,8 @@ def _notes(failed: Instance, option: Option, followers: Followers, policy: Promo
     ):
         name = chosen.instance.semi_sync_source_names.wait_count
         yield (
-            f"{chosen.key} waits for only {many(semi_sync.wait_count, 'replica')}; once the lost ones are back, "
-            f"run SET GLOBAL {name} = {failed.semi_sync_master_wait_count} there"
+            f"{chosen.key} waits for only {many(semi_sync.wait_count, 'replica')}; once the lost ones are "
+            f"back, run SET GLOBAL {name} = {failed.semi_sync_master_wait_count} there"
         )
     if not policy.apply_promotion and failed.semi_sync_master_enabled:
         yield (

@@ -1,0 +1,480 @@
+"""The cluster record and the write gate, as a node's inventory applies them to what a DBA does."""
+
+import ast
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from services.analysis import AnalysisCode, AnalysisPolicy, RecoveryKind
+from services.analysis.restored_masters import gate_of
+from services.inventory.inventory import Inventory
+from services.inventory.policy import InventoryPolicy
+from services.planning.durability import Transition, due_plans
+from services.planning.eligibility import PromotionPolicy
+from services.planning.membership_updates import SETTLED_SECONDS, promoted_by_hand, strays_of
+from services.planning.operation import OperationRefusal
+from services.planning.plan import HAS_LOST_DATA, Plan, RefusalCode, StepKind
+from services.planning.rehearsal import rehearse
+from services.planning.request import OperationPolicy, OperationRequest, plan_operation
+from services.planning.write_gate import Claim, Condition
+from services.topology.cluster import ClusterIdentity
+from services.topology.durability import DurabilityPolicy
+from services.topology.durability_record import HELD, DurabilityRecord, Protection
+from services.topology.instance import CheckOutcome, Instance, Observation, ThreadState
+from services.topology.keys import NO_KEY
+from services.topology.membership import ClusterKind, Membership, Writes
+from tests.unit.planning import stories
+from tests.unit.planning.stories import UUIDS, key, transactions
+
+BOOTED = {"read_only": True, "started_at": 5000}
+DETACHED = {
+    "master_key": NO_KEY,
+    "master_uuid": "",
+    "using_oracle_gtid": False,
+    "receiver_state": ThreadState.NO_THREAD,
+    "applier_state": ThreadState.NO_THREAD,
+}
+OTHER_UUID = "99999999-9999-9999-9999-999999999999"
+
+
+class Site:
+    """Master m with replicas a and b. Every change is followed by a poll of all running servers."""
+
+    def __init__(self, replicas="ab", *, repairs=False, **master):
+        self.inventory = Inventory(InventoryPolicy(analysis=AnalysisPolicy(recover_non_writeable_master=repairs)))
+        self.now, self.down, self.identities = 100.0, set(), {}
+        usual = {"started_at": 1000, "uptime_seconds": 5000, "sync_binlog": 1, "sync_relay_log": 1}
+        self.servers = {
+            "m": stories.master(**usual | master),
+            **{
+                name: stories.replica(name, receiver_state=ThreadState.RUNNING, seconds_behind_master=0, **usual)
+                for name in replicas
+            },
+        }
+        for name in self.servers:
+            self.inventory.add(key(name), self.now)
+        self.identify("m")
+        self.poll()
+
+    def identify(self, master, cluster_id=None):
+        cluster_id = cluster_id or master
+        self.identities[cluster_id] = ClusterIdentity(id=cluster_id, master_key=key(master))
+        self.inventory.set_identities(self.identities.values())
+
+    def poll(self, seconds=1.0):
+        self.now += seconds
+        seen = [
+            Observation(key=key(name), outcome=CheckOutcome.REFUSED)
+            if name in self.down
+            else Observation(key=key(name), outcome=CheckOutcome.OK, instance=replace(server, seen_at=0.0))
+            for name, server in self.servers.items()
+        ]
+        self.inventory.observe(seen, now=self.now, utc="2026-11-23T08:00:00Z")
+        self.inventory.findings(self.now)
+
+    def set(self, name, executed=None, **facts):
+        if executed is not None:
+            facts["executed_gtid_set"] = transactions(executed)
+        self.servers[name] = replace(self.servers[name], **facts)
+        self.down.discard(name)
+        self.poll()
+
+    def kill(self, name):
+        self.down.add(name)
+        self.poll()
+
+    def wait(self, seconds):
+        self.poll()
+        self.poll(seconds)
+
+    @property
+    def topology(self):
+        return self.inventory.topology(self.now)
+
+    def __getitem__(self, name):
+        return self.topology.instances[key(name)]
+
+    def fails(self, claim=Claim.RESTARTED, name="m"):
+        return {one.condition for one in gate_of(claim, self[name], self.topology).objections}
+
+    def finding(self, name="m"):
+        return next(one for one in self.inventory.analysis(self.now) if one.analyzed_instance_key == key(name))
+
+    @property
+    def cluster(self):
+        cluster = self.topology.cluster_of(key("m"))
+        return self.topology.instances_of(cluster), strays_of(cluster, self.topology)
+
+    def failover(self, **policy):
+        members, strays = self.cluster
+        replicas = self.topology.replicas_of(key("m"))
+        return rehearse("m", self["m"], replicas, PromotionPolicy(**policy), members, strays=strays).decided
+
+    def request(self, name, server="m", other=None):
+        request = OperationRequest(name=name, key=key(server), other=key(other) if other else NO_KEY)
+        return plan_operation(request, sum(self.cluster, ()), OperationPolicy())
+
+
+def opens(plan):
+    return any(step.kind is StepKind.OPEN for step in plan.steps)
+
+
+def test_only_the_gate_creates_a_step_that_makes_a_server_writable():
+    def creates(node):
+        given = [*node.args, *(one.value for one in node.keywords)] if isinstance(node, ast.Call) else []
+        return any(ast.unparse(one) in ("StepKind.OPEN", "StepKind.SWITCH") for one in given)
+
+    root = Path(__file__).parents[3]
+    files = [file for package in ("services", "actors", "api") for file in (root / package).rglob("*.py")]
+    texts = {file: text for file in files if "StepKind" in (text := file.read_text())}
+    assert [file for file, text in texts.items() if any(map(creates, ast.walk(ast.parse(text))))] == []
+    site = Site(read_only=True)
+    with pytest.raises(AssertionError, match="refuses"):
+        gate_of(Claim.RESTARTED, site["m"], site.topology).step("make writable")
+
+
+# role
+
+
+def test_a_master_that_was_writable_before_it_booted_may_be_reopened():
+    site = Site()
+    site.kill("m")
+    site.set("m", **BOOTED)
+    assert site.fails() == set()
+
+
+def test_a_master_that_a_dba_set_read_only_stays_so_after_a_restart():
+    site = Site()
+    site.set("m", read_only=True)
+    assert site.fails() == {Condition.ROLE}
+    site.set("m", **BOOTED)
+    assert site.fails() == {Condition.ROLE}
+    assert site.fails(Claim.ROLLBACK) == site.fails(Claim.READ_ONLY_ROOT) == set()
+    site.inventory.set_registered(key("m"), durability=DurabilityRecord(started_at=HELD))
+    assert site.fails() == set()
+
+
+def test_a_cluster_that_was_never_writable_needs_a_command_or_the_repair():
+    site = Site(read_only=True)
+    assert site.fails() == {Condition.ROLE}
+    assert site.fails(Claim.READ_ONLY_ROOT) == site.fails(Claim.REQUEST) == set()
+    assert "set-writeable" in site.finding().reasons[-1]
+
+
+def test_a_root_without_a_record_is_not_made_writable():
+    site = Site()
+    site.set("a", **DETACHED)
+    assert site.fails(Claim.READ_ONLY_ROOT, "a") == site.fails(name="a") == {Condition.ROLE}
+
+
+@pytest.mark.parametrize("was_master", [False, True])
+def test_an_intermediate_master_whose_channel_was_reset_is_still_a_replica(was_master):
+    site = Site(repairs=True)
+    site.set("b", master_key=key("a"), master_uuid=UUIDS["a"])
+    if was_master:  # of a cluster that was merged into this one, and whose identity remains
+        replica = site.servers["a"]
+        site.set("a", **DETACHED, read_only=False)
+        site.identify("a")
+        site.poll()
+        site.servers["a"] = replica
+        site.poll()
+    site.set("a", **DETACHED, started_at=7000)
+    site.identify("a")
+    site.wait(2 * SETTLED_SECONDS)
+    assert site.fails(Claim.READ_ONLY_ROOT, "a") == site.fails(name="a") == {Condition.ROLE}
+    assert not site.finding("a").actionable
+
+
+def test_a_promoted_server_that_was_left_detached_is_not_repaired():
+    site = Site()
+    site.set("m", read_only=True, master_key=replace(key("c"), hostname="//c"))
+    assert site.fails(Claim.READ_ONLY_ROOT) == {Condition.ROLE}
+
+
+def test_set_writeable_overrides_the_gate_and_says_so():
+    site = Site()
+    plan = site.request("set-writeable", "a")
+    assert opens(plan) and "(role)" in plan.warning
+    site.set("m", read_only=True)
+    assert site.request("set-writeable").warning == ""
+
+
+def test_the_successor_of_a_standby_master_stays_read_only():
+    site = Site()
+    site.set("m", read_only=True)
+    assert opens(site.failover())  # a script may set it read-only just before it shuts down
+    site.wait(SETTLED_SECONDS)
+    site.kill("m")
+    assert site["m"].membership.kind is ClusterKind.STANDBY
+    assert not opens(site.failover()) and "set-writeable" in site.failover().notes[-1]
+    site.set("a", "m:1-6")  # it was made writable after its last poll
+    assert opens(site.failover())
+
+
+# identity and data
+
+
+@pytest.mark.parametrize(
+    "returned",
+    [
+        {"executed": "", "server_uuid": OTHER_UUID},
+        {"executed": "m:1-3"},
+        {"executed": "m:1-5", "server_uuid": OTHER_UUID},
+    ],
+    ids=["empty", "snapshot", "another uuid"],
+)
+def test_a_master_that_has_lost_data_is_replaced_like_a_dead_one(returned):
+    site = Site(**stories.LOSSLESS)
+    site.kill("m")
+    site.set("m", **BOOTED, semi_sync_master_enabled=False, **returned)
+    assert all(site.fails(claim) == {Condition.IDENTITY} for claim in Claim if not claim.is_succession)
+    assert (site.finding().recovery, site.finding().actionable) == (RecoveryKind.LOST_DATA, True)
+    plan = site.failover()
+    assert stories.one(plan, StepKind.DIAL_OLD_MASTER).argument == HAS_LOST_DATA
+    assert stories.one(plan, StepKind.SEMI_SYNC_SOURCE).semi_sync.wait_point == "AFTER_SYNC"
+
+
+def test_the_record_alone_shows_a_loss():
+    site = Site()
+    site.set("m", "m:1-9")
+    site.kill("m")
+    site.set("m", "m:1-7", **BOOTED)
+    assert site.fails() == {Condition.IDENTITY}
+    assert not site.finding().actionable  # no replica has more
+
+
+def test_a_replica_alone_shows_a_loss():
+    site = Site()
+    site.kill("m")
+    site.set("a", "m:1-7")
+    site.set("m", **BOOTED)
+    assert site.fails() == {Condition.IDENTITY}
+
+
+def test_errant_transactions_of_a_replica_are_no_loss():
+    site = Site()
+    site.set("a", "m:1-5 a:1")
+    site.set("m", **BOOTED)
+    assert site.fails() == set()
+
+
+def test_an_unsynced_master_waits_for_an_unreachable_acknowledging_replica():
+    site = Site(sync_binlog=0)
+    site.inventory.set_registered(key("m"), durability=DurabilityRecord(replicas=(key("a"),)))
+    site.kill("a")
+    site.set("m", **BOOTED)
+    assert site.fails() == {Condition.IDENTITY}
+    site.set("a")
+    assert site.fails() == set()
+
+
+def test_a_restored_master_with_writes_of_its_own_is_left_to_the_dba():
+    site = Site()
+    site.kill("m")
+    for name in "ab":
+        site.set(name, receiver_state=ThreadState.OTHER)
+    site.set("m", "m:1-3 c:1-2", server_uuid=UUIDS["c"], **BOOTED)
+    assert site.failover().cause.code is RefusalCode.NOT_COMPARABLE
+    assert isinstance(site.failover(forced=True), Plan)
+
+
+def test_the_record_follows_a_restore_of_all_servers():
+    site = Site()
+    for name in "mab":
+        site.kill(name)
+    site.set("m", "m:1-2", **BOOTED, server_uuid=OTHER_UUID)
+    for name in "ab":
+        site.set(name, "m:1-2", started_at=5000, uptime_seconds=1)
+    assert not site.finding().actionable and "set-writeable" in site.finding().reasons[-1]
+    site.set("m", read_only=False)
+    site.set("m", read_only=True, started_at=9000)
+    assert site.fails() == set()
+    site.kill("m")
+    assert opens(site.failover())
+
+
+def test_replicas_that_missed_a_restore_are_reported_and_not_promoted():
+    site = Site()
+    site.set("b", receiver_state=ThreadState.STOPPED)
+    site.set("a", "m:1-2")
+    site.kill("m")
+    site.set("m", "m:1-2", started_at=5000)
+    assert AnalysisCode.MASTER_LOST_DATA in site.finding().structure_analysis
+    site.kill("m")
+    assert (site.failover().candidate, list(site.failover().lost)) == (key("a"), [key("b")])
+
+
+def test_an_empty_master_that_was_writable_for_a_moment_is_not_reopened():
+    site = Site()
+    site.kill("m")
+    site.set("m", "", server_uuid=OTHER_UUID, started_at=3000)
+    site.set("m", **BOOTED)
+    assert site.fails() == {Condition.IDENTITY}
+    assert isinstance(site.failover(forced=True), Plan)
+
+
+@pytest.mark.parametrize(("sync_relay_log", "is_refused"), [(1, False), (10_000, True)])
+def test_a_replica_that_restarted_with_the_master_may_have_lost_its_relay_log(sync_relay_log, is_refused):
+    site = Site(**stories.LOSSLESS)
+    for name in "ab":
+        site.set(name, semi_sync_replica_enabled=True, sync_relay_log=sync_relay_log)
+    site.kill("m")
+    site.set("a", started_at=5000)
+    assert isinstance(site.failover(), Plan) != is_refused
+
+
+# exclusivity
+
+
+def test_a_promotion_by_hand_blocks_the_old_master_and_a_failover():
+    site = Site()
+    site.kill("m")
+    site.set("a", **DETACHED, read_only=False)
+    site.wait(2 * SETTLED_SECONDS)
+    refusal = site.failover()
+    assert refusal.cause.code is RefusalCode.WRITE_GATE and "relocate-replicas" in refusal.way
+    assert "(exclusivity)" in " ".join(site.failover(forced=True).notes)
+    site.set("m", **BOOTED)
+    assert site.fails() == site.fails(Claim.ROLLBACK) == {Condition.EXCLUSIVITY}
+    site.kill("a")
+    assert site.fails() == {Condition.EXCLUSIVITY}
+    site.set("a")
+    assert promoted_by_hand(site["m"], site.topology) is None
+    site.set("b", master_key=key("a"), master_uuid=UUIDS["a"])
+    assert promoted_by_hand(site["m"], site.topology) == key("a")
+
+
+def test_a_server_that_was_promoted_by_hand_counts_after_it_has_booted_read_only():
+    site = Site()
+    site.kill("m")
+    site.set("a", "m:1-5 a:1-3", **DETACHED, **BOOTED)
+    assert site.failover().cause.code is RefusalCode.WRITE_GATE
+    site.set("m", **BOOTED)
+    assert site.fails() == {Condition.EXCLUSIVITY}
+
+
+def test_a_promotion_by_hand_that_keeps_the_channel_blocks_too():
+    site = Site()
+    site.kill("m")
+    site.set("b", read_only=False, receiver_state=ThreadState.STOPPED)
+    assert site.failover(designated=key("a")).cause.code is RefusalCode.WRITE_GATE
+    site.set("m", **BOOTED)
+    assert site.fails() == {Condition.EXCLUSIVITY}
+
+
+def test_a_member_that_has_not_been_polled_yet_blocks():
+    site = Site()
+    site.set("m", **BOOTED)
+    site.inventory.forget([key("b")], site.now)
+    site.inventory.restore([Instance(key=key("b"))])
+    assert site.fails() == {Condition.EXCLUSIVITY}
+
+
+def test_a_split_off_replica_has_left_after_a_minute():
+    site = Site()
+    site.set("a", "m:1-5 a:1", **DETACHED, read_only=False)
+    site.wait(5)
+    assert site.failover().cause.code is RefusalCode.WRITE_GATE
+    site.wait(SETTLED_SECONDS)
+    site.kill("m")
+    assert site.failover().candidate == key("b")
+    assert promoted_by_hand(site["m"], site.topology) is None
+
+
+@pytest.mark.parametrize("receiver", [ThreadState.RUNNING, ThreadState.STOPPED])
+def test_a_replica_that_was_left_writable_blocks_nothing(receiver):
+    site = Site()
+    site.set("b", read_only=False, receiver_state=receiver)
+    site.wait(5)
+    site.kill("m")
+    assert opens(site.failover(designated=key("a")))
+    site.set("m", **BOOTED)
+    assert site.fails() == set()
+
+
+def test_a_writable_stranger_at_a_members_address_blocks_nothing():
+    site = Site()
+    site.kill("m")
+    site.set("a", "c:1-9", **DETACHED, server_uuid=UUIDS["c"], read_only=False)
+    assert site.failover().candidate == key("b")
+
+
+# no group
+
+
+@pytest.mark.parametrize("group", [{"is_galera_node": True}, {"group_state": "ONLINE"}])
+def test_the_replica_of_a_group_member_is_never_promoted(group):
+    site = Site(**group)
+    assert isinstance(site.request("graceful-master-takeover", other="a"), OperationRefusal)
+    site.kill("m")
+    assert site.failover().cause.code is site.failover(apply_promotion=False).cause.code is RefusalCode.WRITE_GATE
+    site.set("m", **BOOTED, is_galera_node=False, group_state="")  # restarted outside its group
+    assert site.fails() == site.fails(Claim.READ_ONLY_ROOT) == {Condition.NO_GROUP}
+    site.set("m", read_only=False)  # the DBA has dissolved the group
+    site.kill("m")
+    assert opens(site.failover())
+
+
+def test_a_member_that_is_first_seen_outside_its_group_is_not_made_writable():
+    assert Site(read_only=True, group_state="OFFLINE").fails(Claim.READ_ONLY_ROOT) == {Condition.NO_GROUP}
+
+
+def test_a_replica_that_is_a_group_member_is_passed_over():
+    site = Site()
+    site.set("a", is_galera_node=True, replication_lag_seconds=0)
+    assert isinstance(site.request("graceful-master-takeover", other="a"), OperationRefusal)
+    site.kill("m")
+    assert site.failover().candidate == key("b")
+
+
+# pauses
+
+
+@pytest.mark.parametrize("pause", ["switch", "master", "replica"])
+def test_a_pause_restores_semi_sync_after_a_restart_but_not_after_a_dba_disabled_it(pause):
+    site = Site(**stories.LOSSLESS, semi_sync_master_clients=1)
+    record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"), key("b")), started_at=1000)
+    site.inventory.set_registered(key("m"), durability=record, is_downtimed=pause == "master")
+    site.inventory.set_registered(key("a"), is_downtimed=pause == "replica")
+    on, off = ({"semi_sync_replica_enabled": one, "semi_sync_replica_status": one} for one in (True, False))
+
+    def joins():
+        policy = DurabilityPolicy(name="lossless", is_paused=pause == "switch")
+        return any(plan.name == Transition.JOIN for plan in due_plans(site["m"], site.cluster[0], policy))
+
+    site.set("b", **on)
+    site.set("a", **on)
+    site.set("a", **off, started_at=5000)
+    assert joins()
+    site.inventory.set_registered(key("a"), maintenance="dba: upgrade")
+    assert not joins()
+    site.inventory.set_registered(key("a"), maintenance="")
+    site.set("a", **on)
+    site.set("a", **off)
+    assert not joins()
+
+
+def test_a_pause_protects_a_restarted_master_but_does_not_make_it_writable():
+    site = Site(**stories.LOSSLESS)
+    record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"),), started_at=1000)
+    site.inventory.set_registered(key("m"), durability=record)
+    site.set("a", semi_sync_replica_enabled=True, semi_sync_replica_status=True)
+    site.set("m", **BOOTED, semi_sync_master_enabled=False)
+    (plan,) = due_plans(site["m"], site.cluster[0], DurabilityPolicy(name="lossless", is_paused=True))
+    assert plan.steps[-1].kind is StepKind.SEMI_SYNC_SOURCE
+    assert opens(next(due_plans(site["m"], site.cluster[0], DurabilityPolicy(name="lossless"))))
+
+
+# the record
+
+
+def test_the_record_survives_json_and_the_gtid_set_is_written_at_a_bounded_rate():
+    site = Site(**stories.LOSSLESS)
+    tracker, record = site.inventory.memberships, site["m"].membership
+    assert Membership.from_json(record.to_json()) == record and record.writes is Writes.WRITABLE
+    tracker.unsaved.clear()
+    site.set("m", "m:1-6")
+    assert not tracker.unsaved
+    site.poll(60)
+    assert list(tracker.unsaved) == ["m"] and site["m"].membership.gtid_set == transactions("m:1-6")
