@@ -47,6 +47,7 @@ _FINE = ServerStatus("ok")
 _SERIOUS = tuple(
     {
         AnalysisCode.COMMITS_BLOCKED: "Cannot commit: too few semi-sync replicas",
+        AnalysisCode.MASTER_LOST_DATA: "Lacks transactions that its replicas have",
         AnalysisCode.UNPROTECTED_MASTER: "Is unprotected: automatic failover is off",
         AnalysisCode.APPLIER_BLOCKED: "Cannot apply: source-side semi-sync is on",
         AnalysisCode.DURABILITY_POLICY_NOT_MET: "Does not meet its durability policy",

@@ -15,6 +15,8 @@ from typing import Any
 
 import pytest
 
+from services.topology.keys import InstanceKey
+from services.topology.membership import Membership, Writes
 from api.wire.instances import instance_to_wire
 from api.wire.recoveries import recovery_to_wire
 from services.inventory import store_sync
@@ -30,7 +32,7 @@ from services.store.store import Store
 
 RELEASED = Path(__file__).parents[1] / "data" / "released" / "291b2ca"
 THEN = "2026-12-17T19:52:45Z"
-WRITTEN_AT = {"291b2ca": THEN, "77a7177": "2026-12-25T06:17:23Z"}
+WRITTEN_AT = {"291b2ca": THEN, "77a7177": "2026-12-25T06:17:23Z", "baea723": "2026-12-26T11:21:37Z"}
 OF_THE_LAST_POLL = {
     *("Uptime", "LastSeenTimestamp", "IsLastCheckValid", "IsUpToDate", "IsRecentlyChecked"),
     *("SecondsSinceLastSeen", "ElapsedDowntime", "Problems", "LastDiscoveryLatency", "LastIOError"),
@@ -73,6 +75,19 @@ async def test_the_topology_of_a_released_store_is_the_same(store: Store, releas
         after = now[f"{before['Key']['Hostname']}:{before['Key']['Port']}"]
         kept = {name: value for name, value in before.items() if name not in OF_THE_LAST_POLL}
         assert common(kept, after) == kept
+
+
+@pytest.mark.parametrize("release", WRITTEN_AT)
+async def test_its_clusters_get_records_before_the_first_poll(store: Store, release: str) -> None:
+    inventory = Inventory(InventoryPolicy())
+    sync = StoreSync(store, inventory, lambda *_: None)
+    sync.acts = True
+    await sync.load()
+    await sync.save_memberships()
+    successor = InstanceKey(*reply("audit-recovery", release)[0]["SuccessorKey"].values())
+    records = map(Membership.from_json, (await store.memberships.load()).values())
+    (record,) = (one for one in records if one.master == successor)
+    assert record.writes is Writes.WRITABLE and len(record.members) > 1
 
 
 @pytest.mark.parametrize("release", ["291b2ca"])

@@ -42,13 +42,17 @@ class Site:
     """Master m with replicas a and b. Every change is followed by a poll of all running servers."""
 
     def __init__(self, replicas="ab", *, repairs=False, **master):
-        self.inventory = Inventory(InventoryPolicy(analysis=AnalysisPolicy(recover_non_writeable_master=repairs)))
+        self.inventory = Inventory(
+            InventoryPolicy(analysis=AnalysisPolicy(recover_non_writeable_master=repairs))
+        )
         self.now, self.down, self.identities = 100.0, set(), {}
         usual = {"started_at": 1000, "uptime_seconds": 5000, "sync_binlog": 1, "sync_relay_log": 1}
         self.servers = {
             "m": stories.master(**usual | master),
             **{
-                name: stories.replica(name, receiver_state=ThreadState.RUNNING, seconds_behind_master=0, **usual)
+                name: stories.replica(
+                    name, receiver_state=ThreadState.RUNNING, seconds_behind_master=0, **usual
+                )
                 for name in replicas
             },
         }
@@ -99,7 +103,9 @@ class Site:
         return {one.condition for one in gate_of(claim, self[name], self.topology).objections}
 
     def finding(self, name="m"):
-        return next(one for one in self.inventory.analysis(self.now) if one.analyzed_instance_key == key(name))
+        return next(
+            one for one in self.inventory.analysis(self.now) if one.analyzed_instance_key == key(name)
+        )
 
     @property
     def cluster(self):
@@ -408,7 +414,11 @@ def test_the_replica_of_a_group_member_is_never_promoted(group):
     site = Site(**group)
     assert isinstance(site.request("graceful-master-takeover", other="a"), OperationRefusal)
     site.kill("m")
-    assert site.failover().cause.code is site.failover(apply_promotion=False).cause.code is RefusalCode.WRITE_GATE
+    assert (
+        site.failover().cause.code
+        is site.failover(apply_promotion=False).cause.code
+        is RefusalCode.WRITE_GATE
+    )
     site.set("m", **BOOTED, is_galera_node=False, group_state="")  # restarted outside its group
     assert site.fails() == site.fails(Claim.READ_ONLY_ROOT) == {Condition.NO_GROUP}
     site.set("m", read_only=False)  # the DBA has dissolved the group

@@ -1,0 +1,264 @@
+"""A DBA restores, resets, promotes and restarts servers under a real node."""
+
+import shutil
+import time
+
+import pytest
+
+from tests.support.changes.healing import healing
+
+pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
+
+WATCH_SECONDS = 8  # more than a poll interval
+
+
+def is_writable(server):
+    return server.variable("read_only") == "0"
+
+
+def stays_read_only(server):
+    deadline = time.monotonic() + WATCH_SECONDS
+    while time.monotonic() < deadline:
+        if is_writable(server):
+            return False
+        time.sleep(0.2)
+    return True
+
+
+def commit(master, count=5):
+    rows = [time.time_ns() + number for number in range(count)]
+    master.execute(*(f"INSERT INTO app.written VALUES ({row}, 0)" for row in rows))
+    return set(rows)
+
+
+def rows_of(server):
+    return {row["id"] for row in server.query("SELECT id FROM app.written")}
+
+
+def detach(server):
+    server.execute(*map(server.flavour.worded, ("STOP REPLICA", "RESET REPLICA ALL")))
+
+
+def follow(cluster, replica, source):
+    replica.execute(replica.flavour.worded("STOP REPLICA"))
+    cluster.topology._replicate(replica, source)
+
+
+def back_up(server):
+    server.stop()
+    shutil.copytree(server.data_directory, server.folder / "backup")
+    server.start()
+
+
+def restore(server, *, keeps_uuid=True):
+    """Replace the data of a stopped server."""
+    shutil.rmtree(server.data_directory)
+    shutil.copytree(server.folder / "backup", server.data_directory)
+    if not keeps_uuid:
+        (server.data_directory / "auto.cnf").unlink(missing_ok=True)
+
+
+def backed_up(cluster, servers):
+    master = cluster.servers[0]
+    cluster.synchronise()
+    for one in servers:
+        back_up(one)
+    master.execute("SET GLOBAL read_only = 0")
+    cluster.until(lambda: all(cluster.source_of(one) for one in cluster.servers[1:]))
+
+
+def run(cluster, *command):
+    done = cluster.client(*command)
+    assert done.returncode == 0, (done.stderr, cluster.story())
+    return done
+
+
+def test_an_intermediate_master_whose_channel_is_reset_stays_read_only(program):
+    with healing(program, 3) as cluster:
+        master, first, middle, leaf = cluster.servers
+        follow(cluster, leaf, middle)
+        cluster.watch(RecoverNonWriteableMaster=True).settled({first, middle})
+        detach(middle)
+        cluster.until(lambda: "was a replica" in cluster.findings(middle))
+        cluster.node.stop()
+        middle.restart()
+        cluster.node.start()
+        assert stays_read_only(middle) and is_writable(master)
+
+
+def test_a_standby_stays_read_only_through_a_failover_until_it_is_made_writable(program):
+    with healing(program) as cluster:
+        master, *replicas = cluster.servers
+        cluster.synchronise()
+        master.restart()
+        cluster.watch()
+        assert stays_read_only(master)
+        master.kill()
+        (recovery,) = cluster.until(
+            lambda: [one for one in cluster.node.api("audit-recovery") if one["IsSuccessful"]]
+        )
+        (successor,) = (one for one in replicas if one.port == recovery["SuccessorKey"]["Port"])
+        assert stays_read_only(successor)
+        assert "overrides" not in run(cluster, "set-writeable", "-i", successor.key).stderr
+        assert cluster.settled(set(replicas) - {successor}) is successor
+
+
+def test_the_old_master_stays_read_only_after_a_promotion_by_hand(program):
+    with healing(program) as cluster:
+        master, promoted, other = cluster.servers
+        cluster.watch().settled()
+        cluster.node.stop()
+        master.kill()
+        other.kill()
+        detach(promoted)
+        promoted.execute("SET GLOBAL read_only = 0")
+        rows = commit(promoted)
+        master.start()
+        other.start()
+        cluster.until(lambda: cluster.source_of(other))
+        cluster.node.start()
+        cluster.until(
+            lambda: f"relocate-replicas -i {master.key} -d {promoted.key}" in cluster.findings(master)
+        )
+        assert stays_read_only(master)
+        run(cluster, "relocate-replicas", "-i", master.key, "-d", promoted.key)
+        assert cluster.settled(seconds=90) is promoted
+        cluster.until(lambda: rows <= rows_of(master))
+
+
+@pytest.mark.parametrize("keeps_uuid", [True, False], ids=["snapshot", "backup"])
+def test_a_master_that_returns_from_a_backup_is_replaced(program, keeps_uuid):
+    with healing(program) as cluster:
+        master, *replicas = cluster.servers
+        for one in replicas:
+            one.options["sync-relay-log"] = "1"
+        backed_up(cluster, [master])
+        cluster.watch(RecoverNonWriteableMaster=True, RejoinPolicy="none").settled()
+        rows = commit(master)
+        run(cluster, "begin-downtime", "-i", master.key, "-r", "disk")
+        master.stop()
+        restore(master, keeps_uuid=keeps_uuid)
+        master.start()
+        cluster.until(lambda: "has lost data" in cluster.findings(master))
+        run(cluster, "end-downtime", "-i", master.key)
+        successor = cluster.master(replicas)
+        assert rows <= rows_of(successor) and cluster.waits(successor) and not is_writable(master)
+
+
+def test_a_master_that_was_restored_while_no_node_ran_is_replaced(program):
+    with healing(program, semi_sync=False) as cluster:
+        master, *replicas = cluster.servers
+        backed_up(cluster, [master])
+        cluster.watch(DurabilityPolicy="unmanaged", RejoinPolicy="none", RecoverNonWriteableMaster=True)
+        cluster.until(lambda: cluster.rehearsal(master).get("SuccessorKey"))
+        cluster.node.stop()
+        rows = commit(master)
+        cluster.synchronise()
+        master.stop()
+        restore(master)
+        master.start()
+        cluster.node.start()
+        assert rows <= rows_of(cluster.master(replicas)) and not is_writable(master)
+
+
+def test_a_master_is_replaced_as_usual_after_a_restore_of_all_servers(program):
+    with healing(program) as cluster:
+        master, *replicas = cluster.servers
+        backed_up(cluster, cluster.servers)
+        cluster.watch().settled()
+        commit(master)
+        run(cluster, "begin-downtime", "-i", master.key, "-r", "restore")
+        for one in cluster.servers:
+            one.stop()
+        for one in cluster.servers:
+            restore(one, keeps_uuid=False)
+            one.start()
+        run(cluster, "end-downtime", "-i", master.key)
+        cluster.until(lambda: f"set-writeable -i {master.key}" in cluster.findings(master))
+        assert stays_read_only(master) and not any(map(is_writable, replicas))
+        assert "identity and data" in run(cluster, "set-writeable", "-i", master.key).stderr
+        cluster.write()
+        cluster.settled()
+        cluster.until(lambda: cluster.rehearsal(master).get("SuccessorKey"))
+        master.kill()
+        cluster.resume()
+        cluster.check_data()
+
+
+def test_a_master_is_replaced_as_usual_after_a_switch_by_hand(program):
+    with healing(program) as cluster:
+        old, new, other = cluster.servers
+        cluster.watch().settled()
+        run(cluster, "set-cluster-alias", "-i", old.key, "-a", "shop")
+        detach(new)  # first, so that it is taken for a cluster of its own
+        cluster.until(lambda: len(cluster.node.api("clusters")) == 2)
+        time.sleep(WATCH_SECONDS)
+        old.execute("SET GLOBAL read_only = 1", f"SET GLOBAL rpl_semi_sync_{cluster.source}_enabled = 0")
+        new.execute("SET GLOBAL read_only = 0")
+        for one in (old, other):
+            follow(cluster, one, new)
+        assert cluster.settled() is new
+        assert cluster.node.api("master/shop")["Key"]["Port"] == new.port
+        cluster.write()
+        new.kill()
+        cluster.resume()
+        cluster.check_data()
+
+
+def test_a_replica_that_was_split_off_blocks_a_failover_for_a_minute(program):
+    with healing(program, 3) as cluster:
+        master, split, *others = cluster.servers
+        cluster.watch().settled()
+        detach(split)
+        split.execute("SET GLOBAL read_only = 0")
+        cluster.until(lambda: "does not replicate from" in cluster.rehearsal(master)["Summary"])
+        cluster.until(lambda: "does not replicate from" not in cluster.rehearsal(master)["Summary"], 90)
+        master.kill()
+        commit(cluster.master(others))
+
+
+def test_a_power_cut_waits_for_the_master_that_has_the_unsynced_writes(program):
+    with healing(program) as cluster:
+        master, *replicas = cluster.servers
+        cluster.watch().settled()
+        cluster.node.stop()
+        logs = [max(one.data_directory.glob("relay.0*")) for one in replicas]
+        synced = [file.stat().st_size for file in logs]
+        for one in replicas:
+            one.execute(one.flavour.worded("STOP REPLICA SQL_THREAD"))
+        rows = commit(master)
+        for one in cluster.servers:
+            one.kill()
+        for one, file, size in zip(replicas, logs, synced, strict=True):
+            with file.open("r+b") as log:
+                log.truncate(size)
+            one.start()
+        cluster.node.start()
+        cluster.node.wait_said("relay log", 60)
+        assert not any(map(is_writable, replicas))
+        master.start()
+        cluster.until(lambda: any(map(is_writable, cluster.servers)), 60)
+        assert rows <= rows_of(cluster.master())
+
+
+@pytest.mark.parametrize("pause", ["switch", "downtime"])
+def test_a_rolling_restart_under_a_pause_keeps_writes_and_protection(program, pause):
+    with healing(program) as cluster:
+        master, *replicas = cluster.servers
+        cluster.watch().settled()
+        cluster.write()
+        if pause == "switch":
+            run(cluster, "disable-recoveries", "-i", master.key, "-r", "upgrade")
+        for one in cluster.servers if pause == "downtime" else ():
+            run(cluster, "begin-downtime", "-i", one.key, "-r", "upgrade")
+        for one in replicas:
+            one.restart()
+            cluster.until(lambda one=one: one in cluster.acknowledging())
+        cluster.resume()
+        master.restart()
+        cluster.until(lambda: cluster.waits(master), 90)
+        assert stays_read_only(master)
+        run(cluster, "set-writeable", "-i", master.key)
+        cluster.resume()
+        assert master.status(f"Rpl_semi_sync_{cluster.source}_no_tx") == "0"
+        cluster.check_data()
