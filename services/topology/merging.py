@@ -31,6 +31,7 @@ _REGISTERED = (
     "has_incomplete_copy",
     "unresolved_hostname",
     "durability",
+    "membership",
 )
 
 
