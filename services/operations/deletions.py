@@ -18,7 +18,13 @@ from services.operations.lost_servers import Loss, read_proof
 from services.operations.progress import requested_by
 from services.operations.saved_transactions import Saved, SaveError, TransactionSaver
 from services.planning.copy_checks import clone_problems, hook_problems, local_tables, uncloned_tables
-from services.planning.delete_evidence import identity_of, manual_changes, operator_pauses, special_role
+from services.planning.delete_evidence import (
+    as_recorded_replica,
+    identity_of,
+    manual_changes,
+    operator_pauses,
+    special_role,
+)
 from services.planning.delete_gate import Condition, DeleteFacts, Verdict, Writes, delete_gate
 from services.planning.rebuild import REBUILD
 from services.planning.rejoin import extra_transactions, without_relay_log
@@ -172,8 +178,7 @@ class Deletions:
     ) -> Evidence:
         (target, master), facts = _target_and_master(deletion, view), evidence.facts
         recorded = failover.server(target.key) if failover is not None else None
-        if recorded is None and target.is_replica and target.cluster_name == master.cluster_name:
-            recorded = target  # its channel makes it a member
+        recorded = recorded or as_recorded_replica(target, master)
         if recorded is not None and recorded.is_mariadb == target.is_mariadb:
             facts = replace(facts, recorded=identity_of(recorded))
         facts = replace(

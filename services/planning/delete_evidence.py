@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from services.planning.acknowledgers import after_replica_poll, clients_of, includes
 from services.planning.delete_gate import Identity
 from services.planning.frozen import Frozen, acknowledges
@@ -10,10 +12,12 @@ from services.topology.departure import DepartureCause
 from services.topology.durability import is_left_alone
 from services.topology.gtid_text import parse_gtids
 from services.topology.instance import CheckOutcome, Instance, ThreadState
+from services.topology.membership import History
 from services.topology.merging import has_lossless_settings
 from services.topology.transactions import TransactionSet
 
 __all__ = [
+    "as_recorded_replica",
     "has_restarted_since",
     "identity_of",
     "manual_changes",
@@ -31,6 +35,17 @@ def identity_of(server: Instance) -> Identity:
         name=f"server_id {server.server_id}" if server.is_mariadb else server.server_uuid,
         executed=parse_gtids(server.executed, mariadb=server.is_mariadb),
     )
+
+
+def as_recorded_replica(replica: Instance, master: Instance) -> Instance | None:
+    """Return a replica with the identity that the cluster record has for it, if it is a recorded member.
+
+    One that is ahead of a restored master does not count: the master may have reused its GTIDs.
+    """
+    member = master.membership.member(replica.key)
+    if member is None or member.history is not History.SAME or replica.cluster_name != master.cluster_name:
+        return None
+    return replace(replica, server_uuid=member.server_uuid)
 
 
 def has_restarted_since(failed: Instance, returned: Instance) -> bool:
@@ -69,9 +84,8 @@ def may_have_lost_relay_log(frozen: Frozen, unseen_seconds: float, master_execut
     failed, before = frozen.failed, {replica.key: replica for replica in frozen.seen}
     for replica in frozen.reachable:
         has_restarted = replica.uptime_seconds + _ROUNDING_SECONDS < unseen_seconds
-        is_volatile = replica.restart_discards_relay_log or replica.sync_relay_log != 1
         has_acknowledged = acknowledges(replica) or replica.key in frozen.failed.durability.replicas
-        if has_restarted and is_volatile and has_acknowledged:
+        if has_restarted and replica.restart_may_lose_relay_log and has_acknowledged:
             return True
         if replica.key in before and replica.last_check_outcome is CheckOutcome.OK:
             failed = after_replica_poll(failed, before[replica.key], replica, replica.checked_at)
