@@ -306,8 +306,11 @@ async def _uncloned_on_others(
 
 def _target_and_master(deletion: Deletion, view: ClusterView) -> tuple[Instance, Instance]:
     target, master = view.instance(deletion.target), view.instance(view.cluster.master_key)
-    if target is None or master is None or not (target.is_last_check_valid and master.is_last_check_valid):
-        raise ChangeRefusedError(f"{deletion.target} or its master is unreachable")
+    if target is None or master is None:
+        raise ChangeRefusedError(f"{deletion.target} or its master is no longer known")
+    needs_polls = deletion.is_automatic and not deletion.has_begun
+    if needs_polls and not (target.is_last_check_valid and master.is_last_check_valid):
+        raise ChangeRefusedError(f"{target.key} or its master is unreachable")
     return target, master
 
 

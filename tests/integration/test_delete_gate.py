@@ -10,6 +10,7 @@ import pytest
 
 from services.sandbox.binaries import find_mysqld
 from tests.support.changes.healing import healing
+from tests.support.nodes.node import orchestray
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 WITH_SCHEMA = {"performance-schema": "ON"}
@@ -119,6 +120,7 @@ def test_clone_is_refused_while_the_engines_are_unknown(mysqld):
         master.execute("SET GLOBAL read_only = 0")
         cluster.watch().settled()
         assert "GRANT SHOW VIEW" in cluster.client("rebuild", "-i", target.key, "--confirm").stderr
+        assert "GRANT SHOW VIEW" in orchestray("check", "--config", str(cluster.node.config)).stdout
         master.execute("GRANT SHOW VIEW ON *.* TO orchestray")
         cluster.synchronise()
         assert cluster.client("rebuild", "-i", target.key, "--dry-run").stderr == ""

@@ -45,7 +45,7 @@ def run_documented(program, file, server):
         f'{name}() {{ {shlex.join(map(str, tool(program, name)))} --no-defaults "$@"; }}\n'
         for name in (reader, client)
     )
-    login = f"--max-allowed-packet=256M -u root -S {server.socket_path}"
+    login = f"-u root -S {server.socket_path}"
     inspected, _ = (
         subprocess.run(
             [
@@ -100,20 +100,24 @@ def test_save_inspect_and_apply(version, tmp_path, monkeypatch):
         old.execute("INSERT INTO app.t VALUES (1, 'extra')")
         old.kill()
         old.start()
-        old.execute("SET GLOBAL read_only = 0", "INSERT INTO app.t VALUES (2, REPEAT('x', 17 << 20))")
+        old.execute("SET GLOBAL read_only = 0", "INSERT INTO app.t VALUES (2, REPEAT('x', 1 << 16))")
         if version in ("8.4", "newest"):
             old.execute("SET gtid_next = 'AUTOMATIC:after'", "INSERT INTO app.t VALUES (3, '')")
         old.execute("CREATE TABLE app.later (id INT)")
-        extra = executed(old) - executed(new)
+        before = executed(old)
+        extra = before - executed(new)
 
         saved = save(cluster, old, extra, tmp_path / "saved")
         assert saved.dumped.count == extra.count and not saved.dumped.share_a_connection
         assert (saved.path.suffix, saved.path.stat().st_mode & 0o777) == (".binlog", 0o600)
-        new.execute("INSERT INTO app.written VALUES (1, 1)", "SET GLOBAL max_allowed_packet = 268435456")
+        new.execute("INSERT INTO app.written VALUES (1, 1)")
         shown = run_documented(program, saved.path, new)
         assert b"'extra'" in shown and b"'replicated'" not in shown
         assert old.query("CHECKSUM TABLE app.t, app.later") == new.query("CHECKSUM TABLE app.t, app.later")
 
+        old.execute("INSERT INTO app.t VALUES (4, REPEAT('x', 17 << 20))")  # more than one packet
+        extra = executed(old) - before
+        assert save(cluster, old, extra, tmp_path / "large").path.stat().st_size > 17 << 20
         monkeypatch.setattr(saved_transactions, "_MAX_BYTES", 2**20)
         with pytest.raises(SaveError, match="larger than 1 MiB"):
             save(cluster, old, extra, tmp_path / "saved")
