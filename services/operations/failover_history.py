@@ -21,6 +21,7 @@ from services.topology.transactions import TransactionSet
 __all__ = ["FailoverRecord", "promotions_since", "read_failover"]
 
 _PAGES = 50
+_ROUNDING_SECONDS = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,12 +83,19 @@ async def _promotion(
         if recovery.type not in TAKEOVERS:
             return None
         return Promotion(title=title, is_forced=recovery.type in FORCED_TAKEOVERS, is_lossless=True)
-    frozen, began = record.decision.frozen, recovery.recovery_start_timestamp
-    last_seen = frozen.failed.last_seen_timestamp
+    frozen = record.decision.frozen
+    restarted = {replica.key for replica in frozen.reachable if _started_after_poll(replica, frozen.failed)}
     return Promotion(
         title=title,
         is_forced=record.decision.policy.forced,
         is_lossless=not lossless_settings(frozen.failed),
-        may_have_lost_relay_log=not last_seen
-        or may_have_lost_relay_log(frozen, seconds_between(last_seen, began), master_executed),
+        may_have_lost_relay_log=may_have_lost_relay_log(frozen, restarted, master_executed),
     )
+
+
+def _started_after_poll(replica: Instance, master: Instance) -> bool:
+    """Both times are from the leader's clock, because those of two servers may differ."""
+    if not master.last_seen_timestamp or not replica.last_seen_timestamp:
+        return True
+    between_polls = seconds_between(master.last_seen_timestamp, replica.last_seen_timestamp)
+    return replica.uptime_seconds + _ROUNDING_SECONDS < between_polls

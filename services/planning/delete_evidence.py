@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
 
 from services.planning.acknowledgers import after_replica_poll, clients_of, includes
@@ -12,6 +13,7 @@ from services.topology.departure import DepartureCause
 from services.topology.durability import is_left_alone
 from services.topology.gtid_text import parse_gtids
 from services.topology.instance import CheckOutcome, Instance, ThreadState
+from services.topology.keys import InstanceKey
 from services.topology.membership import History
 from services.topology.merging import has_lossless_settings
 from services.topology.transactions import TransactionSet
@@ -26,8 +28,6 @@ __all__ = [
     "special_role",
     "why_not_blocked",
 ]
-
-_ROUNDING_SECONDS = 2
 
 
 def identity_of(server: Instance) -> Identity:
@@ -76,19 +76,21 @@ def why_not_blocked(frozen: Frozen, returned: Instance) -> str:
     return "" if has_restarted or is_still_blocked else "its semi-sync was disabled after the failover"
 
 
-def may_have_lost_relay_log(frozen: Frozen, unseen_seconds: float, master_executed: TransactionSet) -> bool:
+def may_have_lost_relay_log(
+    frozen: Frozen, restarted: Collection[InstanceKey], master_executed: TransactionSet
+) -> bool:
     """Return whether a replica may have lost transactions that it had acknowledged to the failed master.
 
-    ``unseen_seconds`` is the time from that master's last poll to the failover.
+    ``restarted`` are the replicas that started after that master's last poll.
     """
     failed, before = frozen.failed, {replica.key: replica for replica in frozen.seen}
     for replica in frozen.reachable:
-        has_restarted = replica.uptime_seconds + _ROUNDING_SECONDS < unseen_seconds
-        has_acknowledged = acknowledges(replica) or replica.key in frozen.failed.durability.replicas
-        if has_restarted and replica.restart_may_lose_relay_log and has_acknowledged:
+        has_acknowledged = acknowledges(replica) or replica.key in failed.durability.replicas
+        if replica.key in restarted and replica.restart_may_lose_relay_log and has_acknowledged:
             return True
-        if replica.key in before and replica.last_check_outcome is CheckOutcome.OK:
-            failed = after_replica_poll(failed, before[replica.key], replica, replica.checked_at)
+        if replica.key in before:
+            after = replace(replica, last_check_outcome=CheckOutcome.OK)
+            failed = after_replica_poll(failed, before[replica.key], after, replica.checked_at)
     return any(
         departure.cause is DepartureCause.RELAY_LOG_LOST and not includes(master_executed, departure.bound)
         for departure in failed.departures

@@ -135,7 +135,8 @@ LOST = Departure(key=key("a"), cause=DepartureCause.RELAY_LOG_LOST)
 def test_a_replica_may_have_lost_its_relay_log(facts, departures, expected):
     failed = replace(CRASHED, departures=departures)
     frozen = Frozen(cluster_id="c", failed=failed, reachable=(acknowledging("a", **facts),), unreachable=())
-    assert may_have_lost_relay_log(frozen, 30, GtidSet.parse(transactions("m:1-5"))) is expected
+    restarted = [key("a")] if facts["uptime_seconds"] < 30 else []
+    assert may_have_lost_relay_log(frozen, restarted, GtidSet.parse(transactions("m:1-5"))) is expected
 
 
 @pytest.mark.parametrize(
