@@ -95,7 +95,10 @@ def bans_of(failed: Instance, replica: Instance, policy: PromotionPolicy, errant
     if replica.promotion_rule == "must_not":
         bans.append("promotion rule must_not")
     if replica.has_incomplete_copy or replica.downtime_reason == REBUILDING:
-        bans.append(f"has an incomplete copy of the data (tag {INCOMPLETE_COPY})")
+        bans.append(
+            "has an incomplete copy of the data (once it is complete: "
+            f"`orchestray -c untag -i {replica.key} --tag {INCOMPLETE_COPY}`)"
+        )
     if policy.ignores(replica.key):
         bans.append("matches PromotionIgnoreHostnameFilters")
     if replica.sql_delay_seconds > 0 and not is_imposed:

@@ -62,6 +62,22 @@ def test_writes_after_the_failover_are_saved_and_shown_but_not_deleted(program, 
         assert "may have been acknowledged" in cluster.client("rebuild", "-i", old.key, "--dry-run").stdout
 
 
+@pytest.mark.timeout(600)
+def test_each_master_in_turn_is_rebuilt_without_show_view(program, tmp_path):
+    """In the last round, every server is a copy, and the old master has been the master before."""
+    with healing(program, options={} if program.flavour.name == "mariadb" else WITH_SCHEMA) as cluster:
+        cluster.topology.master.execute("REVOKE SHOW VIEW ON *.* FROM orchestray")
+        cluster.watch(SavedTransactionsDirectory=str(tmp_path)).settled()
+        cluster.write()
+        for number in range(1, 5):
+            old, new = fail_over(cluster)
+            supervisor = cluster.supervise(old)
+            assert cluster.settled(seconds=120) is new
+            supervisor.stop()
+            assert len(list(tmp_path.glob("*.binlog"))) >= number
+        cluster.check_data()
+
+
 def test_a_forced_failover_after_a_power_cut_keeps_the_old_master(mysqld):
     with healing(mysqld, options={"relay-log-recovery": "ON"}) as cluster:
         old, *replicas = cluster.servers
