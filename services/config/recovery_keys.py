@@ -202,7 +202,11 @@ class RecoveryKeys(TopologyKeys):
         POSITIVE, 86400, "time limit for the copy of a rebuild, and for each of its hooks", unit="s", own=True
     )
     RebuildConcurrencyMax: int = key(
-        POSITIVE, 2, "how many automatic rebuilds may run at once, in all clusters together", own=True
+        POSITIVE,
+        2,
+        "how many automatic rebuilds may run at once, in all clusters together",
+        unit="rebuilds",
+        own=True,
     )
     SavedTransactionsDirectory: str = key(
         PATH,
