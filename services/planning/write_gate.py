@@ -93,7 +93,7 @@ def write_gate(
     successor's data is judged by the rules that chose it.
     """
     known = {one.key: one for one in servers}
-    objections = [*_no_group(server, master)]
+    objections = [*_no_group(claim, server, master)]
     if not claim.is_succession:
         objections += _identity(master, known)
     objections += _exclusivity(claim, server, master, known)
@@ -106,13 +106,17 @@ def _command(name: str, key: InstanceKey, more: str = "") -> str:
     return f"`orchestray -c {name} -i {key}{more and ' '}{more}`"
 
 
-def _no_group(server: Instance, master: Instance) -> Iterator[Objection]:
+def _no_group(claim: Claim, server: Instance, master: Instance) -> Iterator[Objection]:
     record = master.membership
     own = record.member(master.key)
     if master.in_group or (own is not None and own.role is Role.GROUP_MEMBER):
         is_galera = master.is_galera_node or record.kind is ClusterKind.GALERA
         text = f"{master.key} is a member of a {_group_name(is_galera)}, which decides where writes go"
-        fix = "bring it back into its group, or move its replicas to another member"
+        move = _command("relocate-replicas", master.key, "-d MEMBER")
+        fix = f"bring it back into its group, or move its replicas to another member with {move}"
+        if claim is Claim.FAILOVER:
+            force = _command("force-master-failover", master.key, "--accept-loss")
+            fix += f"; only if all members are gone for good, run {force}"
         yield Objection(Condition.NO_GROUP, text, fix)
     elif server.in_group:
         yield Objection(

@@ -15,8 +15,6 @@ from typing import Any
 
 import pytest
 
-from services.topology.keys import InstanceKey
-from services.topology.membership import Membership, Writes
 from api.wire.instances import instance_to_wire
 from api.wire.recoveries import recovery_to_wire
 from services.inventory import store_sync
@@ -29,6 +27,8 @@ from services.replicated_store.snapshot import dump
 from services.replicated_store.state_machine import StoreMachine
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
+from services.topology.keys import InstanceKey
+from services.topology.membership import Membership, Writes
 
 RELEASED = Path(__file__).parents[1] / "data" / "released" / "291b2ca"
 THEN = "2026-12-17T19:52:45Z"
@@ -87,7 +87,7 @@ async def test_its_clusters_get_records_before_the_first_poll(store: Store, rele
     successor = InstanceKey(*reply("audit-recovery", release)[0]["SuccessorKey"].values())
     records = map(Membership.from_json, (await store.memberships.load()).values())
     (record,) = (one for one in records if one.master == successor)
-    assert record.writes is Writes.WRITABLE and len(record.members) > 1
+    assert record.writes is Writes.WRITABLE and record.gtid_set
 
 
 @pytest.mark.parametrize("release", ["291b2ca"])

@@ -97,10 +97,11 @@ class ManyServers:
         return self.read(self.sent(keys))
 
     def state(self) -> State:
+        findings = self.inventory.findings(self.now)  # first, because it updates the cluster records
         return State(
             topology=self.inventory.topology(self.now),
             changed_instances=self.inventory.changed_instances,
-            findings=self.inventory.findings(self.now),
+            findings=findings,
             not_acted_upon={},
             configuration=self.configuration,
             recoveries_enabled=True,

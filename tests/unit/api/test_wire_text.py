@@ -23,6 +23,7 @@ from services.topology.departure import Departure, Position
 from services.topology.durability_record import DurabilityRecord
 from services.topology.instance import CheckOutcome, Instance, ThreadState
 from services.topology.keys import InstanceKey
+from services.topology.membership import Membership
 from services.topology.reported_replica import ReportedReplica
 from services.topology.scheduled_event import ScheduledEvent
 from services.topology.tree import Topology
@@ -54,6 +55,7 @@ _BY_TYPE: dict[object, st.SearchStrategy[object]] = {
     tuple[Departure, ...]: st.lists(st.builds(Departure, key=_KEYS), max_size=2).map(tuple),
     tuple[ScheduledEvent, ...]: st.lists(st.builds(ScheduledEvent, _TEXTS, _TEXTS), max_size=2).map(tuple),
     DurabilityRecord: st.builds(DurabilityRecord, wait_count=_WHOLE),
+    Membership: st.just(Membership()),
     ThreadState: st.sampled_from(ThreadState),
     CheckOutcome: st.sampled_from(CheckOutcome),
     CommitWait | None: st.none() | st.builds(CommitWait, st.sampled_from(WaitCause), _WHOLE, _WHOLE),

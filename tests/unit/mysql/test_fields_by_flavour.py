@@ -98,6 +98,7 @@ SERVERS_OF_FIELD: dict[str, frozenset[str] | set[str]] = {
     "relay_log_recovery": EVERYWHERE,
     "sync_relay_log": EVERYWHERE,
     "sync_binlog": EVERYWHERE,
+    "group_state": MYSQL_8,
     "replication_group_name": MYSQL_8,
     "replication_group_is_single_primary": MYSQL_8,
     "replication_group_member_state": MYSQL_8,

@@ -11,11 +11,13 @@ from services.planning.control_subject import ControlPolicy, Subject
 from services.planning.eligibility import for_co_master
 from services.planning.move_checks import Servers
 from services.planning.operation import OperationPlan
+from services.planning.orphans import NO_ROUNDS
 from services.planning.plan import StepKind
 from services.planning.read_only_master import plan_opening
 from services.planning.semi_sync_repair import plan_semi_sync
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
+from services.topology.membership import Member, Membership, Role
 from tests.unit.planning.stories import LOSSLESS, NEVER_POLICY, key, master, plan_of, refusal_of, replica
 
 
@@ -95,22 +97,22 @@ def test_without_a_priority_nothing_is_done_and_the_key_is_named() -> None:
     assert "DetectSemiSyncEnforcedQuery" in why
 
 
+RECORDED = Membership(master=key("m"), members=(Member(key=key("m"), role=Role.MASTER),))
+
+
 def test_a_read_only_master_is_opened() -> None:
-    plan = plan_opening(key("m"), servers(master(read_only=True)), ControlPolicy())
+    plan = plan_opening(key("m"), servers(master(read_only=True, membership=RECORDED)), NO_ROUNDS)
     assert [step.kind for step in plan.steps] == [StepKind.OPEN]
     assert plan.successor == key("m")
 
 
 def test_a_master_that_is_closed_on_purpose_stays_closed() -> None:
-    deposed = plan_opening(
-        key("m"), servers(master(read_only=True)), ControlPolicy(deposed=frozenset({key("m")}))
-    )
-    left = plan_opening(
-        key("m"), servers(master(read_only=True, master_key=InstanceKey("//x", 3306))), ControlPolicy()
-    )
+    deposed = plan_opening(key("m"), servers(master(read_only=True)), NO_ROUNDS)  # the record has moved on
+    detached = master(read_only=True, master_key=InstanceKey("//x", 3306), membership=RECORDED)
+    left = plan_opening(key("m"), servers(detached), NO_ROUNDS)
     assert not deposed.steps and not left.steps
-    assert "another server took its place" in deposed.left_out[0][1]
-    assert "deliberately left read-only" in left.left_out[0][1]
+    assert "not the recorded master" in deposed.left_out[0][1]
+    assert "was left read-only" in left.left_out[0][1]
 
 
 def test_replication_starts_while_the_source_is_dead() -> None:
