@@ -221,10 +221,17 @@ def strays_of(cluster: Cluster, topology: Topology) -> tuple[Instance, ...]:
 def promoted_by_hand(master: Instance, topology: Topology) -> InstanceKey | None:
     """Return the writable root that has replaced the recorded master, once the other members follow it."""
     record = master.membership
-    members = list(_reachable_replicas(record, topology))
+    if record.kind in (ClusterKind.GROUP, ClusterKind.GALERA):  # a former primary must not be fenced
+        return None
     top = _writable_top(master, topology)
     if top is not None and top.key != master.key:  # the old master replicates from it already
         return top.key if master.receiver_state is ThreadState.RUNNING and record.member(top.key) else None
+    return _followed_root(master, topology)
+
+
+def _followed_root(master: Instance, topology: Topology) -> InstanceKey | None:
+    record = master.membership
+    members = list(_reachable_replicas(record, topology))
     is_out = master.last_check_outcome.is_silence or (master.is_last_check_valid and master.read_only)
     if not is_out or not members or len({server.cluster_name for server in members}) > 1:
         return None

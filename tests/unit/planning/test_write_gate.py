@@ -426,6 +426,14 @@ def test_the_replica_of_a_group_member_is_never_promoted(group):
     assert opens(site.failover())
 
 
+def test_a_new_primary_does_not_depose_the_old_one():
+    site = Site(group_state="ONLINE")
+    site.kill("m")
+    site.set("a", **DETACHED, read_only=False, group_state="ONLINE")
+    site.set("b", master_key=key("a"), master_uuid=UUIDS["a"])
+    assert promoted_by_hand(site["m"], site.topology) is None
+
+
 def test_a_member_that_is_first_seen_outside_its_group_is_not_made_writable():
     assert Site(read_only=True, group_state="OFFLINE").fails(Claim.READ_ONLY_ROOT) == {Condition.NO_GROUP}
 
