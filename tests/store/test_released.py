@@ -87,7 +87,7 @@ async def test_its_clusters_get_records_before_the_first_poll(store: Store, rele
     successor = InstanceKey(*reply("audit-recovery", release)[0]["SuccessorKey"].values())
     records = map(Membership.from_json, (await store.memberships.load()).values())
     (record,) = (one for one in records if one.master == successor)
-    assert record.writes is Writes.WRITABLE and len(record.members) > 1
+    assert record.writes is Writes.WRITABLE and record.gtid_set
 
 
 @pytest.mark.parametrize("release", ["291b2ca"])
