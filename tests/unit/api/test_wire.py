@@ -107,6 +107,7 @@ NOT_ON_THE_WIRE = {
     "is_refusing_connections",
     "commit_wait",
     "maintenance",
+    "has_incomplete_copy",
     "last_check_outcome",
     "last_check_error",
     "checked_at",
