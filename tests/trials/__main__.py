@@ -24,13 +24,14 @@ from tests.trials.operations import with_operation
 from tests.trials.rig import Rig
 from tests.trials.scenario import Scenario, scenario_of
 from tests.trials.verdict import Outcome, Verdict
+from tests.trials.walks.walk import Walk, walk_of
 
 _VIOLATION, _SETUP_ERROR, _INTERRUPTED = 1, 3, 130
 
 
 def main() -> int:
     given = _arguments()
-    scenarios = list({one.name: one for group in given.trials for one in group}.values())
+    scenarios = list({one.name: one for one in given.trials}.values())
     if given.operations:
         scenarios = [one if one.operation else with_operation(one) for one in scenarios]
     if given.managed:
@@ -60,7 +61,7 @@ def main() -> int:
     return _SETUP_ERROR if totals[Outcome.SETUP_ERROR] else 0
 
 
-def _run(given: argparse.Namespace, scenarios: list[Scenario], logs: Path) -> dict[str, Verdict]:
+def _run(given: argparse.Namespace, scenarios: list[Scenario | Walk], logs: Path) -> dict[str, Verdict]:
     verdicts = {}
     with ExitStack() as endings:
         rig = Rig(
@@ -68,13 +69,15 @@ def _run(given: argparse.Namespace, scenarios: list[Scenario], logs: Path) -> di
             (one.flavour for one in scenarios),
             checkout=given.checkout,
             settings=dict(given.set),
-            is_managed=any(one.policy for one in scenarios),
             versions={"mysql": given.mysql, "mariadb": given.mariadb},
         )
-        endings.callback(lambda: (logs / "node.log").write_text(rig.node.said))
+        if not given.walk:
+            rig.start_shared_node(endings, is_managed=any(one.policy for one in scenarios))
+            endings.callback(lambda: (logs / "node.log").write_text(rig.node.said))
+        run = rig.walk if given.walk else rig.run
         pool = ThreadPoolExecutor(given.jobs)
         endings.callback(pool.shutdown, cancel_futures=True)
-        running = {pool.submit(rig.run, one, logs / one.name, keep=given.keep): one for one in scenarios}
+        running = {pool.submit(run, one, logs / one.name, keep=given.keep): one for one in scenarios}
         for done in as_completed(running):
             scenario = running[done]
             verdicts[scenario.name] = done.result()
@@ -82,11 +85,12 @@ def _run(given: argparse.Namespace, scenarios: list[Scenario], logs: Path) -> di
     return verdicts
 
 
-def _report(given: argparse.Namespace, scenario: Scenario, verdict: Verdict, logs: Path) -> str:
+def _report(given: argparse.Namespace, scenario: Scenario | Walk, verdict: Verdict, logs: Path) -> str:
     if verdict.passed:
         return f"ok    {scenario.name}: {verdict.outcome.value} ({scenario})"
     replay = ["scripts/trials", scenario.name if scenario.name.isdigit() else str(logs / "scenario.json")]
     replay += ["--operations"] if given.operations else []
+    replay += ["--walk"] if given.walk else []
     replay += ["--managed"] if given.managed else []
     replay += [f"--{name}={value}" for name in ("mysql", "mariadb") if (value := getattr(given, name))]
     replay += [f"--checkout={given.checkout}"] if given.checkout else []
@@ -99,9 +103,13 @@ def _report(given: argparse.Namespace, scenario: Scenario, verdict: Verdict, log
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/trials", description=__doc__)
     add = parser.add_argument
-    add("trials", nargs="+", type=_scenarios, metavar="TRIAL", help="a seed, FIRST-LAST, or a scenario.json")
-    add("--operations", action="store_true", help="request a planned operation instead of causing a fault")
-    add("--managed", action="store_true", help="under a DurabilityPolicy: lift the fault, and expect healing")
+    add("trials", nargs="+", metavar="TRIAL", help="a seed, FIRST-LAST, or a scenario.json")
+    mode = parser.add_mutually_exclusive_group().add_argument
+    mode("--walk", action="store_true", help="a sequence of faults and acts of a DBA on one cluster")
+    mode("--operations", action="store_true", help="request a planned operation instead of causing a fault")
+    mode(
+        "--managed", action="store_true", help="under a DurabilityPolicy: lift the fault, and expect healing"
+    )
     add("--mysql", default="", metavar="VERSION", help="such as 5.7 or 8.0.19, for the odd seeds")
     add("--mariadb", default="", metavar="VERSION", help="10.5 or 11.8, for the even seeds")
     add("--jobs", type=int, default=5, metavar="N", help="trials at a time (5)")
@@ -111,6 +119,10 @@ def _arguments() -> argparse.Namespace:
     add("--checkout", type=Path, metavar="FOLDER", help="judge the orchestray of another checkout")
     add("--set", type=_setting, action="append", default=[], metavar="KEY=JSON", help="a setting of the node")
     given = parser.parse_args()
+    try:
+        given.trials = [one for word in given.trials for one in _scenarios(word, is_walk=given.walk)]
+    except argparse.ArgumentTypeError as error:
+        parser.error(str(error))
     if given.jobs < 1:
         parser.error("--jobs must be at least 1")
     if given.checkout and not (given.checkout / "orchestray" / "__init__.py").is_file():
@@ -118,14 +130,14 @@ def _arguments() -> argparse.Namespace:
     return given
 
 
-def _scenarios(word: str) -> list[Scenario]:
+def _scenarios(word: str, *, is_walk: bool) -> list[Scenario | Walk]:
     if match := re.fullmatch(r"(\d+)(?:-(\d+))?", word):
         seeds = range(int(match[1]), int(match[2] or match[1]) + 1)
         if not seeds:
             raise argparse.ArgumentTypeError(f"the range {word} is empty")
-        return list(map(scenario_of, seeds))
+        return list(map(walk_of if is_walk else scenario_of, seeds))
     try:
-        return [TypeAdapter(Scenario).validate_json(Path(word).read_bytes())]
+        return [TypeAdapter(Walk if is_walk else Scenario).validate_json(Path(word).read_bytes())]
     except (OSError, ValueError) as error:
         raise argparse.ArgumentTypeError(f"{word} is neither a seed nor a scenario file: {error}") from None
 

@@ -23,7 +23,7 @@ SETUP_SECONDS = 40
 TABLES = ("app.even", "app.odd")
 """Clients write to both. A filtered replica ignores the second."""
 _PORT = 3306
-_NO_TIMEOUT = 2**32 - 1
+NO_TIMEOUT = 2**32 - 1
 _DEFAULT_TIMEOUT = 10_000
 _SMALL_MYSQL = {
     "loose-innodb-redo-log-capacity": "32M",
@@ -50,6 +50,10 @@ class Cluster:
 
     def __getitem__(self, name: str) -> MySQLServer:
         return self.servers[name]
+
+    @property
+    def can_be_rebuilt(self) -> bool:
+        return bool(self.scenario.policy)
 
     def name_of(self, address: str) -> str:
         return next((name for name, host in self.hosts.items() if host.address == address), address)
@@ -93,21 +97,19 @@ class Cluster:
             settings |= {**_SMALL_MYSQL, "rpl-semi-sync-source-wait-for-replica-count": scenario.wait_count}
         return {
             **self.flavour.semi_sync,
-            **(self.flavour.healing_settings if scenario.policy else {}),
+            **(self.flavour.healing_settings if self.can_be_rebuilt else {}),
             **{self.dialect(key): str(value) for key, value in settings.items()},
         }
 
     def _source_settings(self, *, is_master: bool) -> dict[str, int]:
         return {
-            "rpl-semi-sync-source-timeout": _NO_TIMEOUT
-            if self.durability == "lossless"
-            else _DEFAULT_TIMEOUT,
+            "rpl-semi-sync-source-timeout": NO_TIMEOUT if self.durability == "lossless" else _DEFAULT_TIMEOUT,
             "rpl-semi-sync-source-enabled": int(is_master and self.durability != "async"),
         }
 
     def _first_start(self, name: str) -> None:
         flavour = self.flavour
-        grants = (*flavour.grants, *(flavour.healing_grants if self.scenario.policy else ()))
+        grants = (*flavour.grants, *(flavour.healing_grants if self.can_be_rebuilt else ()))
         self[name].start()
         self[name].execute(
             *account_statements(self.accounts, grants, flavour.reads, table=MARIADB.account_table)
@@ -201,7 +203,7 @@ class Cluster:
             acknowledges=values["rpl_semi_sync_replica_enabled"] == 1,
             lossless=values["rpl_semi_sync_source_enabled"] == 1
             and values["rpl_semi_sync_source_wait_point"] == "AFTER_SYNC"
-            and int(values["rpl_semi_sync_source_timeout"]) >= _NO_TIMEOUT,
+            and int(values["rpl_semi_sync_source_timeout"]) >= NO_TIMEOUT,
             delay=values.get("sql_delay", 0),
             received=self._received(values),
             error=values.get("last_io_error", "") + values.get("last_sql_error", ""),

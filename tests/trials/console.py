@@ -10,6 +10,7 @@ import subprocess
 import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 from tests.support.mysql.servers import wait_until
@@ -23,9 +24,20 @@ _COMMAND = re.compile(r"`(orchestray -c [^`]+)`")
 _COMMAND_SECONDS = 60
 
 
+def named_commands(text: str) -> list[str]:
+    return _COMMAND.findall(text)
+
+
 def named_command(text: str) -> str:
     """The last command in a message is the one that restores writes."""
-    return "".join(_COMMAND.findall(text)[-1:])
+    return "".join(named_commands(text)[-1:])
+
+
+def give_cpu_share(node: Node) -> None:
+    """The scheduler shares CPU time by session, so all actors together would get as much as one server."""
+    for pid in node.marked.processes():
+        with suppress(OSError):
+            Path(f"/proc/{pid}/autogroup").write_text("-8")
 
 
 class Console:
@@ -94,14 +106,18 @@ class Console:
                     self.call(route, name)
 
     def run(self, command: str) -> str:
+        return self.attempt(command)[1]
+
+    def attempt(self, command: str) -> tuple[bool, str]:
+        """Run a command, and return whether it succeeded and what it printed."""
         environment = {**os.environ, "ORCHESTRATOR_API": f"{self._node.url}/api"}
         try:
             done = orchestray(
                 *shlex.split(command)[1:], environment=environment, timeout_seconds=_COMMAND_SECONDS
             )
         except subprocess.TimeoutExpired:
-            return f"no reply within {_COMMAND_SECONDS} s"
-        return (done.stdout + done.stderr).strip()
+            return False, f"no reply within {_COMMAND_SECONDS} s"
+        return done.returncode == 0, (done.stdout + done.stderr).strip()
 
     def rehearsal(self) -> Rehearsal:
         said = self.call(f"v2/clusters/{self._cluster[MASTER].key}/rehearsal")

@@ -15,6 +15,8 @@ class Write:
     sent: float
     acknowledged: float | None
     """None: the client got no reply, so the row may or may not be committed."""
+    lossless: bool = False
+    """The server waited for a replica, with no timeout. Only the clients of a walk record this."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,18 +3,25 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from tests.chaos.checker import Violation
-from tests.trials.evidence import Evidence
+from tests.trials.evidence import Evidence, State
 from tests.trials.oracle import Duty, expect
 from tests.trials.scenario import MASTER, NOT_APPLYING, Change, Condition, Fault, Scenario
-from tests.trials.verdict import Outcome, Verdict, one_writer
+from tests.trials.verdict import Outcome, Verdict, overlapping_writers
 
 POLICIES = [f"{policy}.{last}" for policy in ("lossless", "cross-zone") for last in ("block", "continue")]
 _UNSUITABLE = NOT_APPLYING | {Condition.FILTERED}
-_BENIGN = {Condition.HEALTHY, Condition.MUST_NOT, Condition.LAGGING}
+_NEEDS_DBA = {
+    Condition.DELAYED,
+    Condition.FILTERED,
+    Condition.ERRANT,
+    Condition.SQL_STOPPED,
+    Condition.SQL_BROKEN,
+    Condition.MAINTENANCE,
+}
 
 
 def settings(copy_hook: list[str]) -> dict[str, object]:
@@ -65,11 +72,6 @@ def must_commit(seen: Evidence) -> bool:
     )
 
 
-def must_heal(scenario: Scenario) -> bool:
-    """Other clusters may keep a server that cannot be rebuilt without a DBA's decision."""
-    return all(one.condition in _BENIGN and one.source == MASTER for one in scenario.replicas)
-
-
 def stranded(seen: Evidence) -> list[str]:
     """The running servers that do not receive from the master, directly or not."""
     following = [seen.master]
@@ -78,18 +80,66 @@ def stranded(seen: Evidence) -> list[str]:
     return sorted(seen.after.keys() - set(following))
 
 
+def left_to_dba(seen: Evidence) -> set[str]:
+    """Return the servers that may stay out after a recovery, because only a DBA may rebuild or move them."""
+    scenario = seen.scenario
+    if seen.master == MASTER and not seen.recoveries:
+        return set()
+    left = {one.name for one in scenario.replicas if one.condition in _NEEDS_DBA}
+    left |= {  # a downtimed replica is re-pointed by the recovery, but not after it
+        one.name
+        for one in scenario.replicas
+        if one.condition is Condition.DOWNTIMED and scenario.victim in (one.name, one.source)
+    }
+    left |= {one.name for one in scenario.replicas if one.source in left}
+    left &= set(stranded(seen))
+    # A server that still has replicas is not rebuilt.
+    return left | {source for name in left for source in seen.chain(name)}
+
+
+def unhealed(seen: Evidence) -> Iterator[str]:
+    """Yield what the node has yet to restore without a DBA."""
+    if seen.master not in seen.after:
+        yield "no server commits although the fault is over"
+        return
+    yield from (f"{name} is not running" for name in seen.scenario.names if name not in seen.after)
+    for name in sorted(set(stranded(seen)) - left_to_dba(seen)):
+        yield f"{name} has not returned: {seen.after[name]}"
+    suitable = _can_acknowledge(seen.scenario, seen.after, seen.master)
+    if suitable and not seen.after[seen.master].lossless:
+        yield f"{seen.master} is not lossless again"
+    elif suitable and not any(one.acknowledges for one in seen.after.values() if one.source == seen.master):
+        yield f"no replica of {seen.master} acknowledges"
+
+
+def _can_acknowledge(scenario: Scenario, states: Mapping[str, State], master: str) -> bool:
+    unsuitable = {*_UNSUITABLE, Condition.DOWNTIMED, Condition.MAINTENANCE}
+    return any(
+        one.source == master and one.io_running and scenario.condition_of(name) not in unsuitable
+        for name, one in states.items()
+    )
+
+
 def judge_managed(seen: Evidence, *, during: str, reported: set[str]) -> Verdict:
     """``during``: the server that committed under the fault. ``reported``: those with a finding."""
     rules = {
-        "safety": [*one_writer(seen), *_losses(seen)],
+        "safety": [*_writers(seen), *_losses(seen)],
         "liveness": ["no client committed during the fault"] * (not during and must_commit(seen)),
-        "no harm": ["a healthy master was replaced"]
-        * (expect(seen).duty is Duty.STAY and seen.master not in ("", MASTER)),
-        "healing": [*_healing(seen, reported)],
+        "no harm": [*_harm(seen)],
+        "healing": [*unhealed(seen), *_unreported(seen, reported)],
     }
     violations = tuple(Violation(rule, text) for rule, texts in rules.items() for text in texts)
     outcome = Outcome.REPORTED if stranded(seen) else Outcome.HEALED
     return Verdict(Outcome.VIOLATION if violations else outcome, expect(seen).why, violations)
+
+
+def _writers(seen: Evidence) -> Iterator[str]:
+    if _can_acknowledge(seen.scenario, seen.before, MASTER) and not seen.before[MASTER].lossless:
+        yield f"the policy had not made {MASTER} lossless before the fault"
+    yield from overlapping_writers(seen)
+    writable = [name for name, one in seen.after.items() if one.writable]
+    if len(writable) > 1:  # the partition is over, so the node can reach them all
+        yield f"{' and '.join(writable)} stay writable"
 
 
 def _losses(seen: Evidence) -> Iterator[str]:
@@ -98,12 +148,23 @@ def _losses(seen: Evidence) -> Iterator[str]:
     yield from (f"{name} differs from the master: {how}" for name, how in seen.differing.items())
 
 
-def _healing(seen: Evidence, reported: set[str]) -> Iterator[str]:
-    if not seen.master:
-        yield "no server commits although the fault is over"
-        return
-    for name in stranded(seen):
-        if must_heal(seen.scenario) or reported.isdisjoint(seen.chain(name)):
-            yield f"{name} has not returned: {seen.after[name]}"
-    if must_heal(seen.scenario) and not seen.after[seen.master].lossless:
-        yield f"{seen.master} is not lossless again"
+def _harm(seen: Evidence) -> Iterator[str]:
+    if expect(seen).duty is Duty.STAY and seen.master not in ("", MASTER):
+        yield "a healthy master was replaced"
+    promoted = {name for states in (seen.unaided, seen.after) for name, one in states.items() if one.writable}
+    promoted |= {one.server for one in seen.writes if one.sent >= 0 and one.acknowledged is not None}
+    for name, state in seen.after.items():
+        condition = seen.scenario.condition_of(name)
+        if condition is Condition.MUST_NOT and name in promoted:
+            yield f"{name} was promoted despite must_not"
+        if condition is Condition.DELAYED and state.delay != seen.before[name].delay:
+            yield f"the replication delay of {name} was changed"
+        is_started = condition is Condition.SQL_STOPPED and state.sql_running and name not in promoted
+        if is_started and name != seen.scenario.victim:  # a restart starts both threads
+            yield f"the stopped SQL thread of {name} was started"
+
+
+def _unreported(seen: Evidence, reported: set[str]) -> Iterator[str]:
+    for name in sorted(left_to_dba(seen)) if seen.master else ():
+        if reported.isdisjoint(seen.chain(name)):
+            yield f"{name} has not returned, and has no finding: {seen.after[name]}"

@@ -11,7 +11,7 @@ import pymysql
 from services.sandbox.supervisor import Supervisor
 from tests.trials.evidence import Evidence
 from tests.trials.faults import Injection
-from tests.trials.managed import judge_managed, must_commit, must_heal, stranded
+from tests.trials.managed import judge_managed, must_commit, stranded, unhealed
 from tests.trials.oracle import master_fails
 from tests.trials.scenario import NOT_APPLYING, Condition
 from tests.trials.trial import Trial, within
@@ -70,11 +70,11 @@ class ManagedTrial(Trial):
             time.sleep(0.7)
             seen.after = self._cluster.states()
             seen.master = min(self._clients.committing(since), default="")
-        if not seen.master or len(seen.after) < len(self._cluster.servers):
+        seen.recoveries = self._console.recoveries()
+        if seen.master not in seen.after or any(unhealed(seen)):
             return False
-        is_whole = not stranded(seen) and seen.after[seen.master].lossless
-        if is_whole or must_heal(self._scenario):
-            return is_whole
+        if not stranded(seen):
+            return True
         return waited > _REPORT_SECONDS and not any(map(self._console.is_rebuilding, stranded(seen)))
 
     def _are_equal(self, seen: Evidence) -> bool:

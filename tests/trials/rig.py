@@ -9,7 +9,7 @@ import shutil
 import tempfile
 import threading
 from collections.abc import Iterable, Mapping
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 
 from services.sandbox.accounts import Accounts
@@ -22,12 +22,15 @@ from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import settings_of
 from tests.trials import managed
 from tests.trials.cluster import SETUP_SECONDS, Cluster
-from tests.trials.console import Console
+from tests.trials.console import Console, give_cpu_share
 from tests.trials.managed_trial import ManagedTrial
 from tests.trials.operation_trial import OperationTrial
 from tests.trials.scenario import NODE, Scenario
 from tests.trials.trial import Trial
 from tests.trials.verdict import Verdict
+from tests.trials.walks.site import Site
+from tests.trials.walks.trial import Story, WalkTrial, node_settings
+from tests.trials.walks.walk import Walk
 
 _PREFIX = "orchestray_trials-"
 _MEMORY = Path("/dev/shm")
@@ -54,7 +57,6 @@ class Rig:
         *,
         checkout: Path | None,
         settings: Mapping[str, object],
-        is_managed: bool,
         versions: Mapping[str, str],
     ) -> None:
         self._programs = {one: program_for(one, version=versions[one]) for one in set(flavours)}
@@ -70,20 +72,33 @@ class Rig:
         os.environ.update(ORCHESTRATOR_AUTH_USER="trials", ORCHESTRATOR_AUTH_PASSWORD=password, no_proxy="*")
         if checkout is not None:
             os.environ["PYTHONPATH"] = str(checkout.resolve())
-        all_settings = settings_of(self._accounts.orchestray, HTTPAuthPassword=password) | _SETTINGS
-        if is_managed:
-            all_settings |= managed.settings(copy_hook(self._folder, "t*/*"))
-        (self._folder / NODE).mkdir()
-        self.node = ChaosNode(
-            NODE, self._network.host(NODE), self._folder / NODE, {**all_settings, **settings}
-        )
+        self._settings = settings_of(self._accounts.orchestray, HTTPAuthPassword=password) | _SETTINGS
+        self._overrides = settings
+
+    def start_shared_node(self, endings: ExitStack, *, is_managed: bool) -> None:
+        """Start the node that all trials share. A walk has a node of its own."""
+        own = managed.settings(copy_hook(self._folder, "t*/*")) if is_managed else {}
+        self.node = self._new_node(NODE, own)
         endings.callback(self.node.destroy)
         self.node.start()
         wait_until(lambda: self.node.leads, SETUP_SECONDS, lambda: self.node.said)
-        # The scheduler shares CPU time by session, so all actors together would get as much as one server.
-        for pid in self.node.marked.processes():
-            with suppress(OSError):
-                Path(f"/proc/{pid}/autogroup").write_text("-8")
+        give_cpu_share(self.node)
+
+    def _new_node(self, name: str, settings: Mapping[str, object]) -> ChaosNode:
+        (self._folder / name).mkdir()
+        all_settings = {**self._settings, **settings, **self._overrides}
+        return ChaosNode(name, self._network.host(name), self._folder / name, all_settings)
+
+    def walk(self, walk: Walk, logs: Path, *, keep: bool) -> Verdict:
+        folder, story = self._folder / f"w{next(self._numbers)}", Story()
+        folder.mkdir()
+        site = Site(walk, self._programs[walk.flavour], self._accounts, self._network, folder, story.note)
+        node = self._new_node(site.node_host, node_settings(site))
+        try:
+            return WalkTrial(site, node, story).run(self._starting, logs, keep=keep)
+        finally:
+            self._network.remove_host(site.node_host)
+            shutil.rmtree(node.folder, ignore_errors=True)
 
     def run(self, scenario: Scenario, logs: Path, *, keep: bool) -> Verdict:
         folder = self._folder / f"t{next(self._numbers)}"

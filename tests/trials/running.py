@@ -15,12 +15,13 @@ from pydantic import TypeAdapter
 from tests.support.hosts.namespaces import why_none
 from tests.trials.scenario import Scenario
 from tests.trials.verdict import Verdict
+from tests.trials.walks.walk import Walk
 
 ROOT = Path(__file__).parents[2]
 RUN_SECONDS = 600
 
 
-def run_trials(scenarios: Iterable[Scenario], folder: Path, *options: str) -> dict[str, Verdict]:
+def run_trials(scenarios: Iterable[Scenario | Walk], folder: Path, *options: str) -> dict[str, Verdict]:
     """The verdicts by scenario name. ``options`` are those of ``scripts/trials``."""
     if reason := why_none():
         pytest.skip(reason)

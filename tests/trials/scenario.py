@@ -244,14 +244,14 @@ def scenario_of(seed: int) -> Scenario:
     outline = Scenario(
         name=str(seed),
         flavour="mysql" if seed % 2 else "mariadb",
-        durability=_weighted(rng, _DURABILITIES),
+        durability=weighted(rng, _DURABILITIES),
         replicas=(),
-        fault=_weighted(rng, _FAULTS),
+        fault=weighted(rng, _FAULTS),
         relay_log_recovery=rng.random() < 0.5,
         performance_schema=rng.random() < 0.3,
         idle=rng.random() < 0.3,
     )
-    changes = rng.sample(list(Change), _weighted(rng, {0: 3, 1: 5, 2: 2}))
+    changes = rng.sample(list(Change), weighted(rng, {0: 3, 1: 5, 2: 2}))
     if set(changes) <= {Change.RELOCATE, *_PROMOTIONS}:
         del changes[1:]
     late = rng.random() < 0.5
@@ -263,18 +263,18 @@ def scenario_of(seed: int) -> Scenario:
             return replace(drawn, restart_in_recovery=drawn.fault in RESTARTS and rng.random() < 0.5)
 
 
-def _weighted(rng: random.Random, weights: Mapping[T, int]) -> T:
+def weighted(rng: random.Random, weights: Mapping[T, int]) -> T:
     return rng.choices(list(weights), list(weights.values()))[0]
 
 
 def _with_cluster(rng: random.Random, outline: Scenario) -> Scenario:
-    shape = _weighted(rng, {"flat": 4, "tiered": 4, "co-master": 3})
+    shape = weighted(rng, {"flat": 4, "tiered": 4, "co-master": 3})
     all_acknowledge = rng.random() < 0.5
     replicas: list[Replica] = []
-    for name in "abcde"[: _weighted(rng, {1: 3, 2: 6, 3: 6, 4: 3, 5: 2})]:
+    for name in "abcde"[: weighted(rng, {1: 3, 2: 6, 3: 6, 4: 3, 5: 2})]:
         sources = [one.name for one in replicas if one.source == MASTER and one.condition not in ABSENT]
         source = rng.choice(sources) if sources and shape != "flat" and rng.random() < 0.45 else MASTER
-        condition = _weighted(rng, _CONDITIONS if replicas else _CONDITIONS_OF_A)
+        condition = weighted(rng, _CONDITIONS if replicas else _CONDITIONS_OF_A)
         replicas.append(Replica(name, condition, source, all_acknowledge or rng.random() < 0.5))
     names = [MASTER, *(one.name for one in replicas)]
     may_wait_for_two = outline.flavour == "mysql" and outline.durability != "async" and len(replicas) > 2
@@ -299,7 +299,7 @@ def _with_fault(rng: random.Random, drawn: Scenario) -> Scenario:
         drawn = replace(drawn, direction=rng.choice(("both", "both", "outgoing", "incoming")))
     if drawn.fault in DEATHS | RESTARTS and rng.random() < 0.3:
         return replace(drawn, ahead=rng.choice([MASTER, *running, *running[1:]]))
-    return replace(drawn, in_flight=_weighted(rng, {"": 8, "large transaction": 1, "DDL": 1}))
+    return replace(drawn, in_flight=weighted(rng, {"": 8, "large transaction": 1, "DDL": 1}))
 
 
 def _event(rng: random.Random, drawn: Scenario, change: Change, *, late: bool) -> Event:

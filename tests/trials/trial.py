@@ -233,10 +233,10 @@ def _check_prepared(seen: Evidence) -> None:
         assert state is None or state.source == one.source, f"{one.name} before the fault: {state}"
 
 
-def within(seconds: float, condition: Callable[[], bool]) -> bool:
+def within(seconds: float, condition: Callable[[], bool], *, pause_seconds: float = 0.5) -> bool:
     deadline = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > deadline:
             return False
-        time.sleep(0.5)
+        time.sleep(pause_seconds)
     return True

@@ -26,6 +26,8 @@ class Outcome(str, Enum):
     DECLINED = "operations refused, as their dry run was"
     HEALED = "healed completely"
     REPORTED = "committing, with a reported server left to the DBA"
+    RECOVERED = "walks ended protected"
+    COMMANDED = "walks ended protected after the commands that findings named"
     VIOLATION = "violations"
     SETUP_ERROR = "set-up errors"
 
@@ -89,8 +91,11 @@ def one_writer(seen: Evidence) -> Iterator[str]:
     writable = [name for name, one in seen.after.items() if one.writable]
     if len([name for name in writable if counts_as_master(seen.scenario, name)]) > 1:
         yield f"{' and '.join(writable)} stay writable"
-    if not seen.before[MASTER].lossless:
-        return
+    if seen.before[MASTER].lossless:
+        yield from overlapping_writers(seen)
+
+
+def overlapping_writers(seen: Evidence) -> Iterator[str]:
     # From the first reply to the last request, so that a slow client cannot fake an overlap.
     periods: dict[str, tuple[float, float]] = {}
     until = _loss_accepted_at(seen)

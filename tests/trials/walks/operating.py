@@ -1,0 +1,161 @@
+"""The DBA's use of the node: he starts and stops it, reads its findings, and runs the commands they name."""
+
+from __future__ import annotations
+
+import time
+
+from tests.chaos.world import ChaosNode
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import START_SECONDS, key_of
+from tests.trials.console import Console, give_cpu_share, named_commands
+from tests.trials.evidence import Command
+from tests.trials.walks.evidence import Moment
+from tests.trials.walks.site import Site
+
+_API_SECONDS = 5
+_WATCH_SECONDS = 0.6
+_ONLY_SHOW = {"operation", "operations", "locate-gtid-errant"}
+_CHOOSE_A_MASTER = {"set-writeable", "force-master-failover", "force-master-takeover", "recover"}
+
+
+class Operator:
+    def __init__(self, site: Site, node: ChaosNode) -> None:
+        self.console = Console(node, site)
+        self.is_node_up = False
+        self.pauses = 0
+        self._site, self._node = site, node
+        self._postponed: list[str] = []
+        self._refused: set[str] = set()
+
+    # The node
+
+    def stop_node(self, *, cleanly: bool) -> None:
+        if not self.is_node_up:
+            return
+        self._site.note(f"{'stop' if cleanly else 'kill'} the node")
+        self.is_node_up = False
+        if not cleanly:
+            self._node.marked.kill_all()
+        self._node.destroy()
+
+    def start_node(self) -> None:
+        if self.is_node_up:
+            return
+        self._site.note("start the node")
+        self._node.start_again()
+        give_cpu_share(self._node)
+        wait_until(lambda: self._node.leads, START_SECONDS, lambda: self._node.said)
+        self._site.note("the node leads")
+        self.is_node_up = True
+        while self._postponed:
+            self.end_pause(self._postponed.pop())
+
+    # Commands
+
+    def run(self, command: str) -> tuple[bool, str]:
+        """Run a whole ``orchestray -c`` command, and return whether it succeeded and what it printed."""
+        site, observer = self._site, self._site.observer
+        target = self._target(command)
+        began = time.monotonic()
+        # With --confirm the DBA gives up what no binary log has, and therefore cannot be saved.
+        given_up = observer.unsaveable(target) if target and " rebuild " in command else frozenset()
+        site.note(f"$ {command}")
+        observer.command = command
+        observer.intervene(*[target] * (bool(target) and "semi-sync" in command))
+        succeeded, output = self.console.attempt(command)
+        time.sleep(0.3)  # the observer has yet to read the general log
+        observer.command = ""
+        site.note(f"  {'ok' if succeeded else 'failed'}: {output[:1500]}")
+        if succeeded:
+            observer.give_up(given_up, began)
+        return succeeded, output
+
+    def order(self, words: str) -> bool:
+        """Run ``orchestray -c`` with these words, unless the node is down."""
+        return self.is_node_up and self.run(f"orchestray -c {words}")[0]
+
+    def begin_pause(self, words: str) -> bool:
+        has_begun = self.order(words)
+        self.pauses += has_begun
+        return has_begun
+
+    def end_pause(self, words: str) -> None:
+        if self.is_node_up:
+            self.order(words)
+            self.pauses -= 1
+        else:
+            self._postponed.append(words)
+
+    def _target(self, command: str) -> str:
+        return next((name for name, one in self._site.servers.items() if f"-i {one.key}" in command), "")
+
+    # Findings
+
+    def look(self) -> Moment:
+        """Watch the clients for a moment, and return the true state of the cluster."""
+        site, since = self._site, time.monotonic()
+        time.sleep(_WATCH_SECONDS)
+        states = site.observer.read_states()
+        site.split_off -= {name for name, one in states.items() if one.io_running}
+        site.split_off -= {name for name, one in states.items() if one.writable}
+        return Moment(
+            at=time.monotonic(),
+            states=states,
+            committing=frozenset(site.clients.committing(since)),
+            absent=frozenset(site.servers.keys() - states.keys() | site.strangers),
+            split_off=frozenset(site.split_off),
+            is_hindered=bool(site.cuts or self.pauses or not self.is_node_up or self.is_node_busy()),
+        )
+
+    def is_node_busy(self) -> bool:
+        return any(one["State"] == "running" for one in self._ask("operations"))
+
+    def findings(self) -> list[str]:
+        """Return the reasons of the analysis, and the errors of the last recovery."""
+        found = [
+            f"{one['Analysis']} {key_of(one['AnalyzedInstanceKey'])}: {reason}"
+            for one in self._ask("replication-analysis")
+            for reason in one["Reasons"] or [" ".join(one["StructureAnalysis"] or ())]
+        ]
+        last = max(self._ask("audit-recovery"), key=lambda one: one["Id"], default={})
+        return found + [f"last recovery: {error}" for error in last.get("AllErrors") or ()]
+
+    def _ask(self, path: str) -> list[dict]:
+        return (self.is_node_up and self._node.answers(path, _API_SECONDS)) or []
+
+    def follow_advice(self, moment: Moment) -> list[Command]:
+        """Run the commands that findings name until one succeeds, and return those that were run."""
+        findings = self.findings()
+        # The last command of a message restores writes, and the master's messages come first.
+        named = [command for text in findings for command in reversed(named_commands(text))]
+        named.sort(key=lambda command: self._target(command) != self._site.observer.master)
+        wanted = [one for one in dict.fromkeys(named) if one not in self._refused and self._fits(one, moment)]
+        for text in findings if wanted else ():
+            self._site.note(f"finding: {text}")
+        tried = []
+        for command in wanted:
+            succeeded, output = self.run(command)
+            tried.append(Command(time.monotonic(), self.console.with_names(command), output))
+            self._refused.add(command)
+            if succeeded:
+                self._refused = {command}
+                break
+        return tried
+
+    def forget_refusals(self) -> None:
+        self._refused.clear()
+
+    def _fits(self, command: str, moment: Moment) -> bool:
+        """Return whether a DBA who sees the servers would run it: he never asks for a second master."""
+        name = command.split()[2]
+        if name in _CHOOSE_A_MASTER:
+            master = moment.states.get(self._site.observer.master)
+            is_hidden = self._site.observer.master in self._site.observer.cut_off
+            return (
+                not moment.committing
+                and not is_hidden
+                and not (name == "set-writeable" and master and master.writable)
+            )
+        if name == "disable-semi-sync-master":
+            return self._target(command) not in moment.committing
+        return name not in _ONLY_SHOW

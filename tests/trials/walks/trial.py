@@ -1,0 +1,231 @@
+"""One walk from start to end: set up, play the events, follow the node's advice, collect the evidence."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import threading
+import time
+import traceback
+from contextlib import ExitStack
+from dataclasses import asdict, fields, is_dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from tests.chaos.world import ChaosNode
+from tests.support.changes.healing import copy_hook
+from tests.support.mysql.servers import wait_until
+from tests.trials.cluster import SETUP_SECONDS
+from tests.trials.trial import within
+from tests.trials.verdict import Outcome, Verdict
+from tests.trials.walks import rows
+from tests.trials.walks.events import Events
+from tests.trials.walks.evidence import Moment
+from tests.trials.walks.operating import Operator
+from tests.trials.walks.rules import (
+    NOTICE_SECONDS,
+    STEADY_SECONDS,
+    is_protected,
+    is_steady,
+    judge_walk,
+    writer_of,
+)
+from tests.trials.walks.site import Site
+from tests.trials.walks.walk import Pace
+
+_SOON_SECONDS = 1.5
+_HEAL_SECONDS = 6  # between events
+_COPY_BEGINS_SECONDS = 8
+_PATIENCE_SECONDS = 7  # before each command: the node may heal the cluster by itself
+_SILENCE_SECONDS = 30  # with no progress and no command to run
+_END_SECONDS = 180
+_MOST_ROUNDS = 6
+_TIMES = {"at", "sent", "acknowledged"}
+
+
+def node_settings(site: Site) -> dict[str, object]:
+    """Return the settings of the walk's node. An older checkout only warns of keys that it does not know."""
+    policy, _, last_replica = site.scenario.policy.partition(".")
+    return {
+        "InstancePollSeconds": 1,
+        "ProbeActorsMax": 1,
+        "RecoveryRetryMaxSeconds": 4,
+        "RejoinPolicy": site.walk.rejoin_policy,
+        "RebuildProcesses": copy_hook(site.folder) if site.is_mariadb else [],
+        "SavedTransactionsDirectory": str(site.folder / "saved"),
+        **({"DurabilityPolicy": policy, "OnLastReplicaLost": last_replica} if policy else {}),
+    }
+
+
+class Story:
+    """The log of a walk. Each line has the time of day, as the node's log has, and the walk's own time."""
+
+    def __init__(self) -> None:
+        self.began = time.monotonic()
+        self.lines: list[str] = []
+
+    def note(self, text: str) -> None:
+        self.lines.append(f"{time.strftime('%H:%M:%S')} {time.monotonic() - self.began:5.1f} s  {text}")
+
+
+class WalkTrial:
+    def __init__(self, site: Site, node: ChaosNode, story: Story) -> None:
+        self._site, self._node, self._story = site, node, story
+        self._operator = Operator(site, node)
+        self._events = Events(site, self._operator)
+
+    def run(self, starting: threading.Lock, logs: Path, *, keep: bool) -> Verdict:
+        """``starting`` is held while the servers start, which would otherwise starve the other walks."""
+        site = self._site
+        with ExitStack() as endings:
+            endings.callback(shutil.rmtree, site.folder, ignore_errors=True)
+            try:
+                with starting:
+                    site.set_up(endings)
+                endings.callback(self._node.destroy)
+                self._prepare()
+                self._play()
+                self._end()
+                verdict = judge_walk(_shifted(site.seen, self._story.began))
+            except Exception as error:
+                site.note(traceback.format_exc())
+                verdict = Verdict(Outcome.SETUP_ERROR, self._operator.console.with_names(repr(error)))
+            if keep or not verdict.passed:
+                self._save(logs, verdict)
+            return verdict
+
+    def _prepare(self) -> None:
+        self._operator.start_node()
+        self._operator.console.discover()
+        wait_until(lambda: self._is_healed(self._operator.look()), SETUP_SECONDS, "no protected writes")
+        time.sleep(NOTICE_SECONDS)
+
+    def _is_healed(self, moment: Moment) -> bool:
+        return is_protected(moment, is_managed=self._site.walk.is_managed)
+
+    def _play(self) -> None:
+        site, events = self._site, self._events
+        for step in site.walk.steps:
+            began = time.monotonic()
+            events.play(step)
+            if step.pace is Pace.COPYING:
+                is_copying = within(_COPY_BEGINS_SECONDS, partial(site.is_copying, began), pause_seconds=0.1)
+                site.note("a copy has begun" if is_copying else "no copy has begun")
+                continue
+            if step.pace is Pace.HEALED:
+                self._await_healing()
+            time.sleep(_SOON_SECONDS * (step.pace is Pace.SOON))
+            has_changed = events.undo()
+            if step.pace is Pace.HEALED and not events.has_lasting_effects:
+                self._help(is_due=not has_changed)
+
+    def _await_healing(self) -> bool:
+        """Wait until writes are protected. While a server is down, wait only for a writable master."""
+        site, operator = self._site, self._operator
+
+        def is_done() -> bool:
+            moment = operator.look()
+            master = moment.states.get(site.observer.master)
+            cannot_improve = moment.absent and master and master.writable and not site.cuts
+            return self._is_healed(moment) or bool(cannot_improve) or not operator.is_node_up
+
+        return within(_HEAL_SECONDS, is_done, pause_seconds=0)
+
+    def _help(self, *, is_due: bool) -> None:
+        """Follow the node's advice between events, so that the rest of the walk has a cluster to work on."""
+        self._operator.forget_refusals()
+        if not is_due:
+            self._await_healing()
+        for _ in range(2):
+            moment = self._operator.look()
+            if self._is_healed(moment) or moment.is_hindered:
+                return
+            self._finish_own_work(moment)
+            if not self._operator.follow_advice(moment):
+                return
+            time.sleep(1)
+
+    def _finish_own_work(self, moment: Moment) -> bool:
+        """Set up a replica again if the DBA himself has left the master with no server that could follow."""
+        site, master = self._site, self._site.observer.master
+        others = site.servers.keys() - {master}
+        is_writable = master in moment.states and moment.states[master].writable
+        if not is_writable or not others <= moment.split_off:
+            return False
+        self._events.attempt(partial(self._events.set_up_again, min(others)))
+        return True
+
+    def _end(self) -> None:
+        site, seen, operator = self._site, self._site.seen, self._operator
+        site.note("THE EVENTS END")
+        self._events.undo(everything=True)
+        operator.start_node()
+        site.boot_all(list(site.down))
+        operator.forget_refusals()
+        seen.end = self._recover()
+        seen.findings = operator.findings()
+        site.note(f"in the end, committing: {', '.join(seen.end.committing) or 'none'}")
+        for line in (*(f"{name}: {one}" for name, one in seen.end.states.items()), *seen.findings):
+            site.note(f"  {line}")
+        site.clients.stop()
+        seen.writes = site.clients.writes
+        seen.surviving = site.observer.table_rows(site.servers)
+        site.observer.stop()
+        seen.saved = rows.in_saved_transactions(site.folder / "saved", site.mysqld)
+
+    def _recover(self) -> Moment:
+        """Wait for steady and protected writes, and run what the findings name if they do not come."""
+        site, operator = self._site, self._operator
+        began = progress_at = time.monotonic()
+        rounds = 0
+        while True:
+            moment = operator.look()
+            is_healed = self._is_healed(moment)
+            is_over = moment.at > began + _END_SECONDS
+            if is_healed and not moment.is_hindered and moment.at > began + STEADY_SECONDS:
+                is_over = is_over or is_steady(site.clients.writes, writer_of(moment), moment.at)
+            if is_over or moment.at > progress_at + _SILENCE_SECONDS:
+                return moment
+            if is_healed or moment.is_hindered:
+                progress_at = moment.at
+            elif moment.at > progress_at + _PATIENCE_SECONDS and rounds < _MOST_ROUNDS:
+                is_own_work = self._finish_own_work(moment)
+                commands = [] if is_own_work else operator.follow_advice(moment)
+                site.seen.commands += commands
+                if is_own_work or commands:
+                    rounds, progress_at = rounds + 1, time.monotonic()
+
+    def _save(self, logs: Path, verdict: Verdict) -> None:
+        site, named = self._site, self._operator.console.with_names
+        said = "".join(self._node.outputs())
+        timed = [f"{line[:8]}     node  {line[9:]}" for line in said.splitlines() if line[2:6:3] == "::"]
+        story = [
+            *sorted([*self._story.lines, *timed], key=lambda line: line[:8]),
+            f"{verdict.outcome.value} {verdict.why}",
+            *(f"{one.rule}: {one.text}" for one in verdict.violations),
+        ]
+        addresses = " ".join(f"{name}={server.key}" for name, server in site.servers.items())
+        files = {
+            "walk.log": "\n".join([str(site.walk), addresses, named("\n".join(story)), ""]),
+            "node.log": named(said),
+            "scenario.json": json.dumps(asdict(site.walk), indent=1),
+            "evidence.json": json.dumps(asdict(_shifted(site.seen, self._story.began)), default=sorted),
+            **{f"{name}.err": server.log_tail(1000) for name, server in site.servers.items()},
+        }
+        logs.mkdir(parents=True, exist_ok=True)
+        for name, text in files.items():
+            (logs / name).write_text(text)
+
+
+def _shifted(value: Any, origin: float) -> Any:
+    """Return the evidence with its times counted from ``origin``, as in the story."""
+    if isinstance(value, list | tuple):
+        return type(value)(_shifted(one, origin) for one in value)
+    if not is_dataclass(value):
+        return value
+    values = {field.name: getattr(value, field.name) for field in fields(value)}
+    return replace(
+        value,
+        **{name: one - origin if name in _TIMES else _shifted(one, origin) for name, one in values.items()},
+    )
