@@ -15,14 +15,14 @@ from tests.trials.walks import replication, rows
 from tests.trials.walks.evidence import Death
 from tests.trials.walks.observer import UNREACHABLE
 from tests.trials.walks.operating import Operator
-from tests.trials.walks.replication import GivenUpError, require, run_sql
+from tests.trials.walks.replication import GivenUpError, NoServerError, require, run_sql
 from tests.trials.walks.rules import has_been_sound, is_replaced
 from tests.trials.walks.site import Site
 from tests.trials.walks.walk import Kind, Step
 
 _STALL_SECONDS = 2
 _FAILOVER_SECONDS = 8
-_SOUND_SECONDS = 12
+_SOUND_SECONDS = 10
 _REPLACEMENT_SECONDS = 30
 _BOOT_GAP_SECONDS = 1.5
 
@@ -37,7 +37,8 @@ class Events:
     def has_lasting_effects(self) -> bool:
         return bool(self._undoing)
 
-    def play(self, step: Step) -> None:
+    def play(self, step: Step, repair: Callable[[], None]) -> bool:
+        """Return whether the event happened. If it lacks a server, ``repair`` is called for a second try."""
         self._number += 1
         self._site.note(f"EVENT {self._number}: {step}")
         play = {
@@ -55,7 +56,16 @@ class Events:
             Kind.REBUILD: self._rebuild,
             Kind.DEATH: self._die_when_sound,
         }[step.kind]
-        self.attempt(partial(play, step))
+
+        def play_or_repair() -> None:
+            try:
+                play(step)
+            except NoServerError as error:
+                self._site.note(f"postponed: {error}")
+                repair()
+                play(step)
+
+        return self.attempt(play_or_repair)
 
     def undo(self, *, everything: bool = False) -> bool:
         """End the effects that have lasted long enough, and return whether there were any."""
@@ -65,11 +75,13 @@ class Events:
             self.attempt(action)
         return bool(due)
 
-    def attempt(self, action: Callable[[], object]) -> None:
+    def attempt(self, action: Callable[[], object]) -> bool:
         try:
             action()
         except (GivenUpError, *UNREACHABLE) as error:
             self._site.note(f"given up: {error}")
+            return False
+        return True
 
     def _later(self, step: Step, action: Callable[..., object], *arguments: object) -> None:
         self._undoing.append((self._number + step.lasts, partial(action, *arguments)))
@@ -81,7 +93,8 @@ class Events:
 
     def _master(self) -> str:
         master = self._observer.master
-        require(self._is_up(master), f"the master {master} is not up")
+        if not self._is_up(master):
+            raise NoServerError(f"the master {master} is not up")
         return master
 
     def _replicas(self, step: Step, *, direct: bool = False) -> list[str]:
@@ -92,7 +105,8 @@ class Events:
             if name in states and name != master and states[name].source
             if not direct or (states[name].source == master and states[name].sql_running)
         ]
-        require(found, "no suitable replica is up")
+        if not found:
+            raise NoServerError("no suitable replica is up")
         return found
 
     def _subject(self, step: Step) -> str:
@@ -199,6 +213,7 @@ class Events:
             moments.append(self._operator.look())
             return has_been_sound(moments, is_managed=site.walk.is_managed)
 
+        self.undo(everything=True)
         was_sound = within(_SOUND_SECONDS, is_ready, pause_seconds=0)
         site.note(f"the cluster is {'sound' if was_sound else 'not sound'}")
         master = self._master()
@@ -309,7 +324,8 @@ class Events:
     def _rebuild(self, step: Step) -> None:
         site, master = self._site, self._master()
         if step.variant == "requested":
-            self._operator.order(f"rebuild -i {site[self._replicas(step)[0]].key} --confirm")
+            command = f"rebuild -i {site[self._replicas(step)[0]].key} --confirm"
+            require(self._operator.order(command), "the rebuild was not accepted")
             return
         self._isolate(master)  # a commit that waits now reaches no replica
         time.sleep(0.4)
@@ -317,6 +333,7 @@ class Events:
         site.partition([])
         within(_FAILOVER_SECONDS, lambda: self._observer.master != master, pause_seconds=0.2)
         site.boot(master)
+        require(self._observer.master != master and site.walk.rejoin_policy == "rebuild", "no rebuild is due")
 
     def _isolate(self, name: str) -> list[tuple[str, str]]:
         others = [other for other in (NODE, *self._site.servers) if other != name]

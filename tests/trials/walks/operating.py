@@ -118,7 +118,7 @@ class Operator:
             for reason in one["Reasons"] or [" ".join(one["StructureAnalysis"] or ())]
         ]
         last = max(self._ask("audit-recovery"), key=lambda one: one["Id"], default={})
-        return found + [f"last recovery: {error}" for error in last.get("AllErrors") or ()]
+        return found + [f"last recovery: {error}" for error in last.get("AllErrors") or () if error]
 
     def _ask(self, path: str) -> list[dict]:
         return (self.is_node_up and self._node.answers(path, _API_SECONDS)) or []
@@ -157,5 +157,6 @@ class Operator:
                 and not (name == "set-writeable" and master and master.writable)
             )
         if name == "disable-semi-sync-master":
-            return self._target(command) not in moment.committing
+            target = moment.states.get(self._target(command))
+            return target is not None and target.writable and not moment.committing
         return name not in _ONLY_SHOW

@@ -16,6 +16,10 @@ class GivenUpError(Exception):
     """The state of the cluster does not allow the event, or the rest of it."""
 
 
+class NoServerError(GivenUpError):
+    """No server is up in the role that the event needs, so it has not begun."""
+
+
 def require(condition: object, otherwise: str) -> None:
     if not condition:
         raise GivenUpError(otherwise)

@@ -36,7 +36,7 @@ from tests.trials.walks.walk import Pace
 
 _SOON_SECONDS = 1.5
 _HEAL_SECONDS = 6  # between events
-_COPY_BEGINS_SECONDS = 8
+_COPY_BEGINS_SECONDS = 6
 _PATIENCE_SECONDS = 7  # before each command: the node may heal the cluster by itself
 _SILENCE_SECONDS = 30  # with no progress and no command to run
 _END_SECONDS = 180
@@ -108,7 +108,9 @@ class WalkTrial:
         site, events = self._site, self._events
         for step in site.walk.steps:
             began = time.monotonic()
-            events.play(step)
+            if not events.play(step, self._repair):
+                events.undo()
+                continue
             if step.pace is Pace.COPYING:
                 is_copying = within(_COPY_BEGINS_SECONDS, partial(site.is_copying, began), pause_seconds=0.1)
                 site.note("a copy has begun" if is_copying else "no copy has begun")
@@ -119,6 +121,11 @@ class WalkTrial:
             has_changed = events.undo()
             if step.pace is Pace.HEALED and not events.has_lasting_effects:
                 self._help(is_due=not has_changed)
+
+    def _repair(self) -> None:
+        self._help(is_due=not self._events.undo(everything=True))
+        for name in sorted(self._site.split_off):
+            self._events.attempt(partial(self._events.set_up_again, name))
 
     def _await_healing(self) -> bool:
         """Wait until writes are protected. While a server is down, wait only for a writable master."""
