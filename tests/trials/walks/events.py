@@ -327,11 +327,12 @@ class Events:
             command = f"rebuild -i {site[self._replicas(step)[0]].key} --confirm"
             require(self._operator.order(command), "the rebuild was not accepted")
             return
+        self._replicas(step)
         self._isolate(master)  # a commit that waits now reaches no replica
         time.sleep(0.4)
         site.take_down(master)
-        site.partition([])
         within(_FAILOVER_SECONDS, lambda: self._observer.master != master, pause_seconds=0.2)
+        site.partition([])  # any earlier, the kernel would still deliver that commit
         site.boot(master)
         require(self._observer.master != master and site.walk.rejoin_policy == "rebuild", "no rebuild is due")
 

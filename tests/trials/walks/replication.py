@@ -68,6 +68,8 @@ def attach(site: Site, name: str, source: str) -> bool:
     site.split_off.add(name)
     with site.observer.destroying(name):
         run_sql(site, name, "STOP REPLICA", "SET GLOBAL rpl_semi_sync_source_enabled = 0")
+        if not site[name].query("SHOW DATABASES LIKE 'app'"):
+            run_sql(site, name, f"SET GLOBAL server_id = {site.renumber(name)}")
         if site.is_mariadb and site[name].variable("gtid_binlog_pos"):
             run_sql(site, name, "SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
         site.note(f"on {name}: replicate from {source}")

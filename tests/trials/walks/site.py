@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import shutil
 import subprocess
 import threading
@@ -25,7 +26,7 @@ from tests.trials.walks.evidence import WalkEvidence
 from tests.trials.walks.observer import UNREACHABLE, Observer
 from tests.trials.walks.walk import Kind, Walk
 
-_STRANGER_ID = 100
+_STRANGER_ID = 1000
 _STATIC_ROWS = 20
 _ABANDONED_SECONDS = 15  # after this, a server that a rebuild hook stopped is started anyway
 _STOP_SECONDS = 8
@@ -54,6 +55,7 @@ class Site(Cluster):
         """The servers that the DBA has taken out of replication, and has yet to set up again."""
         self._backup_rows: frozenset[int] = frozenset()
         self._member_rows: dict[str, frozenset[int]] = {}
+        self._server_ids = itertools.count(10)
         self._locks = {name: threading.RLock() for name in walk.cluster.names}
         self._stopped = threading.Event()
 
@@ -78,8 +80,9 @@ class Site(Cluster):
             "general-log": "ON",
             self.flavour.net_timeout: "4",
             "myisam-recover-options": "FORCE",
-            "loose-clone-max-data-bandwidth": "25",  # a clone takes a few seconds, so events can fall into it
         }
+        if not self.is_mariadb:  # a clone then takes a few seconds, so that events can fall into it
+            options["loose-clone-max-data-bandwidth"] = "25"
         if self.walk.sync_relay_log:
             options["sync-relay-log"] = "1"
         if self.walk.schema == "binlog filter":
@@ -209,7 +212,15 @@ class Site(Cluster):
             self.observer.replaced_data(name, self._backup_rows)
         if not keeps_uuid:
             (server.data_directory / "auto.cnf").unlink(missing_ok=True)
+        if name != MASTER and any(one.server == name for one in self.seen.promotions):
+            self.renumber(name)  # its channel starts at once
         self.split_off.discard(name)
+
+    def renumber(self, name: str) -> int:
+        """Choose a new server_id, because a replica would skip the events that it once wrote as a master."""
+        server_id = next(self._server_ids)
+        self[name].options["server-id"] = str(server_id)
+        return server_id
 
     def install_empty(self, name: str) -> None:
         """Leave the server down, with its accounts and nothing else."""

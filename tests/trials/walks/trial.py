@@ -7,6 +7,7 @@ import shutil
 import threading
 import time
 import traceback
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import asdict, fields, is_dataclass, replace
 from functools import partial
@@ -76,14 +77,16 @@ class WalkTrial:
         self._events = Events(site, self._operator)
 
     def run(self, starting: threading.Lock, logs: Path, *, keep: bool) -> Verdict:
-        """``starting`` is held while the servers start, which would otherwise starve the other walks."""
+        """``starting`` is held while the servers and the node start, which would otherwise starve the other walks."""
         site = self._site
         with ExitStack() as endings:
             endings.callback(shutil.rmtree, site.folder, ignore_errors=True)
             try:
-                with starting:
-                    site.set_up(endings)
                 endings.callback(self._node.destroy)
+                with starting, ThreadPoolExecutor(1) as pool:
+                    node_start = pool.submit(self._operator.start_node)
+                    site.set_up(endings)
+                    node_start.result()
                 self._prepare()
                 self._play()
                 self._end()
@@ -96,7 +99,6 @@ class WalkTrial:
             return verdict
 
     def _prepare(self) -> None:
-        self._operator.start_node()
         self._operator.console.discover()
         wait_until(lambda: self._is_healed(self._operator.look()), SETUP_SECONDS, "no protected writes")
         time.sleep(NOTICE_SECONDS)
