@@ -24,6 +24,7 @@ _STALL_SECONDS = 2
 _FAILOVER_SECONDS = 8
 _SOUND_SECONDS = 10
 _REPLACEMENT_SECONDS = 30
+_HOOK_SECONDS = 20
 _BOOT_GAP_SECONDS = 1.5
 
 
@@ -115,8 +116,13 @@ class Events:
         name = self._master() if step.on_master else self._replicas(step)[0]
         others = site.servers.keys() - {name} - site.strangers - site.split_off
         require(self._observer.table_rows(others), f"only {name} has the data")
-        require(not site.is_held_by_hook(name), f"a hook is replacing the data of {name}")
+        self._await_hooks(name)
         return name
+
+    def _await_hooks(self, *names: str) -> None:
+        """Wait for rebuild hooks, because the DBA and a hook cannot both work in one data directory."""
+        is_free = within(_HOOK_SECONDS, lambda: self._operator.hook_targets().isdisjoint(names))
+        require(is_free, "a hook is replacing the data")
 
     # Faults
 
@@ -294,7 +300,7 @@ class Events:
     def _restore_all(self, _step: Step) -> None:
         site = self._site
         require(not site.strangers, "a stranger has the address of a member")
-        require(not any(map(site.is_held_by_hook, site.servers)), "a hook is replacing data")
+        self._await_hooks(*site.servers)
         site.take_down(*site.servers)
         for name in site.servers:
             site.restore(name, keeps_uuid=True)
@@ -317,6 +323,8 @@ class Events:
             self.set_up_again(name)
 
     def _return_address(self, name: str) -> None:
+        with suppress(GivenUpError):
+            self._await_hooks(name)
         self._site.take_down(name)
         self._site.remove_stranger(name)
         self._site.boot(name)

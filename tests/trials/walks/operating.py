@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import re
 import time
+from contextlib import suppress
+from pathlib import Path
 
 from tests.chaos.world import ChaosNode
+from tests.support.changes.healing import EXAMPLE
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import START_SECONDS, key_of
 from tests.trials.console import Console, give_cpu_share, named_commands
@@ -109,6 +113,18 @@ class Operator:
 
     def is_node_busy(self) -> bool:
         return any(one["State"] == "running" for one in self._ask("operations"))
+
+    def hook_targets(self) -> set[str]:
+        """Return the servers whose data a rebuild hook is replacing."""
+        targets = set()
+        for pid, title in self._node.marked.processes().items() if self._site.is_mariadb else ():
+            with suppress(OSError):
+                environment = Path(f"/proc/{pid}/environ").read_text() if EXAMPLE.name in title else ""
+                targets |= set(map(self._site.name_of, re.findall("ORC_REBUILD_HOST=([^\0]+)", environment)))
+        return targets
+
+    def is_copying(self, since: float) -> bool:
+        return self._site.observer.cloned_at > since or bool(self.hook_targets())
 
     def findings(self) -> list[str]:
         """Return the reasons of the analysis, and the errors of the last recovery."""

@@ -79,7 +79,8 @@ def attach(site: Site, name: str, source: str) -> bool:
 
 
 def attach_or_copy(site: Site, name: str, source: str) -> None:
-    if not attach(site, name, source):
+    wanted = rows.in_tables(site[source], [rows.WRITTEN])
+    if not (attach(site, name, source) and has_applied(site, name, wanted)):
         site.take_down(name)
         site.copy_from(source, name)
         run_sql(site, name, "STOP REPLICA", "RESET REPLICA ALL")

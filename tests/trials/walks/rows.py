@@ -37,11 +37,13 @@ def insert(table: str, rows: Iterable[int]) -> str:
     return f"INSERT INTO {table} VALUES " + ", ".join(f"('row:{row};')" for row in rows)
 
 
-def in_tables(server: MySQLServer) -> frozenset[int]:
+def in_tables(
+    server: MySQLServer, tables: Iterable[str] = (WRITTEN, MYISAM, UNLOGGED, FOREIGN)
+) -> frozenset[int]:
     found = []
     with server.root(_READ_SECONDS) as connection, connection.cursor() as cursor:
         cursor.execute("SET SESSION group_concat_max_len = 10000000, lock_wait_timeout = 1")
-        for table in (WRITTEN, MYISAM, UNLOGGED, FOREIGN):
+        for table in tables:
             try:
                 cursor.execute(f"SELECT GROUP_CONCAT(id) AS ids FROM {table}")
             except pymysql.Error as error:

@@ -130,20 +130,16 @@ class Site(Cluster):
     def _supervise(self, name: str) -> None:
         while not self._stopped.wait(0.2):
             with self._locks[name]:
-                if self[name].is_running or name in self.down or self.is_held_by_hook(name):
+                if self[name].is_running or name in self.down or self._is_held_by_hook(name):
                     continue
                 self.note(f"the supervisor starts {name}")
                 has_started = self._boot(name)
             self._stopped.wait(0 if has_started else 5)
 
-    def is_held_by_hook(self, name: str) -> bool:
+    def _is_held_by_hook(self, name: str) -> bool:
         with suppress(FileNotFoundError):
             return time.time() - (self[name].folder / STOPPED_FILE).stat().st_mtime < _ABANDONED_SECONDS
         return False
-
-    def is_copying(self, since: float) -> bool:
-        copies = (server.data_directory.with_suffix(".rebuild") for server in self.servers.values())
-        return self.observer.cloned_at > since or any(copy.exists() for copy in copies)
 
     def take_down(self, *names: str, cleanly: bool = False) -> None:
         self.note(f"{'stop' if cleanly else 'kill'} {', '.join(names)}")
@@ -162,7 +158,7 @@ class Site(Cluster):
     def boot(self, name: str, *, writable: bool = False) -> None:
         with self._locks[name]:
             self.down.discard(name)
-            if self[name].is_running or self.is_held_by_hook(name):
+            if self[name].is_running or self._is_held_by_hook(name):
                 return
             self.note(f"start {name}{' writable' * writable}")
             if self._boot(name, writable=writable) and writable and name not in self.strangers:

@@ -77,7 +77,7 @@ class WalkTrial:
         self._events = Events(site, self._operator)
 
     def run(self, starting: threading.Lock, logs: Path, *, keep: bool) -> Verdict:
-        """``starting`` is held while the servers and the node start, which would otherwise starve the other walks."""
+        """``starting`` is held while servers and node start, which would otherwise starve other walks."""
         site = self._site
         with ExitStack() as endings:
             endings.callback(shutil.rmtree, site.folder, ignore_errors=True)
@@ -114,7 +114,8 @@ class WalkTrial:
                 events.undo()
                 continue
             if step.pace is Pace.COPYING:
-                is_copying = within(_COPY_BEGINS_SECONDS, partial(site.is_copying, began), pause_seconds=0.1)
+                has_begun = partial(self._operator.is_copying, began)
+                is_copying = within(_COPY_BEGINS_SECONDS, has_begun, pause_seconds=0.2)
                 site.note("a copy has begun" if is_copying else "no copy has begun")
                 continue
             if step.pace is Pace.HEALED:
