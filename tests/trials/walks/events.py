@@ -110,10 +110,17 @@ class Events:
             raise NoServerError("no suitable replica is up")
         return found
 
+    def _others(self, step: Step) -> list[str]:
+        """Return the members beside the master, including an old master or the target of a rebuild."""
+        found = [name for name in step.order if name != self._observer.master and self._is_up(name)]
+        if not found:
+            raise NoServerError("no other server is up")
+        return sorted(found, key=self._site.split_off.__contains__)
+
     def _subject(self, step: Step) -> str:
         """Choose the server whose data is replaced. The DBA spares the last one that has the schema."""
         site = self._site
-        name = self._master() if step.on_master else self._replicas(step)[0]
+        name = self._master() if step.on_master else self._others(step)[0]
         others = site.servers.keys() - {name} - site.strangers - site.split_off
         require(self._observer.table_rows(others), f"only {name} has the data")
         self._await_hooks(name)
@@ -129,7 +136,7 @@ class Events:
     def _fault(self, step: Step) -> None:
         site, fault = self._site, Fault(step.variant)
         if fault is Fault.VICTIM_KILLED:
-            self._take_down(step, self._replicas(step)[0])
+            self._take_down(step, self._others(step)[0])
             return
         master = self._master()
         self._partition(step, fault, master)
@@ -150,7 +157,7 @@ class Events:
     def _partition(self, step: Step, fault: Fault, master: str) -> None:
         site = self._site
         swapped = {MASTER: master, master: MASTER}  # a scenario's partitions are around the server MASTER
-        victim = self._replicas(step)[0] if "victim" in fault.value else ""
+        victim = self._others(step)[0] if "victim" in fault.value else ""
         direction = "both" if fault is Fault.HOST_LOST else step.direction
         scenario = replace(
             site.scenario, fault=fault, victim=swapped.get(victim, victim), direction=direction
@@ -176,7 +183,7 @@ class Events:
         self._later(step, self._site.boot_all, names)
 
     def _lose_replicas(self, step: Step) -> None:
-        self._take_down(step, *self._replicas(step), cleanly=step.variant == "stopped")
+        self._take_down(step, *self._others(step), cleanly=step.variant == "stopped")
 
     def _node_down(self, step: Step) -> None:
         self._operator.stop_node(cleanly=step.variant == "stopped")
@@ -264,7 +271,7 @@ class Events:
         require(self._operator.is_node_up, "the node is down")
         require(master not in self._observer.cut_off, f"{master} is up behind a partition")
         if step.variant == "dead master":
-            self._take_down(step, master, *self._replicas(step)[1:2])
+            self._take_down(step, master, *self._others(step)[1:2])
         flag = " --accept-loss" * (step.variant == "dead master")
         self._operator.order(f"force-master-failover -i {site[master].key}{flag}")
 

@@ -38,6 +38,7 @@ from tests.trials.walks.walk import Pace
 _SOON_SECONDS = 1.5
 _HEAL_SECONDS = 6  # between events
 _COPY_BEGINS_SECONDS = 6
+_REBUILD_SECONDS = 20
 _PATIENCE_SECONDS = 7  # before each command: the node may heal the cluster by itself
 _SILENCE_SECONDS = 30  # with no progress and no command to run
 _END_SECONDS = 180
@@ -126,7 +127,9 @@ class WalkTrial:
                 self._help(is_due=not has_changed)
 
     def _repair(self) -> None:
-        self._help(is_due=not self._events.undo(everything=True))
+        has_changed = self._events.undo(everything=True)
+        within(_REBUILD_SECONDS, lambda: not self._operator.is_node_busy())
+        self._help(is_due=not has_changed)
         for name in sorted(self._site.split_off):
             self._events.attempt(partial(self._events.set_up_again, name))
 
