@@ -9,8 +9,10 @@ import pytest
 from tests.trials.running import RUN_SECONDS, run_trials
 from tests.trials.scenario import scenario_of
 from tests.trials.verdict import Outcome
+from tests.trials.walks.walk import walk_of
 
 SEEDS = (20, 25, 6, 9, 33, 22, 16, 28, 31, 34)  # the slowest first
+WALKS = (386, 338, 70, 387, 63)  # short ones, which together have most kinds of event
 
 
 @pytest.mark.long
@@ -45,3 +47,12 @@ def test_fixed_seeds(tmp_path: Path) -> None:
         Outcome.REFUSED,
         Outcome.STAYED,
     }
+
+
+@pytest.mark.alone
+@pytest.mark.timeout(RUN_SECONDS)
+@pytest.mark.usefixtures("mariadbd")
+def test_fixed_walks(tmp_path: Path) -> None:
+    verdicts = run_trials(map(walk_of, WALKS), tmp_path, "--walk")
+
+    assert {seed: one for seed, one in verdicts.items() if not one.passed} == {}
