@@ -88,9 +88,10 @@ class Observer:
 
     def _confirm_promotion(self, name: str) -> None:
         command, server = self.command, self._cluster[name]
-        by = "forced" if " force-" in command else "orchestray"
-        if " set-writeable " in command and str(server.key) in command:
-            by = "DBA"
+        if f"-i {server.key}" in command:  # a forced failover excuses only the promotion of another server
+            by = "DBA" if " set-writeable " in command else "orchestray"
+        else:
+            by = "forced" if " force-" in command else "orchestray"
         deadline = time.monotonic() + _EFFECT_SECONDS
         while time.monotonic() < deadline:
             with suppress(*UNREACHABLE):

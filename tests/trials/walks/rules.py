@@ -61,7 +61,7 @@ def _by_dba(seen: WalkEvidence) -> list[Promotion]:
 
 
 def incomplete_masters(seen: WalkEvidence) -> Iterator[str]:
-    given_up: set[int] = set()  # an earlier master lacked them, so its successors cannot have them
+    given_up: set[int] = set()  # the previous master lacked them, so its successor cannot have them
     for promotion in sorted(seen.promotions, key=lambda one: one.at):
         promised = {
             write.row
@@ -72,7 +72,7 @@ def incomplete_masters(seen: WalkEvidence) -> Iterator[str]:
         lacking = promised - promotion.rows - destroyed - given_up
         if lacking and promotion.by == "orchestray":
             yield f"{_described(promotion)}, although it lacked acknowledged writes: {_shown(lacking)}"
-        given_up |= lacking
+        given_up = promised - promotion.rows
 
 
 def _described(promotion: Promotion) -> str:

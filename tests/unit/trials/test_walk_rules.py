@@ -101,6 +101,7 @@ VIOLATIONS = [
     (LACKING, promoting(EMPTY)),
     (LACKING, promoting(EMPTY, replace(EMPTY, at=20))),
     (LACKING, promoting(replace(PROMOTION, at=5, by="DBA"), EMPTY)),
+    (LACKING, promoting(replace(EMPTY, at=3, by="DBA"), replace(PROMOTION, at=5, by="DBA"), EMPTY)),
     (LACKING, promoting(EMPTY, destructions=[Destruction(20, frozenset({1}))])),
     ("2 last copy: at 20.0 s m lost the last copy of row 500", replace(GOOD, removals=[WIPE])),
     ("2 last copy: at 30.0 s b lost", replace(GOOD, removals=[WIPE, replace(WIPE, at=30, server="b")])),
