@@ -12,7 +12,7 @@ from tests.trials.verdict import Outcome
 from tests.trials.walks.walk import walk_of
 
 SEEDS = (20, 25, 6, 9, 33, 22, 16, 28, 31, 34)  # the slowest first
-WALKS = (386, 338, 70, 387, 63)  # short ones, which together have most kinds of event
+WALKS = (387, 63, 386, 338, 70)  # short ones with many kinds of event, the slowest first
 
 
 @pytest.mark.long

@@ -28,7 +28,7 @@ class Observer:
         self, cluster: Cluster, clients: WalkClients, seen: WalkEvidence, note: Callable[[str], None]
     ) -> None:
         self.master = cluster.master
-        """The server that was made writable last."""
+        """The server that the DBA takes for the master, usually the one that was made writable last."""
         self.command = ""
         """The operator's command that is running."""
         self.cut_off: frozenset[str] = frozenset()
@@ -57,6 +57,10 @@ class Observer:
         for name in self._cluster.running():
             with suppress(*UNREACHABLE):
                 states[name] = self.states[name] = self._cluster.state(name)
+        masters = [name for name, one in states.items() if one.writable and not one.source]
+        masters = [name for name in masters if name not in self._clients.barred]
+        if len(masters) == 1 and self.master in states and not states[self.master].writable:
+            self.master = masters[0]  # the other one was fenced, or its promotion was rolled back
         return states
 
     # Who made a server writable

@@ -161,7 +161,9 @@ class Site(Cluster):
             if self[name].is_running or self._is_held_by_hook(name):
                 return
             self.note(f"start {name}{' writable' * writable}")
-            if self._boot(name, writable=writable) and writable and name not in self.strangers:
+            has_started = self._boot(name, writable=writable)
+            # A server that was replaced meanwhile does not become the master by booting writable.
+            if has_started and writable and name == self.observer.master and name not in self.strangers:
                 with suppress(*UNREACHABLE):
                     if self.state(name).writable:
                         self.observer.promoted(name, "DBA")
