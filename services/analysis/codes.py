@@ -73,6 +73,7 @@ class AnalysisCode(str, Enum):
     DURABILITY_POLICY_NOT_MET = "DurabilityPolicyNotMetStructureWarning"  # ours
     APPLIER_BLOCKED = "SemiSyncBlocksReplicaStructureWarning"  # ours
     EVENTS_ON_REPLICA = "ScheduledEventsOnReplicaStructureWarning"  # ours
+    DETACHED_MEMBER = "DetachedMemberStructureWarning"  # ours
     MASTER_LOST_DATA = "MasterLostDataStructureWarning"  # ours
     DEPOSED_MASTER = "DeposedMasterStructureWarning"  # ours
 

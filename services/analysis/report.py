@@ -235,6 +235,8 @@ def _is_not_known_yet(instance: Instance, topology: Topology) -> bool:
 
 
 def _is_reduced_away(facts: Facts) -> bool:
+    if facts.is_read_only_master and len(facts.instance.membership.members) > 1:
+        return False  # its replicas have left, and no other finding would report the outage
     return facts.count_replicas == 0 and facts.is_valid and not facts.is_failing_to_connect
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from services.execution.relay_logs import executed_on, read_text
@@ -14,14 +15,16 @@ from services.mysql.literals import quoted_file
 from services.mysql.session import ActingSession
 from services.planning.delete_evidence import has_restarted_since, why_not_blocked
 from services.planning.frozen import Frozen
+from services.planning.lost_data import is_recorded_server
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from services.store.times import utc_now
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
+from services.topology.membership import Membership
 from services.topology.records import MASTER_RECOVERY, JournalEntry, JournalPhase
 
-__all__ = ["Loss", "Proof", "find_loss", "read_proof", "record_proof"]
+__all__ = ["Loss", "Proof", "find_former_cluster", "find_loss", "read_proof", "record_proof"]
 
 _RECORD_SECONDS = 10.0
 _PROOF_KIND = "unacknowledged"
@@ -55,7 +58,8 @@ class Loss:
 async def find_loss(store: Store, server: Instance) -> Loss | None:
     """None also for a replica that has since been given another source. Raises StoreError."""
     masters = {one.id: one.master_key for one in await store.clusters.load()}
-    for one in reversed(await store.clusters.deposed_masters()):
+    deposed = await store.clusters.deposed_masters()
+    for one in reversed(deposed):
         if one.key == server.key and one.cluster_id in masters:
             return Loss(
                 cluster_id=one.cluster_id,
@@ -78,6 +82,25 @@ async def find_loss(store: Store, server: Instance) -> Loss | None:
                 recovery_uid=failover.uid,
                 at=failover.recovery_start_timestamp,
             )
+    for one in deposed:  # a promotion by hand, or by another tool, lists no lost replicas
+        if one.key == source and not one.recovery_uid and one.cluster_id in masters:
+            return Loss(
+                cluster_id=one.cluster_id, master=masters[one.cluster_id], recovery_uid="", at=one.deposed_at
+            )
+    return None
+
+
+async def find_former_cluster(store: Store, server: Instance) -> Loss | None:
+    """Like `find_loss`, but also for a recorded member without a source, which returns only on request."""
+    if (loss := await find_loss(store, server)) is not None or server.is_replica or not server.read_only:
+        return loss
+    masters = {one.id: one.master_key for one in await store.clusters.load()}
+    for cluster_id, text in (await store.memberships.load()).items():
+        if masters.get(cluster_id, server.key) != server.key and server.key.hostname in text:
+            with suppress(ValueError):
+                record = Membership.from_json(text)
+                if (member := record.member(server.key)) and is_recorded_server(server, member, record):
+                    return Loss(cluster_id=cluster_id, master=masters[cluster_id], recovery_uid="", at="")
     return None
 
 

@@ -21,7 +21,7 @@ from services.mysql.session import Mandate
 from services.operations.deletions import BY_POLICY, Deletion, Deletions
 from services.operations.donors import Donors
 from services.operations.durability_keeper import DurabilityKeeper
-from services.operations.lost_servers import find_loss
+from services.operations.lost_servers import find_former_cluster, find_loss
 from services.operations.operation_change import conclusion_of, recall_channels
 from services.operations.progress import request_entry, requested_by
 from services.operations.rebuild_planner import RebuildPlanner, cluster_of_slot, slot_of
@@ -122,7 +122,8 @@ class Rebuilds:
         key, store, view_of = request.key, self._runner.store, self._runner.observer.fresh_view_of
         view = await view_of(key)
         target, last = view.instance(key), await store.operations.latest(REBUILD, key)
-        loss = await find_loss(store, target) if target is not None else None
+        find = find_loss if is_automatic else find_former_cluster
+        loss = await find(store, target) if target is not None else None
         former = loss.cluster_id if loss is not None else ""
         if last is not None and target is not None and target.downtime_reason == REBUILDING:
             former = cluster_of_slot(last.analysis_entry.cluster_id)

@@ -20,7 +20,7 @@ from services.mysql.errors import MySQLError
 from services.mysql.session import Mandate
 from services.operations.attempts import Attempts
 from services.operations.deletions import BY_POLICY, Deletion, HeldBackError
-from services.operations.lost_servers import Loss, find_loss, record_proof
+from services.operations.lost_servers import Loss, find_former_cluster, find_loss, record_proof
 from services.operations.rebuilds import Rebuilds
 from services.operations.service import OperationService
 from services.planning.delete_evidence import manual_changes
@@ -227,16 +227,20 @@ class ReturningServers:
         """Make it a replica of its cluster's master, or fix its errant GTIDs. Raises ChangeRefusedError."""
         key = request.key
         server = (await self._observer.fresh_view_of(key)).instance(key) or Instance(key=key)
-        loss = await find_loss(self._store, server)
+        loss = await find_former_cluster(self._store, server)
         if loss is None:
             raise ChangeRefusedError(
-                f"{key} is not a deposed master, and did not miss a failover: `orchestray -c relocate` "
-                "moves a replica"
+                f"{key} is neither a deposed master nor a read-only former member, and did not miss a "
+                "failover: `orchestray -c relocate` moves a replica"
             )
 
         async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
             return await self._observer.fresh_view_of(loss.master, (key, *others))
 
+        if request.name == REJOIN and not dry_run:
+            master = (await self._observer.fresh_view_of(loss.master)).instance(loss.master)
+            if master is not None and master.may_await_acknowledgement:
+                await self._rebuilds.donors.unblock(master.key, mandate)
         named = replace(request, other=loss.master, argument=request.argument or loss.had)
         result = await self._operations.run(named, mandate, view_of, dry_run=dry_run)
         if request.name == REJOIN and not dry_run and server.downtime_reason == LOST_IN_RECOVERY:

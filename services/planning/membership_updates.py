@@ -108,8 +108,12 @@ class _Update:
                 members.append(self._confirmed(member, server, is_detached=key not in inside))
         record = replace(before, members=tuple(sorted(members, key=lambda one: one.key)))
         if not master.read_only:
-            return self._of_writable(record)
-        return record if has_lost else self._of_read_only(record)
+            record = self._of_writable(record)
+        elif not has_lost:
+            record = self._of_read_only(record)
+        if len(inside) == 1 < len(members):  # its findings name the former members that could return
+            self.pending.setdefault(master.key, ("alone", 0.0))
+        return record
 
     def _master_entry(self) -> Member:
         master, own = self._master, _own(self._before)

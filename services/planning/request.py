@@ -112,7 +112,7 @@ def _rejoin(
     request: OperationRequest, instance: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
 ) -> OperationPlan | OperationRefusal:
     servers = Servers(instances, policy.takeover.replication)
-    if instance.key in policy.control.deposed:
+    if instance.key in policy.control.deposed or (instance.read_only and not instance.is_replica):
         return plan_rejoin(instance.key, request.other, servers, policy.rejoin, request.argument)
     if not instance.is_replica or instance.master_key == request.other:
         return OperationRefusal(f"{instance.key} is not a deposed master")

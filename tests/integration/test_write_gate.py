@@ -86,6 +86,20 @@ def test_an_intermediate_master_whose_channel_is_reset_stays_read_only(program):
         assert stays_read_only(middle) and is_writable(master)
 
 
+def test_the_detached_replica_of_a_pair_returns_by_the_command_that_is_named(program):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        cluster.watch().settled()
+        cluster.write()
+        replica.execute(replica.flavour.worded("STOP REPLICA IO_THREAD"))
+        detach(replica)
+        cluster.until(lambda: f"rejoin -i {replica.key}" in cluster.findings(master))
+        run(cluster, "rejoin", "-i", replica.key)
+        cluster.resume(40)
+        cluster.settled()
+        cluster.check_data()
+
+
 def test_a_standby_stays_read_only_through_a_failover_until_it_is_made_writable(program):
     with healing(program) as cluster:
         master, *replicas = cluster.servers
