@@ -16,6 +16,8 @@ class Gtids:
         self.mariadb = mariadb
         self._all: list[tuple[int, int, int]] = []  # domain, server id and sequence number, by bit
         self._texts: dict[int, str] = {0: ""}
+        self._namesakes: dict[tuple[int, int, int], int] = {}
+        self._reused: set[tuple[int, int, int]] = set()
 
     def _each(self, transactions: int) -> list[tuple[int, int, int]]:
         return [gtid for at, gtid in enumerate(self._all) if transactions >> at & 1]
@@ -25,9 +27,20 @@ class Gtids:
         if self.mariadb:
             earlier = [number for of, _, number in self._each(logged) if of == domain]
         else:
-            earlier = [number for _, by, number in self._all if by == server_id]
-        self._all.append((domain, server_id, max(earlier, default=0) + 1))
-        return 1 << len(self._all) - 1
+            earlier = [number for _, by, number in self._each(logged) if by == server_id]
+        gtid, bit = (domain, server_id, max(earlier, default=0) + 1), 1 << len(self._all)
+        self._all.append(gtid)
+        if gtid in self._namesakes:
+            self._reused.add(gtid)
+        self._namesakes[gtid] = self._namesakes.get(gtid, 0) | bit
+        return bit
+
+    def named_like(self, transactions: int) -> int:
+        """Add the transactions that have the same GTIDs: a restored server reuses numbers."""
+        for gtid in self._reused:
+            if transactions & self._namesakes[gtid]:
+                transactions |= self._namesakes[gtid]
+        return transactions
 
     def text(self, transactions: int) -> str:
         """MySQL's GTID set, or MariaDB's binlog state."""
@@ -48,6 +61,7 @@ class Gtids:
             by_server.setdefault(server_id, []).append(number)
         pieces = []
         for server_id, numbers in by_server.items():
+            numbers.sort()
             is_whole = numbers[-1] - numbers[0] == len(numbers) - 1
             inside = f"{numbers[0]}-{numbers[-1]}" if is_whole else ":".join(map(str, numbers))
             pieces.append(f"{uuid_of(server_id)}:{inside}")

@@ -45,7 +45,7 @@ from tests.simulation.recoveries.checker import Checker
 from tests.simulation.recoveries.servers import Server, Servers
 from tests.simulation.recoveries.steps import Steps
 
-__all__ = ["Node"]
+__all__ = ["Journal", "Mandate", "Node"]
 
 _DEFAULTS = Settings(
     RecoverMasterClusterFilters=("*",),
@@ -73,7 +73,7 @@ _CLUSTER = "c"
 _UTC = "2026-11-23T08:00:00Z"
 
 
-class _Mandate:
+class Mandate:
     setup = "simulated"
     term = 1
 
@@ -85,7 +85,7 @@ class _Mandate:
 
 
 @dataclass(slots=True)
-class _Journal:
+class Journal:
     """Outlives the node."""
 
     failed: InstanceKey
@@ -131,7 +131,7 @@ class Node:
             self._known.put(polls.template(servers, server))
         self._identity = ClusterIdentity(id=_CLUSTER, master_key=checker.master)
         self._forced: InstanceKey | None = None
-        self._open: list[_Journal] = []
+        self._open: list[Journal] = []
         self._begin_term()
 
     def _begin_term(self) -> None:
@@ -289,7 +289,7 @@ class Node:
         if not self._locks.is_free(view.cluster.id, State.REPAIRING):
             return  # another one began in the same moment
         self._say(f"{finding.analysis} of {key}: recovering")
-        journal = _Journal(key, self._say, lambda: self._open.append(journal), is_repair=True)
+        journal = Journal(key, self._say, lambda: self._open.append(journal), is_repair=True)
         name = repair_name(view.cluster.id, key)
 
         def plan(now: ClusterView, before: Rounds) -> OperationPlan:
@@ -332,7 +332,7 @@ class Node:
         self.advice = ""
         self._checker.begins(key, self._steps.now(), [one.key for one in view.replicas_of(key)])
         hold.move_to(State.PREPARING)
-        journal = _Journal(key, self._say, lambda: self._changes(hold, journal))
+        journal = Journal(key, self._say, lambda: self._changes(hold, journal))
         failed, replicas = view.instance(key) or Instance(key=key), view.replicas_of(key)
         work = DeadMasterRecovery(self._environment(journal), view.cluster.id, key)
         try:
@@ -350,7 +350,7 @@ class Node:
             self._checker.ended(key)
             hold.end()
 
-    def _changes(self, hold: Hold, journal: _Journal) -> None:
+    def _changes(self, hold: Hold, journal: Journal) -> None:
         hold.move_to(State.CHANGING)
         self._open.append(journal)
 
@@ -369,7 +369,7 @@ class Node:
             return
         self._start(self._complete(journal, self._states.enter(_CLUSTER, State.RESUMING)))
 
-    async def _complete(self, journal: _Journal, hold: Hold) -> None:
+    async def _complete(self, journal: Journal, hold: Hold) -> None:
         self._say(f"the recovery of {journal.failed} is resumed")
         self._checker.begins(journal.failed, self._steps.now(), is_resumed=True)
         self._checker.resumptions += 1
@@ -391,7 +391,7 @@ class Node:
             self._checker.ended(journal.failed)
             hold.end()
 
-    def _environment(self, journal: _Journal) -> Environment:
+    def _environment(self, journal: Journal) -> Environment:
         async def depose(failed: InstanceKey, promoted: InstanceKey) -> None:
             self.promoted(failed, promoted)
 
@@ -400,7 +400,7 @@ class Node:
 
         return Environment(
             recovery_uid="simulated",
-            mandate=_Mandate(),
+            mandate=Mandate(),
             sessions=cast(Sessions, self._steps),
             login=Login("", ""),
             journal=journal,

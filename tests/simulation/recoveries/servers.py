@@ -141,6 +141,8 @@ class Servers:
         self.by_key: dict[InstanceKey, Server] = {}
         self.cut: set[frozenset[str]] = set()
         self.gtids = Gtids(mariadb=mariadb)
+        self.confirmed = 0
+        """The transactions whose clients were told of their commit."""
 
     def __iter__(self) -> Iterator[Server]:
         return iter(self.by_key.values())
@@ -185,6 +187,7 @@ class Servers:
                     by = server.waiting.pop(bit)
                     server.executed |= bit
                     server.confirmed += 1
+                    self.confirmed |= bit
                     if server.is_lossless:
                         yield server, bit, by
             if not server.waiting:
@@ -214,18 +217,22 @@ class Servers:
             return
         replica.silent_since = None
         if replica.receiver is ThreadState.OTHER:
-            replica.is_refused = bool(source.purged & ~replica.holds)
+            replica.is_refused = self.refuses(source, replica)
             if replica.is_refused:
                 replica.receiver = ThreadState.STOPPED
                 return
             replica.receiver, replica.source_id = ThreadState.RUNNING, source.number
             replica.connected_to_acknowledge = replica.acknowledges
         replica.gaps |= source.gaps & ~replica.holds
-        replica.retrieved |= source.logged & ~replica.executed
+        replica.retrieved |= source.logged & ~self.gtids.named_like(replica.executed)
         if replica.connected_to_acknowledge:
             for bit, by in source.waiting.items():
                 if bit & replica.holds:
                     by.add(replica.name)
+
+    def refuses(self, source: Server, replica: Server) -> bool:
+        """Return whether the replica's IO thread stops with error 1236."""
+        return bool(source.purged & ~self.gtids.named_like(replica.holds))
 
     def _apply(self, replica: Server) -> None:
         left = replica.retrieved & ~replica.executed

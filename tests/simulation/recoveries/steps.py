@@ -38,7 +38,7 @@ class _Session:
 
     async def read_replica(self, known: Instance, *, timeout: float) -> Instance:
         server = await self._steps.reach(self._server.key)
-        facts = polls.facts(self._steps.servers, server, self._steps.now())
+        facts = self._steps.facts(server)
         return with_fields(
             known, {**facts, "last_check_outcome": CheckOutcome.OK, "is_last_check_valid": True}
         )
@@ -86,6 +86,9 @@ class Steps:
             StepKind.RESTORE_THREADS: self._restore_threads,
         }
 
+    def facts(self, server: Server) -> dict[str, Any]:
+        return polls.facts(self.servers, server, self.now())
+
     def know(self, _instances: Iterable[Instance]) -> None:
         """All have one channel."""
 
@@ -131,7 +134,7 @@ class Steps:
             server.retrieved = 0
         server.start_applier()
         before, since, began = server.executed, self.now(), self.now()
-        while wanted & ~server.executed:
+        while wanted & ~self.servers.gtids.named_like(server.executed):
             if server.executed != before:
                 before, since = server.executed, self.now()
             is_late = self.now() - since > _PROGRESS_SECONDS
@@ -157,7 +160,7 @@ class Steps:
             server = await self.reach(step.instance, patience=_DIAL_SECONDS)
         except ConnectError:
             return
-        facts = polls.facts(self.servers, server, self.now())
+        facts = self.facts(server)
         await env.remember(with_fields(Instance(key=server.key), facts), step)
         server.close()
         ahead = server.executed & ~self.servers.gtids.parse(step.gtid_set)
@@ -208,7 +211,7 @@ class Steps:
             if surplus & server.executed:
                 raise StepFailedError(step, f"it has executed what {step.source} lacks")
             server.retrieved &= ~surplus
-        if server.retrieved & ~server.executed & ~source.logged:
+        if server.retrieved & ~server.executed & ~self.servers.gtids.named_like(source.logged):
             raise StepFailedError(step, f"its relay log holds what {step.source} does not have")
         server.acknowledges = server.acknowledges or step.semi_sync_replica
         before = server.source

@@ -1,0 +1,1 @@
+"""The walks of ``scripts/trials --walk`` on simulated servers, in virtual time."""

@@ -1,0 +1,136 @@
+"""The DBA's commands to the node of a simulated walk, including those that its findings name."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+from services.planning.lost_data import left_ahead
+from services.topology.instance import CheckOutcome
+from services.topology.keys import NO_KEY
+from tests.simulation.checker import BrokenPromiseError
+from tests.simulation.walks.dba import Dba, within
+from tests.simulation.walks.judge import Judge
+from tests.simulation.walks.node import Node
+from tests.simulation.walks.site import Host, Site
+
+__all__ = ["Commands"]
+
+_COMMAND = re.compile(r"`orchestray -c ([^`]+)`")
+_CHOOSE_A_MASTER = {"set-writeable", "force-master-failover", "force-master-takeover", "recover"}
+_NOT_RUN = {
+    "operations", "locate-gtid-errant", "gtid-errant-inject-empty", "gtid-errant-reset-master",
+}  # fmt: skip
+"""These only show something, or are alternatives to a rebuild that their message also names."""
+_TURN_SECONDS = 15.0
+
+
+class Commands:
+    def __init__(self, site: Site, judge: Judge, node: Node, dba: Dba, say: Callable[[str], None]) -> None:
+        self.refused: set[str] = set()
+        self._site, self._judge, self._node, self._dba, self._say = site, judge, node, dba, say
+        self._by_name = {str(host.key): host for host in site}
+
+    def _hosts(self, command: str) -> list[Host]:
+        return [self._by_name[word] for word in command.split() if word in self._by_name]
+
+    async def follow_advice(self) -> bool:
+        """Run the commands that findings name until one succeeds. Return whether any was run."""
+        # The last command of a message restores writes, and the master's messages come first.
+        named = [one for text in self._node.findings() for one in reversed(_COMMAND.findall(text))]
+        named = sorted(filter(self._hosts, named), key=lambda one: self._hosts(one)[0] is not self._judge.master)
+        wanted = [one for one in dict.fromkeys(named) if one not in self.refused and self._fits(one)]
+        for command in wanted:
+            self._judge.counts["commands"] += 1
+            self.refused.add(command)
+            error = await self.run(command)
+            if "add --accept-loss" in error:
+                error = await self.run(f"{command} --accept-loss")
+            if not error:
+                self.refused = {command}
+                break
+        return bool(wanted)
+
+    def _fits(self, command: str) -> bool:
+        """Return whether a DBA who sees the servers would run it: he never asks for a second master."""
+        name, site, master = command.split()[0], self._site, self._judge.master
+        is_committing = any(map(site.can_commit, site))
+        if name in _CHOOSE_A_MASTER:
+            return not is_committing and not (name == "set-writeable" and master.takes_writes)
+        if name == "disable-semi-sync-master":
+            return self._hosts(command)[0].takes_writes and not is_committing
+        return name not in _NOT_RUN
+
+    async def run(self, command: str) -> str:
+        """Return the command's error, or ""."""
+        self._say(f"$ orchestray -c {command}")
+        error = await self._run(command) if self._node.is_up else "the node is down"
+        self._say(f"  {error or 'ok'}")
+        return error
+
+    async def _run(self, command: str) -> str:
+        name, (host, *others), accepts_loss = command.split()[0], self._hosts(command), "--accept-loss" in command
+        if name in _CHOOSE_A_MASTER - {"set-writeable"}:
+            return await self._fail_over(host, others, accepts_loss=accepts_loss)
+        if name == "relocate-replicas":
+            replicas = [one for one in self._site if one.source is host and one is not others[0]]
+            moved = [await self._dba.attach(one, others[0]) for one in replicas]
+            return "" if any(moved) else "no replica was moved"
+        if self._site.answer(host) is not CheckOutcome.OK:
+            return f"{host.key} is unreachable"
+        match name:
+            case "rejoin":
+                return await self._node.returning.rejoin(host.key)
+            case "rebuild":
+                return await self._node.returning.rebuild(host.key, is_automatic=False, accepts_loss=accepts_loss)
+            case "set-writeable":
+                host.read_only = False
+                self._judge.made_master(host)
+            case "set-read-only":
+                host.close()
+            case "disable-semi-sync-master":
+                host.semi_sync = None
+            case _:
+                raise BrokenPromiseError(f"the simulation does not know the command {command}")
+        self._judge.intervened(host)
+        return ""
+
+    async def _fail_over(self, host: Host, designated: list[Host], *, accepts_loss: bool) -> str:
+        leader, store = self._node.leader, self._node.store
+        cluster_id, candidate = leader.monitor.view_of(host.key).cluster.id, NO_KEY
+        candidate = designated[0].key if designated else NO_KEY
+        self._judge.is_forced, leader.forced = accepts_loss, candidate if accepts_loss else None
+        try:
+            if not await within(_TURN_SECONDS, lambda: leader.may_change(cluster_id)):
+                return "another change is running"
+            view = leader.monitor.fresh_view_of(host.key)
+            if view.cluster.is_fragment or not store.clusters.is_master(view.cluster.id, host.key):
+                return f"{host.key} is not the master of a cluster"
+            master = view.instance(host.key)
+            is_replaced = accepts_loss and (master.read_only or left_ahead(master.membership)[1])
+            if master.is_last_check_valid and not is_replaced:
+                return await leader.start(cluster_id, self._take_over(host, designated, cluster_id))
+            work = leader.fail_over(view, host.key, candidate, forced=accepts_loss)
+            return "" if await leader.start(cluster_id, work) else leader.last_errors
+        finally:
+            self._judge.check_copies()
+            self._judge.is_forced, leader.forced = False, None
+
+    async def _take_over(self, old: Host, designated: list[Host], cluster_id: str) -> str:
+        """Only the result of a forced takeover is simulated: a replica that has caught up is the master."""
+        site, leader = self._site, self._node.leader
+        replicas = [one for one in site.connected_to(old) if site.answer(one) is CheckOutcome.OK]
+        new = next((one for one in designated or replicas if one in replicas and one.logged == old.logged), None)
+        if new is None or old is not self._judge.master or any(one.takes_writes for one in replicas):
+            return "no replica has caught up"
+        env = leader.environment(leader.register(cluster_id, old.key))
+        new.semi_sync = old.semi_sync
+        old.close()
+        new.forget_source()
+        new.read_only = False
+        self._judge.made_master(new)
+        for replica in replicas:
+            if replica is not new:
+                replica.point_to(new)
+        await env.depose(old.key, new.key)
+        return ""

@@ -1,0 +1,371 @@
+"""Plays the events of a walk on simulated servers, as ``tests.trials.walks.events`` does on real ones."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import inspect
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from services.topology.registration_records import Downtime, Maintenance, RecoveriesOff
+from tests.simulation.checker import BrokenPromiseError
+from tests.simulation.recoveries.servers import NODE
+from tests.simulation.walks.commands import Commands
+from tests.simulation.walks.dba import GivenUpError, require, within
+from tests.simulation.walks.monitor import utc_at
+from tests.simulation.walks.site import Host
+from tests.simulation.walks.world import World
+from tests.trials import scenario as scenarios
+from tests.trials.scenario import MASTER, RESTARTS, Fault
+from tests.trials.walks.rules import NOTICE_SECONDS
+from tests.trials.walks.walk import Kind, Step
+
+__all__ = ["Events"]
+
+_STALL_SECONDS = 2
+_FAILOVER_SECONDS = 8
+_SOUND_SECONDS = 7
+_REPLACEMENT_SECONDS = 30
+_PAUSE_SECONDS = 86400
+
+
+class Events:
+    def __init__(self, world: World, commands: Commands) -> None:
+        self._world, self._commands, self._say = world, commands, world.say
+        self._site, self._judge, self._node, self._dba = world.site, world.judge, world.node, world.dba
+        self._backups = {host: replace(copy.copy(host), logged_by_run={}) for host in self._site}
+        self._number = 0
+        self._undoing: list[tuple[int, Callable[[], Any]]] = []
+
+    @property
+    def has_lasting_effects(self) -> bool:
+        return bool(self._undoing)
+
+    async def play(self, step: Step) -> bool:
+        """Return whether the event happened."""
+        self._number += 1
+        self._say(f"EVENT {self._number}: {step}")
+        play = {
+            Kind.FAULT: self._fault,
+            Kind.POWER_LOSS: self._power_loss,
+            Kind.NODE_DOWN: self._node_down,
+            Kind.PROMOTION: self._switch if step.variant == "switch" else self._promote_after_crash,
+            Kind.RESET: self._reset,
+            Kind.RESTORE: self._restore_all if step.variant == "all servers" else self._restore,
+            Kind.REPLACEMENT: self._replace,
+            Kind.ROLLING_RESTART: self._rolling_restart,
+            Kind.SETTING: self._change_setting,
+            Kind.FORCED_FAILOVER: self._force_failover,
+            Kind.REPLICAS_LOST: lambda step: self._take_down(step, *self._others(step)),
+            Kind.REBUILD: self._rebuild,
+            Kind.DEATH: self._die_when_sound,
+        }[step.kind]
+        return await self.attempt(partial(play, step))
+
+    async def undo(self, *, everything: bool = False) -> None:
+        """End the effects that have lasted long enough."""
+        due = [one for one in self._undoing if everything or one[0] <= self._number]
+        self._undoing = [one for one in self._undoing if one not in due]
+        for _, action in due:
+            await self.attempt(action)
+
+    async def attempt(self, action: Callable[[], Any]) -> bool:
+        try:
+            if inspect.isawaitable(result := action()):
+                await result
+        except GivenUpError as error:
+            self._say(f"given up: {error}")
+            return False
+        return True
+
+    def _later(self, step: Step, action: Callable[..., Any], *arguments: object) -> None:
+        self._undoing.append((self._number + step.lasts, partial(action, *arguments)))
+
+    # Roles
+
+    def _master(self) -> Host:
+        master = self._judge.master
+        require(master.works and not master.is_stranger, f"the master {master.name} is not up")
+        return master
+
+    def _others(self, step: Step) -> list[Host]:
+        hosts = map(self._site.hosts.__getitem__, step.order)
+        found = [one for one in hosts if one is not self._judge.master and one.works and not one.is_stranger]
+        require(found, "no other server is up")
+        return sorted(found, key=self._dba.split_off.__contains__)
+
+    def _replicas(self, step: Step, *, direct: bool = False) -> list[Host]:
+        found = [
+            one
+            for one in self._others(step)
+            if one.source is not None and (not direct or (one.source is self._judge.master and one.replicates))
+        ]
+        require(found, "no suitable replica is up")
+        return found
+
+    def _subject(self, step: Step) -> Host:
+        """Choose the server whose data is replaced. The DBA spares the last one that has the schema."""
+        host = self._master() if step.on_master else self._others(step)[0]
+        others = [one for one in self._site if one is not host and one not in self._dba.split_off]
+        require(any(one.executed and not one.is_stranger for one in others), f"only {host.name} has the data")
+        return host
+
+    # Faults
+
+    async def _fault(self, step: Step) -> None:
+        fault = Fault(step.variant)
+        if fault is Fault.VICTIM_KILLED:
+            self._take_down(step, self._others(step)[0])
+            return
+        master = self._master()
+        self._partition(step, fault, master)
+        if fault in (Fault.KILL, Fault.HOST_LOST):
+            self._take_down(step, master)
+        elif fault in RESTARTS:
+            self._dba.take_down(master)
+            await self._dba.boot(master, writable=fault is Fault.RESTART and not self._site.walk.is_managed)
+        elif fault is Fault.HANG:
+            master.is_paused = True
+            self._later(step, self._resume, master)
+        elif fault is Fault.STALL:
+            master.is_paused = True
+            await asyncio.sleep(_STALL_SECONDS)
+            self._resume(master)
+
+    def _partition(self, step: Step, fault: Fault, master: Host) -> None:
+        """TCP needs both directions, so a one-way partition is a cut link here."""
+        site = self._site
+        names = {name: host.name for name, host in site.hosts.items()} | {scenarios.NODE: NODE}
+        role = next(name for name, host in site.hosts.items() if host is master)
+        names[role], names[MASTER] = names[MASTER], names[role]  # a scenario's master is MASTER
+        victim = self._others(step)[0].name if "victim" in fault.value else ""
+        victim = next((name for name in names if names[name] == victim), "")
+        pairs = replace(site.walk.cluster, fault=fault, victim=victim).cuts()
+        if cut := {frozenset((names[one], names[other])) for one, other in pairs}:
+            self._say("cut " + ", ".join(sorted("/".join(sorted(link)) for link in cut)))
+            self._set_cut(cut)
+            self._later(step, self._heal, cut)
+
+    def _set_cut(self, cut: set[frozenset[str]]) -> None:
+        for name in {name for link in self._site.cut - cut for name in link} - {NODE}:
+            self._judge.intervened(next(host for host in self._site if host.name == name))
+        self._site.cut = cut
+
+    def _heal(self, cut: set[frozenset[str]]) -> None:
+        if self._site.cut is cut:
+            self._say("the partition ends")
+            self._set_cut(set())
+
+    def _resume(self, host: Host) -> None:
+        self._say(f"{host.name} continues")
+        host.is_paused = False
+        self._judge.intervened(host)
+
+    def _take_down(self, step: Step, *hosts: Host) -> None:
+        self._dba.take_down(*hosts)
+        self._later(step, self._dba.boot, *hosts)
+
+    async def _node_down(self, step: Step) -> None:
+        await self._node.stop(cleanly=step.variant == "stopped")
+        self._later(step, self._node.start)
+
+    async def _power_loss(self, step: Step) -> None:
+        """Cut the power while the replicas are a moment behind, so that only their relay logs have rows."""
+        site = self._site
+        hosts = [site.hosts[name] for name in step.order if site.hosts[name].is_up]
+        for host in hosts:
+            host.is_blocked = host.source is not None
+        await self._world.write()
+        self._dba.take_down(*hosts)
+        if step.variant == "servers and node":
+            await self._node.stop()
+        with self._judge.destroying():
+            for host in () if site.walk.sync_relay_log else hosts:
+                host.retrieved &= host.executed
+        await self._dba.boot(*hosts[:-1])
+        if step.variant == "servers and node":
+            await self._node.start()
+        self._later(step, self._dba.boot, *hosts[-1:])
+
+    async def _die_when_sound(self, step: Step) -> None:
+        await self.undo(everything=True)
+        world, judge = self._world, self._judge
+        was_sound = await within(_SOUND_SECONDS, world.is_sound)
+        master = judge.master
+        was_sound = was_sound and not await within(
+            NOTICE_SECONDS, lambda: not world.is_sound() or judge.master is not master
+        )
+        self._take_down(step, self._master())
+        judge.counts["deaths in a sound cluster"] += was_sound
+        if was_sound and not await within(_REPLACEMENT_SECONDS, lambda: judge.master is not master):
+            world.tell_findings()
+            raise BrokenPromiseError(f"rule 3: {master.name} was not replaced, in a sound cluster")
+
+    # Promotions
+
+    async def _switch(self, step: Step) -> None:
+        old, (new, *others) = self._master(), self._replicas(step, direct=True)
+        require(not self._site.cut and not old.read_only, "this is no time for a planned switch")
+        old.close()
+        if not await within(2, lambda: not old.logged & ~new.executed):
+            self._dba.make_master(old)
+            raise GivenUpError(f"{new.name} does not catch up")
+        await self._dba.promote(new, [*others, old])
+
+    async def _promote_after_crash(self, step: Step) -> None:
+        old, replicas = self._master(), self._replicas(step, direct=True)
+        await self._node.stop()
+        absent = [replicas.pop()] if "replica down" in step.variant and len(replicas) > 1 else []
+        self._take_down(step, old, *absent)
+        self._later(step, self._node.start)
+        await asyncio.sleep(1)
+        new = max(replicas, key=lambda one: one.rows.bit_count())
+        await self._dba.promote(new, [one for one in replicas if one is not new])
+
+    async def _force_failover(self, step: Step) -> None:
+        master, is_dead = self._master(), step.variant == "dead master"
+        require(self._node.is_up and self._site.are_linked(NODE, master.name), "the node cannot reach it")
+        if is_dead:
+            self._take_down(step, master, *self._others(step)[1:2])
+        await self._commands.run(f"force-master-failover -i {master.key}{' --accept-loss' * is_dead}")
+
+    # Channels and data
+
+    def _reset(self, step: Step) -> None:
+        replicas = self._replicas(step)
+        host = max(replicas, key=lambda one: any(other.source is one for other in replicas))
+        self._dba.detach(host)  # an intermediate master, if there is one
+        if step.variant == "set up again":
+            self._later(step, self._dba.set_up_again, host)
+
+    async def _restore(self, step: Step) -> None:
+        host = self._subject(step)
+        if step.lasts == 0:
+            self._pause(step, "downtime", host)
+        self._dba.take_down(host)
+        with self._judge.destroying():
+            self._site.restore(host, self._backups[host], keeps_uuid=step.variant == "snapshot")
+        await self._dba.boot(host)
+
+    async def _restore_all(self, _step: Step) -> None:
+        site, master = self._site, self._site.hosts[MASTER]
+        require(not any(one.is_stranger for one in site), "a stranger has the address of a member")
+        self._dba.take_down(*site)
+        with self._judge.destroying():
+            for host in site:
+                site.restore(host, self._backups[host], keeps_uuid=True)
+        self._judge.master = master
+        await self._dba.boot(*site)
+        self._dba.make_master(master)
+
+    async def _replace(self, step: Step) -> None:
+        site, host = self._site, self._subject(step)
+        self._dba.take_down(host)
+        if "stranger" in step.variant:
+            site.install_stranger(host)
+            self._later(step, self._return_address, host)
+            await self._dba.boot(host, writable=step.variant == "writable stranger")
+            return
+        with self._judge.destroying():
+            site.install_empty(host)
+        self._dba.split_off.add(host)
+        await self._dba.boot(host)
+        if step.variant == "reinstalled":
+            await self._dba.set_up_again(host)
+
+    async def _return_address(self, host: Host) -> None:
+        self._dba.take_down(host)
+        with self._judge.destroying():
+            self._site.remove_stranger(host)
+        await self._dba.boot(host)
+
+    async def _rebuild(self, step: Step) -> None:
+        master, replicas = self._master(), self._replicas(step)
+        if step.variant == "requested":
+            require(not await self._commands.run(f"rebuild -i {replicas[0].key} --confirm"), "it was refused")
+            return
+        cut = self._isolate(master)  # a commit that waits now reaches no replica
+        await self._world.write()
+        self._dba.take_down(master)
+        await within(_FAILOVER_SECONDS, lambda: self._judge.master is not master)
+        self._heal(cut)
+        await self._dba.boot(master)
+
+    def _isolate(self, host: Host) -> set[frozenset[str]]:
+        self._say(f"{host.name} is isolated")
+        names = {NODE, *(one.name for one in self._site)} - {host.name}
+        self._set_cut({frozenset((host.name, name)) for name in names})
+        return self._site.cut
+
+    # Planned work
+
+    async def _rolling_restart(self, step: Step) -> None:
+        replicas = self._replicas(step)
+        if step.variant.endswith("switch"):
+            self._pause(step, step.variant, self._judge.master)
+        for host in replicas:
+            if step.variant in ("downtime", "maintenance"):
+                self._pause(step, step.variant, host)
+            self._dba.take_down(host)
+            await self._dba.boot(host)
+            require(await within(2, lambda: host.replicates), f"{host.name} does not replicate")  # noqa: B023
+
+    def _pause(self, step: Step, kind: str, host: Host) -> None:
+        node, store, now = self._node, self._node.store, self._site.now()
+        if not node.is_up:
+            return
+        self._say(f"a {kind} begins for {host.name}")
+        fields = {"owner": "DBA", "reason": "work", "begins_at": utc_at(now), "ends_at": utc_at(now + _PAUSE_SECONDS)}
+        if kind.endswith("switch"):
+            cluster_id = node.monitor.view_of(host.key).cluster.id * (kind == "cluster switch")
+            store.switches.append(switch := RecoveriesOff(cluster_id=cluster_id, **fields))
+            self._later(step, store.switches.remove, switch)
+            return
+        table, pause = (store.downtimes, Downtime) if kind == "downtime" else (store.maintenances, Maintenance)
+        table[host.key] = pause(key=host.key, **fields)
+        node.monitor.show_registrations()
+        self._later(step, table.pop, host.key, None)
+
+    async def _change_setting(self, step: Step) -> None:
+        if step.variant == "replica writable":
+            host = self._replicas(step)[0]
+            self._say(f"{host.name} is left writable")
+            host.read_only, host.is_avoided = False, True
+        elif step.variant == "master read-only":
+            master = self._master()
+            require(not master.read_only and not master.waiting, f"{master.name} is read-only or blocked")
+            master.read_only = True
+            self._later(step, self._make_writable_again, master, master.started_at)
+        else:
+            require(self._site.wait_count, "the cluster has no semi-sync")
+            await self._disable_semi_sync(step)
+
+    def _make_writable_again(self, host: Host, started_at: float) -> None:
+        require(self._master() is host and host.started_at == started_at, "it was replaced or restarted")
+        self._dba.make_master(host)
+
+    async def _disable_semi_sync(self, step: Step) -> None:
+        is_replica = step.variant.endswith("a replica")
+        host = self._replicas(step)[0] if is_replica else self._master()
+        if step.variant.endswith("partition"):
+            self._later(step, self._heal, self._isolate(host))
+            await within(_FAILOVER_SECONDS, lambda: self._judge.master is not host)
+        self._set_semi_sync(host, is_replica=is_replica, enabled=False)
+        await self._world.write()
+        if not self._site.walk.is_managed:
+            self._later(step, partial(self._set_semi_sync, host, is_replica=is_replica, enabled=True))
+
+    def _set_semi_sync(self, host: Host, *, is_replica: bool, enabled: bool) -> None:
+        has_role = (host is self._judge.master) != is_replica
+        require(host.works and (has_role or not enabled), f"{host.name} is down or has another role")
+        self._say(f"semi-sync is {'enabled' if enabled else 'disabled'} on {host.name}")
+        self._judge.intervened(host)
+        if not is_replica:
+            host.semi_sync = self._site.configured_semi_sync if enabled else None
+            return
+        host.acknowledges = enabled
+        if host.source is not None:
+            host.start_receiver()

@@ -1,0 +1,113 @@
+"""Rules 1 and 2 of a walk, judged from the true state of the servers. It uses no product code."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from tests.simulation.checker import BrokenPromiseError
+from tests.simulation.recoveries.servers import NODE
+from tests.simulation.walks.site import Host, Site
+from tests.trials.scenario import MASTER
+from tests.trials.walks.rules import NOTICE_SECONDS
+
+__all__ = ["Judge"]
+
+
+class Judge:
+    """``master`` is the server that was last made writable, by anyone."""
+
+    def __init__(self, site: Site, say: Callable[[str], None]) -> None:
+        self.master = site.hosts[MASTER]
+        self.counts = Counter[str]()
+        self.saved = 0
+        self.is_forced = False
+        """An operator's command that accepts a loss is running."""
+        self._site, self._say = site, say
+        self._promised = 0
+        self._copies = 0
+        self._touched_at: dict[Host, float] = {}
+
+    def _shown(self, rows: int) -> str:
+        return f"{rows.bit_count()} of the rows ({self._site.gtids.text(rows)})"
+
+    # Rule 1
+
+    def acknowledged(self, host: Host, row: int) -> None:
+        """Note a commit under lossless semi-sync."""
+        if host is self.master:
+            self._promised |= row
+
+    def intervened(self, host: Host) -> None:
+        """Note that the DBA has just let this server commit."""
+        self._touched_at[host] = self._site.now()
+
+    def opens(self, host: Host, _now: float) -> None:
+        """Judge that orchestray makes this server writable."""
+        if host.read_only and not self.is_forced:
+            self._check_rivals(host)
+            if lacking := self._promised & self._existing() & ~self._in_tables(host):
+                raise BrokenPromiseError(
+                    f"rule 1: {host.name} is made writable without acknowledged writes: {self._shown(lacking)}"
+                )
+        self.counts["reopenings" if host is self.master else "promotions"] += 1
+        self.made_master(host)
+
+    def _check_rivals(self, host: Host) -> None:
+        site = self._site
+        if any(one.in_group for one in site):
+            raise BrokenPromiseError(f"rule 1: {host.name} is made writable while a group takes the writes")
+        for rival in site:
+            is_hidden = not site.are_linked(NODE, rival.name) and not rival.is_lossless
+            is_news = site.now() - self._touched_at.get(rival, 0.0) < NOTICE_SECONDS
+            if rival is not host and site.can_commit(rival) and not is_hidden and not is_news:
+                raise BrokenPromiseError(
+                    f"rule 1: {host.name} is made writable while {rival.name} acknowledges writes"
+                )
+
+    def made_master(self, host: Host) -> None:
+        """Note the new master. The writes that it lacks are required of none of its successors."""
+        self._say(f"{host.name} becomes writable")
+        self._promised &= self._in_tables(host)
+        self.master, host.is_avoided = host, False
+
+    @staticmethod
+    def _in_tables(host: Host) -> int:
+        return host.logged & ~host.gaps
+
+    # Rule 2
+
+    def _existing(self) -> int:
+        rows = 0
+        for host in self._site:
+            rows |= host.rows | (host.displaced.rows if host.displaced is not None else 0)
+        return rows
+
+    def check_copies(self) -> None:
+        """Blame orchestray for each row that has lost its last copy since the previous check."""
+        before, self._copies = self._copies, self._existing()
+        if (lost := before & ~self._copies & ~self.saved) and not self.is_forced:
+            raise BrokenPromiseError(f"rule 2: orchestray removed the last copy of {self._shown(lost)}")
+
+    @contextmanager
+    def destroying(self) -> Iterator[None]:
+        """Attribute what the body removes to the DBA or to a power loss."""
+        self.check_copies()
+        yield
+        self._copies = self._existing()
+
+    def wipes(self, host: Host, *, is_paused: bool) -> None:
+        """Judge an automatic rebuild. Saving makes these mistakes recoverable, but they remain mistakes."""
+        if is_paused:
+            raise BrokenPromiseError(f"rule 2: {host.name} is wiped during a pause")
+        if host.is_stranger:
+            raise BrokenPromiseError(f"rule 2: the stranger at {host.name} is wiped")
+        others = 0
+        for other in self._site:
+            others |= other.rows if other is not host else 0
+        if only := host.rows & self._site.confirmed & ~others:
+            raise BrokenPromiseError(
+                f"rule 2: {host.name} is wiped with the only live copy of acknowledged writes: "
+                f"{self._shown(only)}"
+            )

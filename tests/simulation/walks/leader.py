@@ -1,0 +1,295 @@
+"""One term of the node in a simulated walk: failovers, repairs and the durability policy.
+
+Every decision and the sequence of steps are the product's. `Leader` connects them as the Leader actor does.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine
+from dataclasses import replace
+from typing import Any, cast
+
+from services.analysis import ReplicationAnalysis
+from services.config import Settings
+from services.execution.dead_master import DeadMasterRecovery
+from services.execution.environment import Environment, Sessions
+from services.execution.errors import ExecutionError
+from services.execution.operation_run import OperationRun
+from services.execution.results import RecoveryResult
+from services.inventory.lost_server_downtimes import LOST_SECONDS
+from services.lifecycle.cluster_view import ClusterView
+from services.mysql.connection import Login
+from services.planning.durability import due_plans
+from services.planning.frozen import indirect_replicas
+from services.planning.operation import OperationPlan
+from services.planning.orphans import Rounds
+from services.planning.write_gate import Claim, write_gate
+from services.policies.durability import durability_policy
+from services.policies.recovery import promotion_policy
+from services.recovery.preconditions import Preconditions, repair_name
+from services.recovery.repair_change import run_rounds
+from services.recovery.repair_kinds import REPAIRS, plan_repair, replaces_master
+from services.topology.aliases import LOST_IN_RECOVERY
+from services.topology.durability import awaits_reopening
+from services.topology.durability_record import DurabilityRecord
+from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.records import DeposedMaster
+from services.topology.registration_records import Downtime
+from tests.simulation.recoveries.node import Journal, Mandate
+from tests.simulation.walks.monitor import Monitor, utc_at
+from tests.simulation.walks.steps import WalkSteps
+from tests.simulation.walks.store import Change, Store
+
+__all__ = ["Leader"]
+
+_PLANS_IN_A_ROW = 20
+_POSTPONED_SECONDS = 2.0
+
+
+class Leader:
+    def __init__(
+        self, monitor: Monitor, store: Store, steps: WalkSteps, settings: Settings, say: Callable[[str], None]
+    ) -> None:
+        self.monitor, self.store, self.settings, self.say, self.now = monitor, store, settings, say, steps.now
+        self.reasons: dict[InstanceKey, str] = {}
+        """Why a finding is not acted upon."""
+        self.last_errors = ""
+        self.forced: InstanceKey | None = None
+        self.tasks: dict[object, asyncio.Task[Any]] = {}
+        """By the cluster or server that each one holds."""
+        self._steps, self._preconditions = steps, Preconditions(lambda: settings)
+        self._not_before: dict[object, float] = {}
+
+    # Tasks
+
+    def start(self, holds: object, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        assert self.is_free(holds)
+        self.tasks[holds] = asyncio.ensure_future(work)
+        return self.tasks[holds]
+
+    def is_free(self, holds: object) -> bool:
+        if holds in self.tasks and self.tasks[holds].done():
+            self.tasks.pop(holds).result()  # a violation, or a bug
+        return holds not in self.tasks
+
+    @property
+    def is_busy(self) -> bool:
+        return not all([self.is_free(holds) for holds in list(self.tasks)])  # noqa: C419
+
+    def may_change(self, cluster_id: str) -> bool:
+        return self.is_free(cluster_id) and all(one.cluster_id != cluster_id for one in self.store.open)
+
+    def is_due(self, attempt: object) -> bool:
+        return self.now() >= self._not_before.get(attempt, 0.0)
+
+    def postpone(self, attempt: object) -> None:
+        self._not_before[attempt] = self.now() + _POSTPONED_SECONDS
+
+    def is_switched_off(self, cluster_id: str) -> bool:
+        return any(one.cluster_id in ("", cluster_id) for one in self.store.switches)
+
+    def begin_downtime(self, key: InstanceKey, reason: str) -> None:
+        begins_at, ends_at = utc_at(self.now()), utc_at(self.now() + LOST_SECONDS)
+        self.store.downtimes[key] = Downtime(
+            key=key, owner="node", reason=reason, begins_at=begins_at, ends_at=ends_at
+        )
+        self.monitor.show_registrations()
+
+    # What is due
+
+    def resume_open(self) -> None:
+        self._preconditions.take_over(tuple(self.store.switches))
+        for change in self.store.open:
+            if self.is_free(change.cluster_id) and self.is_due(change):
+                self.start(change.cluster_id, self.resume(change))
+
+    def consider(self, view: ClusterView) -> None:
+        failing = [one for one in view.findings if one.actionable]
+        for instance in view.instances:
+            self.reasons.pop(instance.key, None)
+        has_failed = any(replaces_master(view, one) for one in failing)
+        for finding in failing if view.cluster.id else ():
+            if replaces_master(view, finding):
+                self._consider_failover(view, finding)
+            elif finding.recovery in REPAIRS and not has_failed:
+                self._consider_repair(view, finding)
+        keys = {one.key for one in view.instances}
+        self._preconditions.healthy(keys - {one.analyzed_instance_key for one in failing})
+        if self.may_change(view.cluster.id) and self._next_plan(view) is not None:
+            self.start(view.cluster.id, self.converge(view.cluster.master_key))
+        master = view.instance(view.cluster.master_key)
+        if master is not None and master.is_last_check_valid and awaits_reopening(master):
+            self.reasons[master.key] = write_gate(Claim.RESTARTED, master, master, view.with_strays).refusal
+
+    def _consider_failover(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
+        key = finding.analyzed_instance_key
+        self._preconditions.seen(key)
+        if not self.may_change(view.cluster.id):
+            return
+        if (why := self._preconditions.why_not(view, finding)) is not None:
+            self.reasons[key] = str(why)
+            return
+        self.say(f"{finding.analysis} of {key}: failing over")
+        self.start(view.cluster.id, self.fail_over(view, key))
+
+    def _consider_repair(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
+        if self._preconditions.why_not_repair(view, finding) or not self.may_change(view.cluster.id):
+            return
+        if plan_repair(finding, self.settings, self.monitor.identities.deposed_keys, view).steps:
+            self.start(view.cluster.id, self._repair(view, finding))
+
+    # Changes
+
+    def register(self, cluster_id: str, subject: InstanceKey, *, is_failover: bool = False) -> Change:
+        journal = Journal(subject, self.say, lambda: self.store.open.append(change))
+        uid = str(len(self.store.changes))
+        change = Change(
+            uid=uid, cluster_id=cluster_id, subject=subject, began=self.now(), journal=journal,
+            is_failover=is_failover, had=self.monitor.instance(subject).executed,
+        )  # fmt: skip
+        self.store.changes.append(change)
+        return change
+
+    async def _run(self, change: Change, work: Awaitable[Any]) -> Any:
+        """Return None if the change was interrupted, and stays open."""
+        try:
+            result = await work
+        except ExecutionError as error:
+            self.say(f"interrupted: {error}")
+            self.last_errors = str(error)
+            self.postpone(change)
+            return None
+        if change in self.store.open:
+            self.store.open.remove(change)
+        return result
+
+    async def fail_over(
+        self, view: ClusterView, key: InstanceKey, designated: InstanceKey = NO_KEY, *, forced: bool = False
+    ) -> bool:
+        self._steps.reached.clear()
+        change = self.register(view.cluster.id, key, is_failover=True)
+        failed, env = view.instance(key), self.environment(change)
+        policy = replace(promotion_policy(self.settings), designated=designated, forced=forced)
+        below = indirect_replicas(failed, view.instances)
+        work = DeadMasterRecovery(env, change.cluster_id, key)
+        result = await self._run(
+            change, work.run(failed, view.replicas_of(key), policy, below=below, strays=view.strays)
+        )
+        change.decision = env.record.decisions[-1] if env.record.decisions else None
+        if result is not None:
+            self._conclude(change, result)
+            if result.refusal is not None:
+                self._preconditions.refused(view)
+        return result is not None and result.succeeded
+
+    def _conclude(self, change: Change, result: RecoveryResult) -> None:
+        self.last_errors = "; ".join((*result.errors, result.warning))
+        if not result.succeeded:
+            self._preconditions.failed(change.cluster_id, self.last_errors)
+            return
+        self._preconditions.succeeded(change.cluster_id)
+        change.lost, downtimes = tuple(result.lost), self.store.downtimes
+        keeps_pauses = self.settings.RejoinPolicy != "none"
+        lost = [key for key in result.lost if result.verified and not (keeps_pauses and key in downtimes)]
+        downtimes.pop(result.successor, None)
+        for key in (change.subject, *lost):
+            self.begin_downtime(key, LOST_IN_RECOVERY)
+
+    async def resume(self, change: Change) -> None:
+        self.say(f"the change of {change.subject} is resumed")
+        env, entries = self.environment(change), list(change.journal.entries)
+        if not change.is_failover:
+            await self._run(change, OperationRun(env).resume(entries))
+            return
+        work = DeadMasterRecovery(env, change.cluster_id, change.subject)
+        if (result := await self._run(change, work.resume(entries))) is not None:
+            self._conclude(change, result)
+
+    async def _repair(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
+        key = finding.analyzed_instance_key
+        self.say(f"{finding.analysis} of {key}: repairing")
+
+        def plan(now: ClusterView, before: Rounds) -> OperationPlan:
+            return plan_repair(finding, self.settings, self.monitor.identities.deposed_keys, now, before)
+
+        async def poll() -> ClusterView:
+            return self.monitor.fresh_view_of(key)
+
+        change, repair = self.register(view.cluster.id, key), REPAIRS[finding.recovery]
+        work = run_rounds(self.environment(change), repair, plan, view, poll=poll, stop_reason=lambda: "")
+        result, name = await self._run(change, work), repair_name(view.cluster.id, key)
+        if result is not None and result.succeeded:
+            self._preconditions.succeeded(name)
+        else:
+            self._preconditions.failed(name)
+
+    async def operate(self, view: ClusterView, plan: OperationPlan) -> str:
+        """Run a plan, and return its error."""
+        self.say(f"{plan.name} of {', '.join(one.hostname for one in plan.servers)}")
+        change = self.register(view.cluster.id, plan.subject)
+        outcome = await self._run(change, OperationRun(self.environment(change)).run(plan, view.with_strays))
+        if error := self.last_errors if outcome is None else outcome.error:
+            self.say(f"  failed: {error}")
+        return error
+
+    def _next_plan(self, view: ClusterView, *, is_needed: bool = False) -> OperationPlan | None:
+        cluster, master = view.cluster, view.instance(view.cluster.master_key)
+        if master is None or cluster.is_fragment or not cluster.id:
+            return None
+        policy = replace(durability_policy(self.settings), is_paused=self.is_switched_off(cluster.id))
+        plans = due_plans(master, view.with_strays, policy, is_needed=is_needed)
+        return next((plan for plan in plans if self.is_due(plan.id)), None)
+
+    async def converge(self, master: InstanceKey, *, is_needed: bool = False) -> None:
+        last = None
+        for _ in range(_PLANS_IN_A_ROW):
+            view = self.monitor.fresh_view_of(master) if last else self.monitor.view_of(master)
+            plan = self._next_plan(view, is_needed=is_needed) if view.cluster.master_key == master else None
+            if plan is None:
+                return
+            if (last is not None and plan.steps == last.steps) or await self.operate(view, plan):
+                self.postpone(plan.id)
+            last = plan
+
+    def environment(self, change: Change) -> Environment:
+        cluster_id, monitor, clusters = change.cluster_id, self.monitor, self.store.clusters
+
+        async def depose(old: InstanceKey, new: InstanceKey) -> None:
+            now, change.successor = utc_at(self.now()), new
+            deposed = DeposedMaster(
+                cluster_id=cluster_id, key=old, deposed_at=now, until=now, term=1, recovery_uid=change.uid,
+                executed_gtid_set=change.had,
+            )  # fmt: skip
+            clusters.promote(cluster_id, new, now, deposed)
+            monitor.identities.promoted(cluster_id, old, new)
+            await monitor.synchronise()
+
+        async def is_master(key: InstanceKey) -> bool:
+            return clusters.is_master(cluster_id, key)
+
+        async def store_durability(master: InstanceKey, record: DurabilityRecord) -> None:
+            self.store.put_durability(cluster_id, master, record)
+            monitor.show_registrations()
+
+        async def why_not_reopen(key: InstanceKey) -> str:
+            view = monitor.fresh_view_of(key)
+            master = view.instance(key)
+            if master is None or view.cluster.is_fragment or view.cluster.master_key != key:
+                return f"{key} is not the master of its cluster"
+            return write_gate(Claim.ROLLBACK, master, master, view.with_strays).refusal
+
+        return Environment(
+            recovery_uid=change.uid,
+            mandate=Mandate(),
+            sessions=cast(Sessions, self._steps),
+            login=Login("", ""),
+            journal=change.journal,
+            utc_now=lambda: utc_at(self.now()),
+            depose=depose,
+            hand_over=depose,
+            is_master=is_master,
+            why_not_reopen=why_not_reopen,
+            store_durability=store_durability,
+            forced=lambda: self.forced,
+        )

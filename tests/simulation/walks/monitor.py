@@ -1,0 +1,157 @@
+"""One run of the node's inventory: it starts from the store, polls simulated servers, and gives views.
+
+The inventory, the cluster records and the identities of clusters are the product's. `Monitor` connects them
+as the Topology actor does.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from typing import Any, cast
+
+from services.config import Settings
+from services.inventory.cluster_identities import ClusterIdentities
+from services.inventory.current_registrations import CurrentRegistrations
+from services.inventory.instance_json import instance_from_json, instance_to_json, lasting_facts
+from services.inventory.inventory import Inventory
+from services.inventory.lost_server_downtimes import due_changes
+from services.inventory.membership_sync import MembershipSync
+from services.lifecycle.cluster_view import ClusterView
+from services.planning.membership_updates import strays_of
+from services.policies.polling import inventory_policy
+from services.store.times import shifted
+from services.topology.commit_wait import CommitWait, WaitCause
+from services.topology.instance import CheckOutcome, Instance, Observation
+from services.topology.instance_fields import with_fields
+from services.topology.keys import InstanceKey
+from services.topology.tree import Cluster
+from tests.simulation.recoveries import polls
+from tests.simulation.walks.site import Host, Site
+from tests.simulation.walks.store import Store
+
+__all__ = ["EPOCH", "Monitor", "utc_at"]
+
+EPOCH = "2026-11-23T08:00:00Z"
+_UTC: dict[int, str] = {}
+_MOMENT = 1e-5
+
+
+def utc_at(seconds: float) -> str:
+    whole = int(seconds)
+    return _UTC.get(whole) or _UTC.setdefault(whole, shifted(EPOCH, whole))
+
+
+class Monitor:
+    def __init__(
+        self, site: Site, store: Store, settings: Settings, chance: random.Random, say: Callable[[str], None]
+    ) -> None:
+        self.inventory = Inventory(inventory_policy(settings))
+        self.identities = ClusterIdentities(
+            cast(Any, store), self.inventory, lambda _kind, message, *_: say(message)
+        )
+        self._memberships = MembershipSync(cast(Any, store.memberships), self.inventory.memberships)
+        self._site, self._store, self._chance = site, store, chance
+        self._templates = {
+            host: with_fields(polls.template(site, host), site.constants(host)) for host in site
+        }
+        self._clock = 0.0
+
+    def _now(self) -> float:
+        """Return the time. No two polls have the same one."""
+        self._clock = max(self._site.now(), self._clock + _MOMENT)
+        return self._clock
+
+    async def load(self) -> None:
+        stored = (self._store.instances.get(host.key) or Instance(key=host.key) for host in self._site)
+        self.inventory.restore([instance_from_json(instance_to_json(one)) for one in stored], self._now())
+        self.identities.take_over(await self.identities.read(), report=False)
+        self.show_registrations()
+        await self._memberships.read(acts=False)
+        self.identities.apply_promotions()
+        self.inventory.memberships.update(self._now())
+        self.identities.acts = True
+
+    async def save(self) -> None:
+        """Store what the polls since the last call have changed. Mere positions are not stored."""
+        for key, instance in self.inventory.instances.items():
+            stored = self._store.instances.get(key)
+            if instance.seen_at and (stored is None or lasting_facts(stored) != lasting_facts(instance)):
+                self._store.instances[key] = instance
+        await self._memberships.write()
+
+    async def follow(self) -> None:
+        """Follow what others have done to the clusters."""
+        now, store = self._now(), self._store
+        self.inventory.findings(now)
+        await self.identities.identify(self.inventory.topology(now))
+        await self.identities.record_external_changes(self.inventory.topology(now))
+        for lifted in due_changes(store.downtimes.values(), self.inventory.topology(now), utc_at(now)).lifted:
+            del store.downtimes[lifted.key]
+        await self.synchronise()
+
+    async def synchronise(self) -> None:
+        stored = await self.identities.read()
+        if (stored.records, stored.deposed) != self._synchronised:
+            self._synchronised = stored.records, stored.deposed
+            self.identities.take_over(stored, report=False)
+        self.show_registrations()
+
+    _synchronised: object = None
+
+    def show_registrations(self) -> None:
+        store = self._store
+        CurrentRegistrations(
+            downtimes=tuple(store.downtimes.values()),
+            maintenances=tuple(store.maintenances.values()),
+            durability=store.durability,
+        ).apply(self.inventory, utc_at(self._site.now()))
+
+    def poll(self) -> None:
+        """Poll all servers in any order, and then those that the inventory asks for."""
+        due = list(self._site)
+        self._chance.shuffle(due)
+        for _ in range(3):
+            again: set[InstanceKey] = set()
+            for host in due:
+                now = self._now()
+                changes = self.inventory.observe([self._observe(host)], now=now, utc=utc_at(now))
+                again |= changes.recheck | changes.poll_now
+            due = [self._site.by_key[key] for key in sorted(again)]
+
+    def _observe(self, host: Host) -> Observation:
+        site = self._site
+        if (outcome := site.answer(host)) is not CheckOutcome.OK:
+            return Observation(key=host.key, outcome=outcome, error=outcome.value)
+        waited = int(site.now() - host.unblocked_at)
+        wait = CommitWait(WaitCause.ACKNOWLEDGEMENT, len(host.waiting), waited) if host.waiting else None
+        instance = with_fields(self._templates[host], site.facts(host))
+        return Observation(key=host.key, outcome=outcome, instance=instance, commit_wait=wait)
+
+    def views(self) -> list[ClusterView]:
+        now = self._now()
+        self.inventory.findings(now)
+        return [self._view(cluster, now) for cluster in self.inventory.topology(now).clusters]
+
+    def view_of(self, key: InstanceKey) -> ClusterView:
+        now = self._now()
+        self.inventory.findings(now)
+        cluster = self.inventory.topology(now).cluster_of(key)
+        assert cluster is not None
+        return self._view(cluster, now)
+
+    def fresh_view_of(self, key: InstanceKey) -> ClusterView:
+        self.poll()
+        return self.view_of(key)
+
+    def instance(self, key: InstanceKey) -> Instance:
+        return self.inventory.topology(self._now()).instances[key]
+
+    def _view(self, cluster: Cluster, now: float) -> ClusterView:
+        topology = self.inventory.topology(now)
+        return ClusterView(
+            cluster=cluster,
+            instances=topology.instances_of(cluster),
+            strays=strays_of(cluster, topology),
+            findings=self.inventory.last_findings.of(cluster.name),
+        )

@@ -1,0 +1,101 @@
+"""The node of a simulated walk. A restart keeps only what is in its store."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Callable
+
+from services.config import Settings
+from tests.simulation.walks.judge import Judge
+from tests.simulation.walks.leader import Leader
+from tests.simulation.walks.monitor import Monitor
+from tests.simulation.walks.returning import Returning
+from tests.simulation.walks.site import Site
+from tests.simulation.walks.steps import WalkSteps
+from tests.simulation.walks.store import Store
+
+__all__ = ["Node"]
+
+_POLL_SECONDS = 1.0
+
+
+class Node:
+    """``monitor``, ``leader`` and ``returning`` belong to the current run."""
+
+    def __init__(self, site: Site, judge: Judge, chance: random.Random, say: Callable[[str], None]) -> None:
+        policy, _, last_replica = site.walk.cluster.policy.partition(".")
+        self.settings = Settings(
+            RecoverMasterClusterFilters=("*",),
+            RecoverIntermediateMasterClusterFilters=("*",),
+            RecoverNonWriteableMaster=not policy and chance.random() < 0.4,
+            InstancePollSeconds=1,
+            RecoveryRetryMaxSeconds=4,
+            AheadReplicaWaitSeconds=3,
+            RejoinPolicy=site.walk.rejoin_policy,
+            **({"DurabilityPolicy": policy, "OnLastReplicaLost": last_replica} if policy else {}),
+        )
+        self.can_save = chance.random() < 0.85
+        self.store, self.steps = Store(), WalkSteps(site, judge, chance, site.now)
+        self._site, self._judge, self._chance, self._say = site, judge, chance, say
+        self._watching: asyncio.Task[None] | None = None
+
+    @property
+    def is_up(self) -> bool:
+        return self._watching is not None
+
+    @property
+    def is_busy(self) -> bool:
+        return self.is_up and bool(self.leader.is_busy or self.store.rebuilds)
+
+    async def start(self) -> None:
+        if self.is_up:
+            return
+        self._say("the node starts")
+        self.monitor = Monitor(self._site, self.store, self.settings, self._chance, self._say)
+        self.leader = Leader(self.monitor, self.store, self.steps, self.settings, self._say)
+        self.returning = Returning(self.leader, self._site, self._judge, can_save=self.can_save)
+        await self.monitor.load()
+        self._watching = asyncio.ensure_future(self._watch())
+
+    async def stop(self, *, cleanly: bool = False) -> None:
+        if self._watching is None:
+            return
+        self._say(f"the node is {'stopped' if cleanly else 'killed'}")
+        tasks, self._watching = [self._watching, *self.leader.tasks.values()], None
+        if cleanly:
+            await self.monitor.save()
+        for task in tasks:
+            task.cancel()
+        for result in await asyncio.gather(*tasks, return_exceptions=True):
+            if isinstance(result, Exception):
+                raise result
+
+    def raise_failures(self) -> None:
+        if self._watching is not None:
+            for task in (self._watching, *self.leader.tasks.values()):
+                if task.done():
+                    task.result()
+
+    async def _watch(self) -> None:
+        await asyncio.sleep(self._chance.uniform(0.0, _POLL_SECONDS))
+        while True:
+            await self.monitor.save()
+            self.monitor.poll()
+            self.returning.fence()
+            await self.monitor.follow()
+            self.leader.resume_open()
+            for view in self.monitor.views():
+                self.leader.consider(view)
+                self.returning.consider(view)
+            await asyncio.sleep(_POLL_SECONDS)
+
+    def findings(self) -> list[str]:
+        """Return what an operator reads: the reasons of all findings, and the errors of the last recovery."""
+        found = [
+            f"{finding.analysis} {finding.analyzed_instance_key}: {reason}"
+            for view in self.monitor.views()
+            for finding in view.findings
+            for reason in finding.reasons
+        ]
+        return [*found, *filter(None, (*self.leader.reasons.values(), self.leader.last_errors))]

@@ -1,0 +1,319 @@
+"""Fences, rejoins and rebuilds the servers that a failover left behind, as ``RejoinPolicy`` does.
+
+The plans of rejoins, the delete gate and the derivation of its evidence are the product's. Saving and copying
+are simulated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+
+from services.lifecycle.cluster_view import ClusterView
+from services.operations.lost_servers import Loss, Proof
+from services.planning import delete_evidence as evidence
+from services.planning.delete_gate import DeleteFacts, Promotion, Writes, delete_gate
+from services.planning.operation import OperationPlan
+from services.planning.rejoin import (
+    extra_transactions,
+    plan_rejoin,
+    plan_return,
+    stranded_replicas,
+    without_relay_log,
+)
+from services.policies.operations import operation_policy
+from services.store.times import seconds_between
+from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
+from services.topology.gtid_text import parse_gtids
+from services.topology.instance import CheckOutcome, Instance
+from services.topology.keys import InstanceKey
+from services.topology.lossless import lossless_settings
+from services.topology.rejoining import needs_purged_logs, purged_advice
+from services.topology.transactions import TransactionSet
+from tests.simulation.walks.judge import Judge
+from tests.simulation.walks.leader import Leader
+from tests.simulation.walks.monitor import utc_at
+from tests.simulation.walks.site import CLIENTS, Host, Site
+from tests.simulation.walks.store import Change
+
+__all__ = ["Returning"]
+
+_PREPARING_SECONDS = 0.6
+_COPY_SECONDS = 2.5
+
+
+class Returning:
+    def __init__(self, leader: Leader, site: Site, judge: Judge, *, can_save: bool) -> None:
+        self._leader, self._store, self._monitor = leader, leader.store, leader.monitor
+        self._site, self._judge, self._can_save = site, judge, can_save
+        self._policy = leader.settings.RejoinPolicy
+
+    # Fencing
+
+    def fence(self) -> None:
+        for name, deposed in list(self._store.clusters.deposed.items()):
+            host, polled = self._site.by_key[deposed.key], self._monitor.instance(deposed.key)
+            if not polled.is_last_check_valid:
+                continue
+            if not host.read_only:
+                self._leader.say(f"{host.name} is deposed: it is set read-only")
+                host.close()
+            change = self._failover(deposed.recovery_uid)
+            if not deposed.seen_again_at and change not in self._store.open:
+                self._store.clusters.deposed[name] = replace(deposed, seen_again_at=utc_at(self._site.now()))
+                if change is not None:
+                    change.proof = self._examine(change, host, polled)
+
+    def _failover(self, uid: str) -> Change | None:
+        return self._store.changes[int(uid)] if uid else None
+
+    def _examine(self, failover: Change, host: Host, polled: Instance) -> Proof:
+        if failover.decision is None:
+            return Proof(why_not="the failover left no record")
+        frozen, text = failover.decision.frozen, self._site.gtids.text
+        if why := evidence.why_not_blocked(frozen, polled):
+            return Proof(why_not=why)
+        if evidence.has_restarted_since(frozen.failed, polled):
+            logged = host.logged_by_run.get(frozen.failed.started_at - 1000, 0)
+            why = "" if logged else "its binary log from before the restart cannot be read"
+            return Proof(blocked=text(logged), why_not=why, max_waiting=151)
+        waiting = host.logged & ~self._site.gtids.parse(polled.executed_gtid_set) * (not host.is_mariadb)
+        return Proof(blocked=text(host.logged), waiting=text(waiting), max_waiting=CLIENTS)
+
+    # Rejoining
+
+    def loss_of(self, server: Instance) -> Loss | None:
+        masters = {one.id: one.master_key for one in self._store.clusters.records.values()}
+        for one in reversed(self._store.clusters.deposed.values()):
+            if one.key == server.key and one.cluster_id in masters:
+                master, had = masters[one.cluster_id], one.executed_gtid_set
+                return Loss(
+                    cluster_id=one.cluster_id, master=master, recovery_uid=one.recovery_uid, at="", had=had
+                )
+        for change in reversed(self._store.changes):
+            if change.subject == server.master_key and server.key in change.lost and change.cluster_id in masters:
+                master = masters[change.cluster_id]
+                return Loss(cluster_id=change.cluster_id, master=master, recovery_uid=change.uid, at="")
+        return None
+
+    def consider(self, view: ClusterView) -> None:
+        leader, deposed = self._leader, self._monitor.identities.deposed_keys
+        for server in view.instances:
+            if server.key in self._store.rebuilds and leader.is_free(server.key):
+                leader.start(server.key, self._copy(self._site.by_key[server.key]))
+        if self._policy == "none":
+            return
+        fenced = [
+            one
+            for one in view.instances
+            if one.key in deposed and one.is_last_check_valid and one.read_only and not one.is_replica
+        ]
+        for server in (*fenced, *stranded_replicas(view.cluster, view.instances)):
+            loss = self.loss_of(server)
+            is_purged = not view.cluster.is_fragment and purged_advice(server, view.instance(server.master_key))
+            if loss is None and is_purged:
+                loss = Loss(cluster_id=view.cluster.id, master=view.cluster.master_key, recovery_uid="", at="")
+            if loss is not None and leader.is_free(server.key) and leader.is_due(server.key):
+                leader.postpone(server.key)
+                leader.start(server.key, self._bring_back(server.key, loss))
+
+    async def _bring_back(self, key: InstanceKey, loss: Loss) -> None:
+        server, master = self._monitor.instance(key), self._monitor.instance(loss.master)
+        if not (server.is_last_check_valid and master.is_last_check_valid):
+            return
+        source = self._monitor.instance(server.master_key) if server.is_replica else None
+        purged = purged_advice(server, source)
+        is_repaired = not purged and server.replication_running and server.cluster_name == master.cluster_name
+        if is_repaired or self._pauses(loss.cluster_id, server, master):
+            return
+        extra, applied = extra_transactions(server, master), without_relay_log(server)
+        if self._policy != "rebuild" or not (extra or purged or needs_purged_logs(server, master)):
+            if not extra and not purged:
+                await self.rejoin(key)
+        elif not loss.recovery_uid or extra_transactions(applied, master) or needs_purged_logs(applied, master):
+            await self.rebuild(key, is_automatic=True)
+        else:
+            facts = self._facts(server, master, loss, is_automatic=True)
+            facts = replace(facts, local_tables=(), has_binlog_filter=False, copy_problems=())
+            if delete_gate(facts).is_allowed:
+                await self.rejoin(key, expendable=str(extra))
+
+    async def rejoin(self, key: InstanceKey, expendable: str = "") -> str:
+        """Return why it failed, or ""."""
+        leader, server = self._leader, self._monitor.instance(key)
+        if (loss := self.loss_of(server)) is None:
+            return f"{key} is not a deposed master, and did not miss a failover"
+        if not leader.may_change(loss.cluster_id):
+            return "another change is running"
+        return await leader.start(loss.cluster_id, self._rejoin(server, loss, expendable))
+
+    async def _rejoin(self, server: Instance, loss: Loss, expendable: str) -> str:
+        await self._leader.converge(loss.master, is_needed=True)
+        key, view = server.key, self._monitor.view_of(loss.master)
+        view = replace(view, strays=(*(one for one in view.strays if one.key != key), server))
+        policy = operation_policy(self._leader.settings, "")
+        servers, rules = policy.servers(view.with_strays), replace(policy.rejoin, queries_account=True)
+        if server.is_replica and key not in self._monitor.identities.deposed_keys:
+            plan = plan_return(key, loss.master, servers, rules, expendable)
+        else:
+            plan = plan_rejoin(key, loss.master, servers, rules, loss.had)
+        if not isinstance(plan, OperationPlan):
+            return plan.reason
+        if not (error := await self._leader.operate(view, plan)):
+            self._judge.counts["rejoins"] += 1
+            if server.downtime_reason == LOST_IN_RECOVERY:
+                self._store.downtimes.pop(key, None)
+        return error
+
+    # The delete gate
+
+    def _pauses(self, cluster_id: str, server: Instance, master: Instance) -> tuple[str, ...]:
+        switch = ["recoveries are disabled"] * self._leader.is_switched_off(cluster_id)
+        return (*evidence.operator_pauses(server, master), *switch, *evidence.manual_changes(server))
+
+    def _facts(self, server: Instance, master: Instance, loss: Loss, *, is_automatic: bool) -> DeleteFacts:
+        """Save the extra transactions, and collect the evidence."""
+        site, failover = self._site, self._failover(loss.recovery_uid)
+        host, donor = site.by_key[server.key], site.by_key[master.key]
+        is_member = server.is_replica and server.cluster_name == master.cluster_name
+        recorded = _as_known_to(failover, server.key) or (server if is_member else None)
+        facts = DeleteFacts(
+            is_automatic=is_automatic,
+            server=evidence.identity_of(server),
+            master_executed=evidence.identity_of(master).executed,
+            extra=extra_transactions(server, master),
+            recorded=recorded and evidence.identity_of(recorded),
+            local_tables=(),
+            has_binlog_filter=bool(server.binlog_filters),
+            copy_problems=("CLONE copies no MyISAM table",) * bool(donor.executed & site.myisam and not donor.is_mariadb),
+            pauses=self._pauses(loss.cluster_id, server, master),
+        )
+        if not facts.extra:
+            return facts
+        if failover is not None:
+            proof = failover.proof or Proof(why_not="the old master has not been examined")
+            facts = replace(
+                facts,
+                blocked=None if proof.why_not else parse_gtids(proof.blocked, mariadb=host.is_mariadb),
+                why_not_blocked=proof.why_not,
+                seen_waiting=parse_gtids(proof.waiting, mariadb=host.is_mariadb),
+                max_waiting=proof.max_waiting,
+                promotions=self._promotions(failover, master.key, facts.master_executed),
+            )
+        return self._with_saved(facts, host, failover)
+
+    def _with_saved(self, facts: DeleteFacts, host: Host, failover: Change | None) -> DeleteFacts:
+        """Read the extra transactions from its binary log, and those in its relay log from the old master's."""
+        site = self._site
+        wanted, readable = site.gtids.parse(str(facts.extra)), host.logged & ~host.purged
+        old = site.by_key[failover.subject] if failover is not None else None
+        if old is not None and site.answer(old) is CheckOutcome.OK:
+            readable |= old.logged & ~old.purged & ~site.gtids.named_like(host.logged)
+        rows = wanted & readable
+        if not self._can_save or not rows or wanted & host.holds & ~site.gtids.named_like(rows):
+            return replace(facts, save_error="they cannot be read or written")
+        self._judge.saved |= rows
+        written = [one for row, one in site.written.items() if row & rows]
+        writes = Writes(
+            count=len(written),
+            seconds_after_failover=max(one.at for one in written) - (failover.began if failover else site.now()),
+            share_a_connection=len({one.connection for one in written}) < len(written),
+        )
+        return replace(facts, saved=facts.extra, writes=writes)
+
+    def _promotions(
+        self, first: Change, master: InstanceKey, executed: TransactionSet
+    ) -> tuple[Promotion, ...] | None:
+        current, promotions = first.subject, []
+        for change in self._store.changes[int(first.uid) :]:
+            if (change.cluster_id, change.subject) != (first.cluster_id, current) or change.successor is None:
+                continue
+            current = change.successor
+            if not change.is_failover:
+                promotions.append(Promotion(is_forced=True, is_lossless=True))
+                continue
+            if change.decision is None:
+                return None
+            frozen = change.decision.frozen
+            unseen = seconds_between(frozen.failed.last_seen_timestamp, utc_at(change.began))
+            promotions.append(
+                Promotion(
+                    is_forced=change.decision.policy.forced,
+                    is_lossless=not lossless_settings(frozen.failed),
+                    may_have_lost_relay_log=evidence.may_have_lost_relay_log(frozen, unseen, executed),
+                )
+            )
+        return tuple(promotions) if promotions and current == master else None
+
+    # Rebuilding
+
+    async def rebuild(self, key: InstanceKey, *, is_automatic: bool, accepts_loss: bool = False) -> str:
+        """Return why the rebuild was refused, or "" once the copy has begun."""
+        await asyncio.sleep(_PREPARING_SECONDS)  # the gate runs last, on fresh polls
+        cluster, host = self._monitor.fresh_view_of(key).cluster, self._site.by_key[key]
+        server = self._monitor.instance(key)
+        loss = self.loss_of(server) or Loss(
+            cluster_id=cluster.id, master=cluster.master_key, recovery_uid="", at=""
+        )
+        master = self._monitor.instance(loss.master)
+        if key == master.key or not (server.is_last_check_valid and master.is_last_check_valid):
+            return f"{key} is a master, or it or its master is unreachable"
+        facts = replace(self._facts(server, master, loss, is_automatic=is_automatic), accepts_loss=accepts_loss)
+        verdict = delete_gate(facts)
+        if not verdict.is_allowed:
+            self._leader.say(f"{key} is not rebuilt: {verdict.reason}")
+            self._judge.counts["refused rebuilds"] += 1
+            return f"{verdict.reason}; to rebuild it regardless, add --accept-loss"
+        self._leader.say(f"{key} is wiped")
+        if is_automatic:
+            self._judge.wipes(host, is_paused=self._is_paused(loss, key))
+        self._judge.counts["automatic rebuilds" if is_automatic else "requested rebuilds"] += 1
+        self._wipe(host, stated=host.rows if verdict.stated and not is_automatic else 0)
+        self._store.rebuilds[key] = loss.cluster_id
+        self._leader.begin_downtime(key, REBUILDING)
+        return ""
+
+    def _is_paused(self, loss: Loss, key: InstanceKey) -> bool:
+        store = self._store
+        paused = {*store.maintenances, *(one.key for one in store.downtimes.values() if one.owner == "DBA")}
+        return self._leader.is_switched_off(loss.cluster_id) or bool(paused & {key, loss.master})
+
+    def _wipe(self, host: Host, stated: int) -> None:
+        """``stated`` are the rows whose loss an operator has confirmed."""
+        self._judge.saved |= stated
+        host.close()
+        for replica in self._site.connected_to(host):
+            replica.start_receiver()
+        host.forget_source()
+        host.logged = host.executed = host.applied = host.purged = host.unlogged = host.gaps = 0
+        self._judge.check_copies()
+
+    async def _copy(self, host: Host) -> None:
+        """Copy the master's data. An attempt that fails is repeated."""
+        site, leader, cluster_id = self._site, self._leader, self._store.rebuilds[host.key]
+        record = self._store.clusters.records.get(cluster_id)
+        await asyncio.sleep(_COPY_SECONDS)
+        if record is None or host.executed:  # the DBA has given it data meanwhile
+            del self._store.rebuilds[host.key]
+            return
+        donor = site.by_key[record.master_key]
+        if donor.waiting and leader.may_change(cluster_id):
+            await leader.start(cluster_id, leader.converge(donor.key, is_needed=True))
+        are_reachable = site.answer(host) is site.answer(donor) is CheckOutcome.OK
+        if not are_reachable or not site.are_linked(host.name, donor.name) or host.executed:
+            return
+        leader.say(f"{host.name} is copied from {donor.name}")
+        site.take_down(host)
+        site.copy_data(donor, host, by_clone=not host.is_mariadb)
+        site.boot(host, is_master=False)
+        host.point_to(donor)
+        del self._store.rebuilds[host.key]
+        self._store.downtimes.pop(host.key, None)
+
+
+def _as_known_to(failover: Change | None, key: InstanceKey) -> Instance | None:
+    if failover is None or failover.decision is None:
+        return None
+    frozen = failover.decision.frozen
+    servers = (frozen.failed, *frozen.reachable, *frozen.unreachable, *frozen.below)
+    return next((server for server in servers if server.key == key and server.server_id), None)

@@ -1,0 +1,121 @@
+"""One simulated walk from start to end: set up, play the events, follow the node's advice, judge rule 3."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from functools import partial
+
+from tests.simulation.checker import BrokenPromiseError
+from tests.simulation.walks.commands import Commands
+from tests.simulation.walks.dba import within
+from tests.simulation.walks.events import Events
+from tests.simulation.walks.world import World
+from tests.trials.scenario import MASTER
+from tests.trials.walks.rules import NOTICE_SECONDS, STEADY_SECONDS
+from tests.trials.walks.walk import Kind, Pace, Walk, walk_of
+
+__all__ = ["SimulatedWalk", "walk"]
+
+_HEAL_SECONDS = 5  # between events
+_COPY_BEGINS_SECONDS = 4
+_PATIENCE_SECONDS = 7  # before each command: the node may heal the cluster by itself
+_SILENCE_SECONDS = 30  # with no command to run
+_MOST_ROUNDS = 6
+_IN_A_GROUP = {Kind.FAULT, Kind.POWER_LOSS, Kind.NODE_DOWN, Kind.ROLLING_RESTART, Kind.REPLICAS_LOST}
+
+
+class SimulatedWalk(World):
+    """In one seed of twenty-five, the master is a member of a group whose other members keep taking writes."""
+
+    def __init__(self, described: Walk, seed: int, *, aloud: bool = False) -> None:
+        in_group = seed % 25 == 24
+        if in_group:
+            cluster = replace(described.cluster, policy="", durability="async")
+            steps = tuple(step for step in described.steps if step.kind in _IN_A_GROUP)
+            described = replace(described, cluster=cluster, steps=steps)
+        super().__init__(described, seed, aloud=aloud)
+        self.site.hosts[MASTER].in_group = in_group
+        self.commands = Commands(self.site, self.judge, self.node, self.dba, self.say)
+        repairs = self.node.settings.RecoverNonWriteableMaster
+        self.say(f"{described}{'; in a group' * in_group}{'; RecoverNonWriteableMaster' * repairs}")
+
+    async def happen(self) -> None:
+        await self.write()
+        await self.node.start()
+        if not await within(_SILENCE_SECONDS, lambda: self.is_protected() and not self.is_hindered()):
+            raise BrokenPromiseError("rule 3: the new cluster has no protected writes")
+        self._events = Events(self, self.commands)
+        await asyncio.sleep(NOTICE_SECONDS - 1)
+        await self._play()
+        await self._end()
+
+    async def _play(self) -> None:
+        for step in self.site.walk.steps:
+            if not await self._events.play(step):
+                await self._events.undo()
+                await self._help()
+            elif step.pace is Pace.COPYING:
+                await within(_COPY_BEGINS_SECONDS, lambda: self.node.store.rebuilds)
+            else:
+                await asyncio.sleep(self.chance.uniform(0, 0.3 if step.pace is Pace.AT_ONCE else 2))
+                if step.pace is Pace.HEALED:
+                    await within(_HEAL_SECONDS, self._cannot_improve)
+                await self._events.undo()
+                if step.pace is Pace.HEALED:
+                    await self._help()
+
+    def _cannot_improve(self) -> bool:
+        is_any_down = not all(host.works for host in self.site)
+        is_writable = self.judge.master.takes_writes and not self.site.cut
+        return self.is_protected() or (is_any_down and is_writable) or not self.node.is_up
+
+    async def _help(self) -> None:
+        """Follow the node's advice between events, so that the rest of the walk has a cluster to work on."""
+        if self._events.has_lasting_effects or await within(_HEAL_SECONDS, self._cannot_improve):
+            return
+        self.commands.refused.clear()
+        for _ in range(2):
+            if self.is_protected() or self.is_hindered() or not await self._intervene():
+                return
+            await asyncio.sleep(1)
+
+    async def _intervene(self) -> bool:
+        """Set up a replica again if the DBA has split off all of them; otherwise follow the advice."""
+        master, split_off = self.judge.master, self.dba.split_off
+        split_off -= {host for host in self.site if host.replicates or host.takes_writes}
+        others = [host for host in self.site if host is not master]
+        if master.takes_writes and set(others) <= split_off:
+            return await self._events.attempt(partial(self.dba.set_up_again, others[0]))
+        return await self.commands.follow_advice()
+
+    async def _end(self) -> None:
+        self.say("THE EVENTS END")
+        await self._events.undo(everything=True)
+        await self.node.start()
+        await self.dba.boot(*self.site)
+        self.commands.refused.clear()
+        rounds, quiet_since = 0, self.loop.time()
+        while not await self._is_steady():
+            if rounds < _MOST_ROUNDS and await self._intervene():
+                rounds, quiet_since = rounds + 1, self.loop.time()
+            elif self.loop.time() - quiet_since > _SILENCE_SECONDS:
+                self.tell_findings()
+                writers = sum(map(self.site.can_commit, self.site))
+                problem = "protection is not restored" if writers == 1 else f"{writers} servers commit"
+                why = "even after the named commands" if rounds else "and no finding names a command for that"
+                raise BrokenPromiseError(f"rule 3: {problem}, {why}")
+        self.outcome = "needed a command in the end" if rounds else "healed in the end"
+
+    async def _is_steady(self) -> bool:
+        if not await within(_PATIENCE_SECONDS, self.is_protected):
+            return False
+        master = self.judge.master
+        return not await within(STEADY_SECONDS, lambda: not self.is_protected() or self.judge.master is not master)
+
+
+def walk(seed: int, *, aloud: bool = False) -> SimulatedWalk:
+    """Raises BrokenPromiseError, or what else went wrong."""
+    walked = SimulatedWalk(walk_of(seed), seed, aloud=aloud)
+    walked.run(walked.happen())
+    return walked

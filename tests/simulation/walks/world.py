@@ -1,0 +1,131 @@
+"""The servers, clients, node, DBA and judge of one simulated walk, under a virtual clock."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import random
+from collections.abc import Coroutine
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import patch
+
+from services.execution import replica_reads
+from services.execution.operation_actions import ALL_ACTIONS
+from services.inventory import cluster_identities, current_registrations
+from services.recovery import preconditions
+from services.store.times import seconds_between
+from tests.simulation.recoveries.clock import BEGAN, VirtualLoop, run
+from tests.simulation.recoveries.world import TICK_SECONDS
+from tests.simulation.walks.dba import Dba
+from tests.simulation.walks.judge import Judge
+from tests.simulation.walks.monitor import utc_at
+from tests.simulation.walks.node import Node
+from tests.simulation.walks.site import CLIENTS, Host, Site
+from tests.trials.walks.walk import Walk
+
+__all__ = ["World"]
+
+_WRITE_CHANCE = 0.15
+"""For each writable server and tick."""
+
+
+class World:
+    def __init__(self, walk: Walk, seed: int, *, aloud: bool) -> None:
+        self.chance, self.loop = random.Random(seed), VirtualLoop()
+        self.told: list[str] = []
+        self.outcome = ""
+        self._aloud = aloud
+        self.site = Site(walk, self.loop.time)
+        self.judge = Judge(self.site, self.say)
+        self.node = Node(self.site, self.judge, self.chance, self.say)
+        self.dba = Dba(self.site, self.judge, self.chance, self.say)
+
+    def say(self, text: str) -> None:
+        self.told.append(f"{self.loop.time() - BEGAN:8.3f}  {text}")
+        if self._aloud:
+            print(self.told[-1])
+
+    def tell_findings(self) -> None:
+        text = self.site.gtids.text
+        for host in self.site:
+            source = f"{host.source.name}, IO thread {host.receiver.name}" if host.source else "none"
+            state = "down" if not host.is_up else "read-only" if host.read_only else "writable"
+            self.say(f"{host.name}: {state}; source {source}; lossless {host.is_lossless}; {text(host.rows)}")
+        for finding in self.node.findings() if self.node.is_up else ():
+            self.say(f"finding: {finding}")
+
+    # Clients
+
+    def _write_to(self, host: Host) -> None:
+        if not host.takes_writes or len(host.waiting) >= CLIENTS:
+            return
+        site, row = self.site, self.site.write(host)
+        if site.walk.schema == "MyISAM" and self.chance.random() < 0.3:
+            site.myisam |= row
+        if site.walk.schema == "binlog filter" and self.chance.random() < 0.3:
+            site.write_unlogged(host)
+
+    async def write(self) -> None:
+        """Have a client write to every writable server now, and let the rows spread."""
+        for host in self.site:
+            self._write_to(host)
+        await asyncio.sleep(2 * TICK_SECONDS)
+
+    async def _tick_until(self, work: Coroutine[Any, Any, None]) -> None:
+        task, site = asyncio.ensure_future(work), self.site
+        while not task.done():
+            for host in site:
+                if not host.read_only and self.chance.random() < _WRITE_CHANCE:
+                    self._write_to(host)
+            for host, row, _ in site.replicate(self.loop.time()):
+                self.judge.acknowledged(host, row)
+            self.judge.check_copies()
+            await asyncio.sleep(TICK_SECONDS)
+            self.node.raise_failures()
+        task.result()
+
+    # Rule 3
+
+    def is_protected(self) -> bool:
+        """Return whether one server commits and has a replica; under a policy, with lossless semi-sync."""
+        site = self.site
+        writers = [host for host in site if site.can_commit(host)]
+        if len(writers) != 1:
+            return False
+        replicas = [one for one in site.connected_to(writers[0]) if one.replicates]
+        return bool(replicas) and (writers[0].is_lossless or not site.walk.is_managed)
+
+    def is_hindered(self) -> bool:
+        node, store = self.node, self.node.store
+        has_downtime = any(one.owner == "DBA" for one in store.downtimes.values())
+        is_paused = has_downtime or store.maintenances or store.switches
+        return bool(self.site.cut or is_paused or not node.is_up or node.is_busy)
+
+    def is_sound(self) -> bool:
+        """Return whether nothing is left to heal or to finish, so that the master's death is an ordinary one."""
+        self.dba.split_off -= {host for host in self.site if host.replicates or host.takes_writes}
+        return (
+            self.is_protected()
+            and not self.is_hindered()
+            and all(host.works and not host.is_stranger for host in self.site)
+            and all(host.replicates != (host.takes_writes or host in self.dba.split_off) for host in self.site)
+        )
+
+    def run(self, work: Coroutine[Any, Any, None]) -> None:
+        numbers = itertools.count(1)
+        ids = SimpleNamespace(token_hex=lambda _length: f"cluster{next(numbers)}")
+
+        def utc_now() -> str:
+            return utc_at(self.loop.time())
+
+        with (
+            patch.dict(ALL_ACTIONS, self.node.steps.actions, clear=True),
+            patch.object(preconditions, "time", self.loop),
+            patch.object(replica_reads, "time", self.loop),
+            patch.multiple(cluster_identities, secrets=ids, utc_now=utc_now),
+            patch.multiple(
+                current_registrations, time=self.loop, seconds_until=lambda at: seconds_between(utc_now(), at)
+            ),
+        ):
+            run(self.loop, self._tick_until(work))
