@@ -35,7 +35,7 @@ class Commands:
         return [self._by_name[word] for word in command.split() if word in self._by_name]
 
     async def follow_advice(self) -> bool:
-        """Run the commands that findings name until one succeeds. Return whether any was run."""
+        """Run the commands that findings or their refusals name, until one succeeds. Return whether any was run."""
         # The last command of a message restores writes, and the master's messages come first.
         named = [one for text in self._node.findings() for one in reversed(_COMMAND.findall(text))]
         named = sorted(filter(self._hosts, named), key=lambda one: self._hosts(one)[0] is not self._judge.master)
@@ -46,6 +46,8 @@ class Commands:
             error = await self.run(command)
             if "add --accept-loss" in error:
                 error = await self.run(f"{command} --accept-loss")
+            elif instead := [one for one in _COMMAND.findall(error) if self._hosts(one) and self._fits(one)]:
+                wanted += [one for one in instead[-1:] if one not in wanted]
             if not error:
                 self.refused = {command}
                 break

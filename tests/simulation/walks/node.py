@@ -18,6 +18,8 @@ from tests.simulation.walks.store import Store
 __all__ = ["Node"]
 
 _POLL_SECONDS = 1.0
+_IDLE_POLLS = 3
+"""While no server changes, only every third poll is made, which saves much of the CPU time."""
 
 
 class Node:
@@ -79,16 +81,23 @@ class Node:
 
     async def _watch(self) -> None:
         await asyncio.sleep(self._chance.uniform(0.0, _POLL_SECONDS))
+        last, unchanged = None, 0
         while True:
             await self.monitor.save()
-            self.monitor.poll()
-            self.returning.fence()
-            await self.monitor.follow()
-            self.leader.resume_open()
-            for view in self.monitor.views():
-                self.leader.consider(view)
-                self.returning.consider(view)
+            state = self._site.summary(), self.store.summary()
+            last, unchanged = state, unchanged + 1 if state == last else 0
+            if unchanged == 0 or unchanged % _IDLE_POLLS == 1:
+                await self._poll_and_act()
             await asyncio.sleep(_POLL_SECONDS)
+
+    async def _poll_and_act(self) -> None:
+        self.monitor.poll()
+        self.returning.fence()
+        await self.monitor.follow()
+        self.leader.resume_open()
+        for view in self.monitor.views():
+            self.leader.consider(view)
+            self.returning.consider(view)
 
     def findings(self) -> list[str]:
         """Return what an operator reads: the reasons of all findings, and the errors of the last recovery."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import copy
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from operator import attrgetter
 from typing import Any
 
 from services.planning.plan import SemiSync
@@ -24,6 +25,10 @@ CLIENTS = 3
 _DATA = (
     "number", "uuid", "logged", "executed", "retrieved", "applied", "purged", "gaps", "unlogged", "source",
     "source_uuid", "receiver", "applier", "is_stranger", "logged_by_run",
+)  # fmt: skip
+_POLLED = attrgetter(
+    "logged", "retrieved", "read_only", "source", "receiver", "applier", "semi_sync", "acknowledges",
+    "started_at",
 )  # fmt: skip
 _DEFAULT_TIMEOUT_MS = 10_000
 
@@ -122,7 +127,7 @@ class Site(Servers):
         return self.gtids.new(host.number if host.is_mariadb else host.uuid, host.logged)
 
     def write_unlogged(self, host: Host) -> None:
-        host.unlogged |= self.gtids.new(0, 0)
+        host.unlogged |= self.gtids.new(0, 0)  # the GTID is never shown
 
     def can_commit(self, host: Host) -> bool:
         """Return whether a client's commit there would be acknowledged now."""
@@ -198,6 +203,10 @@ class Site(Servers):
         host.unlogged, host.is_stranger, host.logged_by_run = donor.unlogged, False, {}
 
     # Polls
+
+    def summary(self) -> object:
+        """Return a value that changes whenever a poll would show news."""
+        return [(self.answer(host), bool(host.waiting), _POLLED(host)) for host in self]
 
     def facts(self, host: Host) -> dict[str, Any]:
         facts = polls.facts(self, host, self.now())

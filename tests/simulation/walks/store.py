@@ -119,6 +119,10 @@ class Store:
         self.rebuilds: dict[InstanceKey, str] = {}
         """The servers whose data a rebuild has deleted and not yet replaced, with their clusters."""
 
+    def summary(self) -> object:
+        """Return a value that changes whenever a pause or a change begins or ends."""
+        return [*map(len, (self.downtimes, self.maintenances, self.switches, self.changes, self.open))]
+
     def put_durability(self, cluster_id: str, master: InstanceKey, record: DurabilityRecord) -> None:
         current = self.clusters.records[cluster_id].master_key
         kept = {current: self.durability.get(cluster_id, {}).get(current, NO_RECORD), master: record}

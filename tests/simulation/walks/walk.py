@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from tests.simulation.checker import BrokenPromiseError
+from tests.simulation.recoveries.world import TICK_SECONDS
 from tests.simulation.walks.commands import Commands
 from tests.simulation.walks.dba import within
 from tests.simulation.walks.events import Events
@@ -52,7 +53,11 @@ class SimulatedWalk(World):
 
     async def _play(self) -> None:
         for step in self.site.walk.steps:
-            if not await self._events.play(step):
+            self.begin_writes()
+            await asyncio.sleep(self.chance.choice((0, TICK_SECONDS, TICK_SECONDS)))
+            has_happened = await self._events.play(step)
+            self.begin_writes()
+            if not has_happened:
                 await self._events.undo()
                 await self._help()
             elif step.pace is Pace.COPYING:

@@ -26,8 +26,8 @@ from tests.trials.walks.walk import Walk
 
 __all__ = ["World"]
 
-_WRITE_CHANCE = 0.15
-"""For each writable server and tick."""
+_WRITE_CHANCE = 0.03
+"""For each writable server and tick. A client also writes around each event."""
 
 
 class World:
@@ -51,7 +51,7 @@ class World:
         for host in self.site:
             source = f"{host.source.name}, IO thread {host.receiver.name}" if host.source else "none"
             state = "down" if not host.is_up else "read-only" if host.read_only else "writable"
-            self.say(f"{host.name}: {state}; source {source}; lossless {host.is_lossless}; {text(host.rows)}")
+            self.say(f"{host.name}: {state}; source {source}; lossless {host.is_lossless}; {text(host.logged)}")
         for finding in self.node.findings() if self.node.is_up else ():
             self.say(f"finding: {finding}")
 
@@ -66,10 +66,13 @@ class World:
         if site.walk.schema == "binlog filter" and self.chance.random() < 0.3:
             site.write_unlogged(host)
 
-    async def write(self) -> None:
-        """Have a client write to every writable server now, and let the rows spread."""
+    def begin_writes(self) -> None:
         for host in self.site:
             self._write_to(host)
+
+    async def write(self) -> None:
+        """Have a client write to every writable server now, and let the rows spread."""
+        self.begin_writes()
         await asyncio.sleep(2 * TICK_SECONDS)
 
     async def _tick_until(self, work: Coroutine[Any, Any, None]) -> None:
