@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen
-from services.planning.holdings import executed_by
+from services.planning.holdings import executed_by, numbered_by_others
 from services.planning.lost_data import (
     as_recorded,
     left_ahead,
@@ -29,7 +29,7 @@ from services.planning.refusals import accepting_loss
 from services.planning.write_gate import Claim, Verdict, write_gate
 from services.topology.instance import Instance
 from services.topology.log_prefix import LogPrefix
-from services.topology.membership import ClusterKind, History
+from services.topology.membership import ClusterKind, History, Role
 
 __all__ = ["Succession"]
 
@@ -100,8 +100,12 @@ class Succession:
         )
 
     def _is_standby(self, option: Option) -> bool:
-        """Return whether the master was read-only on purpose, and wrote nothing after its last poll."""
+        """Return whether the master took no writes: it is a detached replica, or read-only on purpose."""
         failed = self.frozen.failed
+        own = failed.membership.member(failed.key)
+        if own is not None and own.role is Role.REPLICA and failed.read_only and not failed.is_replica:
+            extra = option.has - executed_by(failed, like=option.has)
+            return not extra - numbered_by_others(extra, failed, ())
         is_recorded = failed.membership.kind is ClusterKind.STANDBY and not failed.is_co_master
         return is_recorded and executed_by(failed, like=option.has) >= option.has
 
