@@ -24,7 +24,14 @@ from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from services.store.times import shifted, utc_now
 from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
-from services.topology.external_changes import Origin, another_master, has_rejoined, is_replaced_by, origin_of
+from services.topology.external_changes import (
+    Origin,
+    another_master,
+    has_rejoined,
+    is_reinstated,
+    is_replaced_by,
+    origin_of,
+)
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import AuditEntry, DeposedMaster, ReportEvent
@@ -227,6 +234,8 @@ class ClusterIdentities:
                 continue
             if has_rejoined(topology, one.key, record.master_key):
                 await self._end_deposal(one, record.master_key)
+            elif is_reinstated(topology, one.key, record.master_key):
+                await self._change_master(record, one.key)
         for record in list(self._records.values()):
             if self._has_merged(record, topology):
                 await self._forget(record, "its master has become a replica in another cluster")
@@ -286,6 +295,9 @@ class ClusterIdentities:
         ):
             return
         self._records[record.id] = replace(record, master_key=master, promoted_at=now)
+        self._deposed = tuple(
+            one for one in self._deposed if (one.cluster_id, one.key) != (record.id, master)
+        )
         self._publish()
         message = f"{master} is the master in place of {record.master_key}, which was made its replica"
         await self._store.audit.add(AuditEntry(at=now, type="cluster", instance=master, message=message))

@@ -14,7 +14,7 @@ from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.tree import Cluster, Topology
 
-__all__ = ["Origin", "another_master", "has_rejoined", "is_replaced_by", "origin_of"]
+__all__ = ["Origin", "another_master", "has_rejoined", "is_reinstated", "is_replaced_by", "origin_of"]
 
 _UNDECIDED_SECONDS = 30.0
 """Another tool has that long between detaching a replica and completing its promotion."""
@@ -61,6 +61,17 @@ def has_rejoined(topology: Topology, key: InstanceKey, master: InstanceKey) -> b
     """Whether ``key`` is an ordinary replica below ``master``, every receiver in between running."""
     instance = topology.instances.get(key)
     return instance is not None and instance.read_only and _receives_from(topology, instance, master)
+
+
+def is_reinstated(topology: Topology, deposed: InstanceKey, successor: InstanceKey) -> bool:
+    """Return whether a fenced master is the root again, with its successor as a read-only replica.
+
+    A restore of all servers from a backup that is older than the failover has this result.
+    """
+    old = topology.instances.get(deposed)
+    if old is None or not old.is_last_check_valid or not old.read_only or old.master_key.names_a_server:
+        return False
+    return has_rejoined(topology, successor, deposed)
 
 
 def another_master(topology: Topology, cluster: Cluster, master: InstanceKey) -> InstanceKey | None:

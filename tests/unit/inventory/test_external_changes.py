@@ -158,3 +158,14 @@ async def test_a_node_that_does_not_act_reports_promotions_by_another(tmp_path: 
         assert said == [f"{NEW} was promoted in place of {OLD}"]
     finally:
         await store_sync.close()
+
+
+@pytest.mark.parametrize("receiver", [ThreadState.RUNNING, ThreadState.OTHER])
+async def test_a_deposed_master_is_reinstated_once_its_successor_replicates_from_it(
+    node: Node, receiver: ThreadState
+) -> None:
+    await node.start()
+    await node.see(replace(master(OLD), read_only=True), replace(replica(NEW), receiver_state=receiver))
+    expected = (OLD, []) if receiver is ThreadState.RUNNING else (NEW, [OLD])
+    assert (await node.master(), await node.deposed()) == expected
+    assert node.store_sync.clusters.deposed_keys == set(expected[1])
