@@ -122,7 +122,8 @@ def _departure(
     if before.master_key != master.key or not (
         acknowledges(before) or before.key in master.durability.replicas
     ):
-        return None
+        is_doubtful = before.master_key != master.key and _booted_unseen(master, before, after)
+        return replace(new, cause=DepartureCause.RELAY_LOG_LOST) if is_doubtful else None
     if after.master_key == master.key and _lost_relay_log(master, before, after):
         # If it has reconnected, the master was polled for that, so after all that the replica has lost.
         if absence is not None and (absence.bound.is_known or after.master_server_id):
@@ -133,6 +134,13 @@ def _departure(
             return replace(new, cause=DepartureCause.RECONFIGURED, bound=(absence or new).bound)
         return _reconfigured(new, master, before, after)
     return None
+
+
+def _booted_unseen(master: Instance, before: Instance, after: Instance) -> bool:
+    """Return whether a server became a replica and restarted between two polls, and has not reconnected."""
+    is_waiting = after.master_key == master.key and not after.master_server_id and not _is_up(master)
+    is_volatile = acknowledges(after) and after.restart_may_lose_relay_log
+    return is_waiting and is_volatile and bool(before.started_at) and _has_restarted(before, after)
 
 
 def _reconfigured(new: Departure, master: Instance, before: Instance, after: Instance) -> Departure:
@@ -183,6 +191,8 @@ def after_master_poll(master: Instance, replicas: Sequence[Instance], absent_sec
         bound = end if not one.bound.is_known and master.seen_at > one.since else one.bound
         if one.cause is DepartureCause.PROMOTED and master.seen_at > one.since:
             bound = Position(str(_transactions(bound, like=executed) & executed))  # less, if it was forced
+        elif bound.gtids and _was_restored(master, one.since, bound, executed):
+            bound = end
         if one.cause is not DepartureCause.UNREACHABLE:
             explains_client = one.key not in keys and one.server_id in listed
             is_count_stale = master.seen_at <= one.since
@@ -209,6 +219,14 @@ def after_master_poll(master: Instance, replicas: Sequence[Instance], absent_sec
         }
     is_same = all(getattr(master, name) == value for name, value in changes.items())
     return master if is_same else with_fields(master, changes)
+
+
+def _was_restored(master: Instance, since: float, bound: Position, executed: TransactionSet) -> bool:
+    """Return whether a writable master has lost part of the bound, which its replicas would never reach."""
+    record = master.membership
+    is_other_run = bool(record.semi_sync) and record.is_other_run(master.started_at)
+    has_restarted = is_other_run or 0 < master.uptime_seconds < master.seen_at - since
+    return has_restarted and not master.read_only and bool(_transactions(bound, like=executed) - executed)
 
 
 def _any_has(master: Instance, replicas: Sequence[Instance], position: Position) -> bool:
