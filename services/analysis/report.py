@@ -24,6 +24,7 @@ from services.topology.coordinates import BinlogCoordinates
 from services.topology.fast_pickle import fast_pickle
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import InstanceKey
+from services.topology.membership import Writes
 from services.topology.tree import Topology
 
 __all__ = [
@@ -235,6 +236,8 @@ def _is_not_known_yet(instance: Instance, topology: Topology) -> bool:
 
 
 def _is_reduced_away(facts: Facts) -> bool:
+    if facts.is_read_only_master and facts.instance.membership.writes is Writes.WRITABLE:
+        return False  # it has booted read-only, which is an outage even without replicas
     return facts.count_replicas == 0 and facts.is_valid and not facts.is_failing_to_connect
 
 
@@ -257,7 +260,9 @@ def _entry(
     details = _cluster_details(instance, topology, policy)
     verdict = weigh(problem, facts, failed_witness, details.is_fragment)
     is_top = str(instance.key) == details.cluster_name and not details.is_fragment
-    way = way_out(facts, topology) if is_top and not verdict.actionable and not facts.is_group_member else ""
+    # A semi-sync repair does not make a read-only master writable.
+    is_handled = verdict.actionable and problem.recovery is not RecoveryKind.LOCKED_SEMI_SYNC
+    way = way_out(facts, topology) if is_top and not is_handled and not facts.is_group_member else ""
     is_replicas_downtimed = problem.is_skipped_with_replicas and facts.count_downtimed == facts.count_replicas
     advice = {code: gaps.get(code) or advice_for(code, facts) for code in structure}
     if not details.is_fragment:  # only `way` knows whether a server may be made writable
