@@ -116,6 +116,7 @@ def _deposed_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy)
     for cluster in topology.clusters:
         if cluster.id == fragment.id and not cluster.is_fragment:
             master = topology.instances.get(cluster.master_key)
-            if master is not None and policy.reports_deposed(cluster.name, cluster.alias):
+            is_needed = topology.is_live and not topology.replicas_of(cluster.master_key)
+            if master is not None and (is_needed or policy.reports_deposed(cluster.name, cluster.alias)):
                 return way_back(instance, master)
     return ""
