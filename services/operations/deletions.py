@@ -22,6 +22,7 @@ from services.planning.delete_evidence import (
     as_recorded_replica,
     identity_of,
     manual_changes,
+    may_hide_extra,
     operator_pauses,
     special_role,
 )
@@ -184,6 +185,8 @@ class Deletions:
         facts = replace(
             facts, has_binlog_filter=bool(target.binlog_filters or (recorded or target).binlog_filters)
         )
+        if failover is not None and may_hide_extra(failover.decision.frozen, target, master):
+            facts = replace(facts, may_hide_extra=True)
         if failover is None or not facts.extra:
             return replace(evidence, facts=facts)
         proof = await read_proof(self._store, failover.recovery.uid)

@@ -8,6 +8,8 @@ from dataclasses import replace
 from services.planning.acknowledgers import after_replica_poll, clients_of, includes
 from services.planning.delete_gate import Identity
 from services.planning.frozen import Frozen, acknowledges
+from services.planning.holdings import numbered_by_others
+from services.planning.lost_data import held_by, parsed_for
 from services.topology.aliases import REBUILDING
 from services.topology.departure import DepartureCause
 from services.topology.durability import is_left_alone
@@ -24,6 +26,7 @@ __all__ = [
     "identity_of",
     "manual_changes",
     "may_have_lost_relay_log",
+    "may_hide_extra",
     "operator_pauses",
     "special_role",
     "why_not_blocked",
@@ -95,6 +98,22 @@ def may_have_lost_relay_log(
         departure.cause is DepartureCause.RELAY_LOG_LOST and not includes(master_executed, departure.bound)
         for departure in failed.departures
     )
+
+
+def may_hide_extra(frozen: Frozen, server: Instance, master: Instance) -> bool:
+    """Return whether the master's GTID state may cover transactions of this server that the failover lost.
+
+    MariaDB keeps only the last GTID of each ``server_id``, so new writes of the failed master hide the gap.
+    """
+    if not (server.is_mariadb and master.is_mariadb):
+        return False
+    failed, promoted = frozen.failed, parsed_for(master, "")
+    for replica in frozen.reachable:
+        promoted |= held_by(replica, master) if replica.key != server.key else promoted
+    executed = parsed_for(master, master.executed)
+    doubtful = (held_by(server, master) & executed) - promoted
+    later = executed - promoted - parsed_for(master, failed.executed)
+    return all(part - numbered_by_others(part, failed, ()) for part in (doubtful, later))
 
 
 def operator_pauses(*servers: Instance) -> list[str]:

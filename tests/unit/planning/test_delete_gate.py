@@ -4,7 +4,11 @@ from dataclasses import replace
 
 import pytest
 
+from services.planning.delete_evidence import may_hide_extra
 from services.planning.delete_gate import Condition, DeleteFacts, Identity, Promotion, Writes, delete_gate
+from services.planning.frozen import Frozen
+from services.topology.instance import Instance
+from services.topology.keys import InstanceKey
 from services.topology.mariadb_gtid import MariadbGtidSet
 
 gtids = MariadbGtidSet.parse
@@ -28,6 +32,7 @@ CRASHED = DeleteFacts(
 LATE = replace(WRITES, seconds_after_failover=2)
 FAULTS = [
     (Condition.SAVED, {"saved": None}),
+    (Condition.SAVED, {"may_hide_extra": True}),
     (Condition.SAVED, {"saved": gtids("0-1-11..11")}),
     (Condition.RECORDED_SERVER, {"recorded": None}),
     (Condition.RECORDED_SERVER, {"server": Identity(name="7", executed=gtids("0-1-12"))}),
@@ -94,3 +99,19 @@ def test_without_evidence_every_condition_fails():
         is_automatic=True, server=CRASHED.server, master_executed=CRASHED.master_executed, extra=CRASHED.extra
     )
     assert set(delete_gate(facts).refused) == set(Condition)
+
+
+@pytest.mark.parametrize(
+    ("lost", "now", "is_hidden"),
+    [("0-1-3", "0-2-8,0-1-9", True), ("0-1-3", "0-1-2,0-2-8", False), ("0-1-2", "0-2-8,0-1-9", False)],
+    ids=["the failed master writes again", "the extra shows", "the replica has nothing extra"],
+)
+def test_new_writes_of_a_failed_mariadb_master_hide_what_the_failover_lost(lost, now, is_hidden):
+    def server(number, state):
+        key = InstanceKey(f"db{number}", 3306)
+        return Instance(key=key, server_id=number, version="10.11.8-MariaDB", gtid_binlog_state=state)
+
+    frozen = Frozen(
+        cluster_id="c", failed=server(1, "0-1-2"), reachable=(server(2, "0-1-2"),), unreachable=()
+    )
+    assert may_hide_extra(frozen, server(3, lost), server(1, now)) is is_hidden
