@@ -218,7 +218,58 @@ def test_the_successor_of_a_standby_master_stays_read_only():
     assert opens(site.failover())
 
 
+def test_the_replica_of_a_detached_intermediate_master_is_not_made_writable():
+    site = Site()
+    site.set("b", master_key=key("a"), master_uuid=UUIDS["a"])
+    site.set("a", **DETACHED)
+    site.identify("a")
+    site.poll()
+    site.kill("a")
+    plan = rehearse("a", site["a"], [site["b"]], PromotionPolicy(), [site["a"], site["b"]]).decided
+    assert isinstance(plan, Plan) and not opens(plan)
+
+
+@pytest.mark.parametrize("semi_sync", [{}, stories.LOSSLESS], ids=["asynchronous", "lossless"])
+def test_a_master_without_replicas_that_booted_read_only_has_a_finding(semi_sync):
+    site = Site(replicas="", **{**semi_sync, "semi_sync_master_clients": 0})
+    site.set("m", **BOOTED)
+    site.wait(SETTLED_SECONDS)
+    assert "set-writeable" in site.finding().reasons[-1]
+
+
+def test_a_deposed_master_is_reported_if_its_successor_has_no_replica():
+    site = Site(replicas="a")
+    site.servers["m"] = replace(site.servers["m"], **BOOTED)
+    site.inventory.set_identities(
+        [ClusterIdentity(id="m", master_key=key("a"), deposed=frozenset({key("m")}))]
+    )
+    site.set("a", **DETACHED, read_only=False)
+    assert "orchestray -c rejoin" in dict(site.finding().advice)[AnalysisCode.DEPOSED_MASTER]
+
+
 # identity and data
+
+
+def test_a_restore_of_all_servers_does_not_block_later_failovers():
+    site = Site(replicas="a", **stories.LOSSLESS)
+    site.set("a", semi_sync_replica_enabled=True, semi_sync_replica_status=True)
+    site.set("a", **DETACHED)
+    site.kill("m")
+    site.servers["a"] = replace(Site().servers["a"], semi_sync_replica_enabled=True, started_at=5000)
+    site.set("a", "m:1-3", retrieved_gtid_set="")
+    site.set("m", "m:1-3", started_at=5000)
+    site.wait(1)
+    assert not site["m"].departures
+
+
+def test_a_replica_that_attached_and_rebooted_between_two_polls_may_have_lost_its_relay_log():
+    site = Site(replicas="a", **stories.LOSSLESS)
+    attached = replace(site.servers["a"], semi_sync_replica_enabled=True, relay_log_recovery=True)
+    site.set("a", **DETACHED)
+    site.kill("m")
+    site.servers["a"] = replace(attached, receiver_state=ThreadState.OTHER, master_server_id=0)
+    site.set("a", started_at=5000, uptime_seconds=1)
+    assert not isinstance(site.failover(), Plan)
 
 
 @pytest.mark.parametrize(
