@@ -1,4 +1,4 @@
-"""``scripts/simulate [--trials] --seeds N [--first SEED]``; ``--seed S`` replays one seed and prints its log.
+"""``scripts/simulate [--trials | --walks] --seeds N [--first SEED]``; ``--seed S`` replays one seed aloud.
 
 ``--mutants`` gives the first seed that catches each mutant, for the table in ``test_mutants``.
 """
@@ -13,17 +13,23 @@ from collections import Counter
 from tests.simulation.recoveries.mutants import MUTANTS, first_to_catch
 from tests.simulation.recoveries.story import story
 from tests.simulation.recoveries.trial import trial
+from tests.simulation.walks.walk import walk
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="simulate", description="Recoveries under a simulator.")
-    parser.add_argument("--trials", action="store_true", help="the scenarios of scripts/trials, not chaos")
+    kind = parser.add_mutually_exclusive_group()
+    kind.add_argument("--trials", action="store_true", help="the scenarios of scripts/trials, not chaos")
+    kind.add_argument("--walks", action="store_true", help="the walks of scripts/trials --walk, not chaos")
     parser.add_argument("--seeds", type=int, default=1000, help="how many")
     parser.add_argument("--first", type=int, default=0, help="the first seed")
     parser.add_argument("--seed", type=int, help="replay this one and print its log")
     parser.add_argument("--mutants", action="store_true", help="the first seed that catches each mutant")
     given = parser.parse_args()
-    run, seeds = trial if given.trials else story, range(given.first, given.first + given.seeds)
+    if given.walks and given.mutants:
+        parser.error("the mutants of walks need no seeds: run scripts/test tests/simulation/walks")
+    run, flag = (walk, "--walks ") if given.walks else (trial, "--trials ") if given.trials else (story, "")
+    seeds = range(given.first, given.first + given.seeds)
     if given.seed is not None:
         print(run(given.seed, aloud=True).outcome)
         return 0
@@ -37,10 +43,9 @@ def main() -> int:
             told = run(seed)
         except Exception as error:
             broken += 1
-            print(f"scripts/simulate {'--trials ' * given.trials}--seed {seed}: {error!r}", flush=True)
+            print(f"scripts/simulate {flag}--seed {seed}: {error!r}", flush=True)
             continue
-        for name in ("promotions", "repairs", "refusals", "resumptions"):
-            counts[name] += getattr(told.checker, name)
+        counts.update(told.counts)
         outcomes[told.outcome] += 1
     for counted in (counts, outcomes):
         print("; ".join(f"{number} {name}" for name, number in counted.most_common()))

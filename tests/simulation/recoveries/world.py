@@ -54,6 +54,12 @@ class World:
     def master(self) -> Server:
         return self.servers.by_key[self.checker.master]
 
+    @property
+    def counts(self) -> dict[str, int]:
+        return {
+            name: getattr(self.checker, name) for name in ("promotions", "repairs", "refusals", "resumptions")
+        }
+
     def tick(self, write_chance: float) -> None:
         """Clients write to every writable server, and replication takes a step."""
         for server in self.servers:

@@ -35,10 +35,12 @@ class Commands:
         return [self._by_name[word] for word in command.split() if word in self._by_name]
 
     async def follow_advice(self) -> bool:
-        """Run the commands that findings or their refusals name, until one succeeds. Return whether any was run."""
+        """Run the commands that findings or refusals name until one succeeds. Return whether any ran."""
         # The last command of a message restores writes, and the master's messages come first.
         named = [one for text in self._node.findings() for one in reversed(_COMMAND.findall(text))]
-        named = sorted(filter(self._hosts, named), key=lambda one: self._hosts(one)[0] is not self._judge.master)
+        named = sorted(
+            filter(self._hosts, named), key=lambda one: self._hosts(one)[0] is not self._judge.master
+        )
         wanted = [one for one in dict.fromkeys(named) if one not in self.refused and self._fits(one)]
         for command in wanted:
             self._judge.counts["commands"] += 1
@@ -55,7 +57,7 @@ class Commands:
 
     def _fits(self, command: str) -> bool:
         """Return whether a DBA who sees the servers would run it: he never asks for a second master."""
-        name, site, master = command.split()[0], self._site, self._judge.master
+        name, site, master = command.split(maxsplit=1)[0], self._site, self._judge.master
         is_committing = any(map(site.can_commit, site))
         if name in _CHOOSE_A_MASTER:
             return not is_committing and not (name == "set-writeable" and master.takes_writes)
@@ -71,7 +73,11 @@ class Commands:
         return error
 
     async def _run(self, command: str) -> str:
-        name, (host, *others), accepts_loss = command.split()[0], self._hosts(command), "--accept-loss" in command
+        name, (host, *others), accepts_loss = (
+            command.split(maxsplit=1)[0],
+            self._hosts(command),
+            "--accept-loss" in command,
+        )
         if name in _CHOOSE_A_MASTER - {"set-writeable"}:
             return await self._fail_over(host, others, accepts_loss=accepts_loss)
         if name == "relocate-replicas":
@@ -84,7 +90,9 @@ class Commands:
             case "rejoin":
                 return await self._node.returning.rejoin(host.key)
             case "rebuild":
-                return await self._node.returning.rebuild(host.key, is_automatic=False, accepts_loss=accepts_loss)
+                return await self._node.returning.rebuild(
+                    host.key, is_automatic=False, accepts_loss=accepts_loss
+                )
             case "set-writeable":
                 host.read_only = False
                 self._judge.made_master(host)
@@ -99,7 +107,7 @@ class Commands:
 
     async def _fail_over(self, host: Host, designated: list[Host], *, accepts_loss: bool) -> str:
         leader, store = self._node.leader, self._node.store
-        cluster_id, candidate = leader.monitor.view_of(host.key).cluster.id, NO_KEY
+        cluster_id = leader.monitor.view_of(host.key).cluster.id
         candidate = designated[0].key if designated else NO_KEY
         self._judge.is_forced, leader.forced = accepts_loss, candidate if accepts_loss else None
         try:
@@ -122,7 +130,9 @@ class Commands:
         """Only the result of a forced takeover is simulated: a replica that has caught up is the master."""
         site, leader = self._site, self._node.leader
         replicas = [one for one in site.connected_to(old) if site.answer(one) is CheckOutcome.OK]
-        new = next((one for one in designated or replicas if one in replicas and one.logged == old.logged), None)
+        new = next(
+            (one for one in designated or replicas if one in replicas and one.logged == old.logged), None
+        )
         if new is None or old is not self._judge.master or any(one.takes_writes for one in replicas):
             return "no replica has caught up"
         env = leader.environment(leader.register(cluster_id, old.key))

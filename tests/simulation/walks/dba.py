@@ -86,7 +86,7 @@ class Dba:
             host.forget_source()
 
     async def attach(self, host: Host, source: Host) -> bool:
-        """Point the server at the source, unless it has rows that the source lacks. Return whether it follows."""
+        """Point the server at a source that has all its rows, and return whether it follows."""
         if not host.works or host.logged & ~source.rows:
             return False
         self._say(f"{host.name} is pointed at {source.name}")

@@ -101,7 +101,8 @@ class Events:
         found = [
             one
             for one in self._others(step)
-            if one.source is not None and (not direct or (one.source is self._judge.master and one.replicates))
+            if one.source is not None
+            and (not direct or (one.source is self._judge.master and one.replicates))
         ]
         require(found, "no suitable replica is up")
         return found
@@ -318,13 +319,20 @@ class Events:
         if not node.is_up:
             return
         self._say(f"a {kind} begins for {host.name}")
-        fields = {"owner": "DBA", "reason": "work", "begins_at": utc_at(now), "ends_at": utc_at(now + _PAUSE_SECONDS)}
+        fields = {
+            "owner": "DBA",
+            "reason": "work",
+            "begins_at": utc_at(now),
+            "ends_at": utc_at(now + _PAUSE_SECONDS),
+        }
         if kind.endswith("switch"):
             cluster_id = node.monitor.view_of(host.key).cluster.id * (kind == "cluster switch")
             store.switches.append(switch := RecoveriesOff(cluster_id=cluster_id, **fields))
             self._later(step, store.switches.remove, switch)
             return
-        table, pause = (store.downtimes, Downtime) if kind == "downtime" else (store.maintenances, Maintenance)
+        table, pause = (
+            (store.downtimes, Downtime) if kind == "downtime" else (store.maintenances, Maintenance)
+        )
         table[host.key] = pause(key=host.key, **fields)
         node.monitor.show_registrations()
         self._later(step, table.pop, host.key, None)

@@ -49,7 +49,8 @@ class Judge:
             self._check_rivals(host)
             if lacking := self._promised & self._existing() & ~self._in_tables(host):
                 raise BrokenPromiseError(
-                    f"rule 1: {host.name} is made writable without acknowledged writes: {self._shown(lacking)}"
+                    f"rule 1: {host.name} is made writable without acknowledged writes: "
+                    f"{self._shown(lacking)}"
                 )
         self.counts["reopenings" if host is self.master else "promotions"] += 1
         self.made_master(host)
@@ -103,11 +104,10 @@ class Judge:
             raise BrokenPromiseError(f"rule 2: {host.name} is wiped during a pause")
         if host.is_stranger:
             raise BrokenPromiseError(f"rule 2: the stranger at {host.name} is wiped")
-        others = 0
-        for other in self._site:
-            others |= other.rows if other is not host else 0
-        if only := host.rows & self._site.confirmed & ~others:
+        if self._site.is_clone_incomplete:
+            raise BrokenPromiseError(f"rule 2: {host.name} is wiped for an incomplete copy")
+        if extra := host.rows & self._site.confirmed & ~self.master.rows:
             raise BrokenPromiseError(
-                f"rule 2: {host.name} is wiped with the only live copy of acknowledged writes: "
-                f"{self._shown(only)}"
+                f"rule 2: {host.name} is wiped with acknowledged writes that the master lacks: "
+                f"{self._shown(extra)}"
             )

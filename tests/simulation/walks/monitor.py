@@ -56,6 +56,7 @@ class Monitor:
             host: with_fields(polls.template(site, host), site.constants(host)) for host in site
         }
         self._clock = 0.0
+        self._synchronised: object = None
 
     def _now(self) -> float:
         """Return the time. No two polls have the same one."""
@@ -97,14 +98,13 @@ class Monitor:
             self.identities.take_over(stored, report=False)
         self.show_registrations()
 
-    _synchronised: object = None
-
     def show_registrations(self) -> None:
         store = self._store
         CurrentRegistrations(
             downtimes=tuple(store.downtimes.values()),
             maintenances=tuple(store.maintenances.values()),
             durability=store.durability,
+            incomplete=frozenset(store.incomplete),
         ).apply(self.inventory, utc_at(self._site.now()))
 
     def poll(self) -> None:

@@ -10,6 +10,7 @@ import asyncio
 from dataclasses import replace
 
 from services.lifecycle.cluster_view import ClusterView
+from services.operations.failover_history import _started_after_poll
 from services.operations.lost_servers import Loss, Proof
 from services.planning import delete_evidence as evidence
 from services.planning.delete_gate import DeleteFacts, Promotion, Writes, delete_gate
@@ -22,7 +23,6 @@ from services.planning.rejoin import (
     without_relay_log,
 )
 from services.policies.operations import operation_policy
-from services.store.times import seconds_between
 from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.topology.gtid_text import parse_gtids
 from services.topology.instance import CheckOutcome, Instance
@@ -38,7 +38,7 @@ from tests.simulation.walks.store import Change
 
 __all__ = ["Returning"]
 
-_PREPARING_SECONDS = 0.6
+_PREPARING_SECONDS = 1.5
 _COPY_SECONDS = 2.5
 
 
@@ -91,7 +91,11 @@ class Returning:
                     cluster_id=one.cluster_id, master=master, recovery_uid=one.recovery_uid, at="", had=had
                 )
         for change in reversed(self._store.changes):
-            if change.subject == server.master_key and server.key in change.lost and change.cluster_id in masters:
+            if (
+                change.subject == server.master_key
+                and server.key in change.lost
+                and change.cluster_id in masters
+            ):
                 master = masters[change.cluster_id]
                 return Loss(cluster_id=change.cluster_id, master=master, recovery_uid=change.uid, at="")
         return None
@@ -109,10 +113,16 @@ class Returning:
             if one.key in deposed and one.is_last_check_valid and one.read_only and not one.is_replica
         ]
         for server in (*fenced, *stranded_replicas(view.cluster, view.instances)):
+            if server.key in self._store.rebuilds:
+                continue
             loss = self.loss_of(server)
-            is_purged = not view.cluster.is_fragment and purged_advice(server, view.instance(server.master_key))
+            is_purged = not view.cluster.is_fragment and purged_advice(
+                server, view.instance(server.master_key)
+            )
             if loss is None and is_purged:
-                loss = Loss(cluster_id=view.cluster.id, master=view.cluster.master_key, recovery_uid="", at="")
+                loss = Loss(
+                    cluster_id=view.cluster.id, master=view.cluster.master_key, recovery_uid="", at=""
+                )
             if loss is not None and leader.is_free(server.key) and leader.is_due(server.key):
                 leader.postpone(server.key)
                 leader.start(server.key, self._bring_back(server.key, loss))
@@ -130,7 +140,9 @@ class Returning:
         if self._policy != "rebuild" or not (extra or purged or needs_purged_logs(server, master)):
             if not extra and not purged:
                 await self.rejoin(key)
-        elif not loss.recovery_uid or extra_transactions(applied, master) or needs_purged_logs(applied, master):
+        elif (
+            not loss.recovery_uid or extra_transactions(applied, master) or needs_purged_logs(applied, master)
+        ):
             await self.rebuild(key, is_automatic=True)
         else:
             facts = self._facts(server, master, loss, is_automatic=True)
@@ -174,9 +186,8 @@ class Returning:
     def _facts(self, server: Instance, master: Instance, loss: Loss, *, is_automatic: bool) -> DeleteFacts:
         """Save the extra transactions, and collect the evidence."""
         site, failover = self._site, self._failover(loss.recovery_uid)
-        host, donor = site.by_key[server.key], site.by_key[master.key]
-        is_member = server.is_replica and server.cluster_name == master.cluster_name
-        recorded = _as_known_to(failover, server.key) or (server if is_member else None)
+        host = site.by_key[server.key]
+        recorded = _as_known_to(failover, server.key) or evidence.as_recorded_replica(server, master)
         facts = DeleteFacts(
             is_automatic=is_automatic,
             server=evidence.identity_of(server),
@@ -185,9 +196,12 @@ class Returning:
             recorded=recorded and evidence.identity_of(recorded),
             local_tables=(),
             has_binlog_filter=bool(server.binlog_filters),
-            copy_problems=("CLONE copies no MyISAM table",) * bool(donor.executed & site.myisam and not donor.is_mariadb),
+            copy_problems=("CLONE copies no MyISAM table",) * site.is_clone_incomplete,
             pauses=self._pauses(loss.cluster_id, server, master),
         )
+        if failover is not None and failover.decision is not None:
+            is_hidden = evidence.may_hide_extra(failover.decision.frozen, server, master)
+            facts = replace(facts, may_hide_extra=is_hidden)
         if not facts.extra:
             return facts
         if failover is not None:
@@ -203,22 +217,25 @@ class Returning:
         return self._with_saved(facts, host, failover)
 
     def _with_saved(self, facts: DeleteFacts, host: Host, failover: Change | None) -> DeleteFacts:
-        """Read the extra transactions from its binary log, and those in its relay log from the old master's."""
+        """Read the extra transactions from its binary log, or else from the old master's."""
         site = self._site
         wanted, readable = site.gtids.parse(str(facts.extra)), host.logged & ~host.purged
         old = site.by_key[failover.subject] if failover is not None else None
         if old is not None and site.answer(old) is CheckOutcome.OK:
             readable |= old.logged & ~old.purged & ~site.gtids.named_like(host.logged)
         rows = wanted & readable
-        if not self._can_save or not rows or wanted & host.holds & ~site.gtids.named_like(rows):
-            return replace(facts, save_error="they cannot be read or written")
-        self._judge.saved |= rows
+        if not rows or wanted & host.holds & ~site.gtids.named_like(rows):
+            return replace(facts, save_error="they cannot be read")
         written = [one for row, one in site.written.items() if row & rows]
         writes = Writes(
             count=len(written),
-            seconds_after_failover=max(one.at for one in written) - (failover.began if failover else site.now()),
+            seconds_after_failover=max(one.at for one in written)
+            - (failover.began if failover else site.now()),
             share_a_connection=len({one.connection for one in written}) < len(written),
         )
+        if not self._can_save:
+            return replace(facts, save_error="the disk is full", writes=writes)
+        self._judge.saved |= rows
         return replace(facts, saved=facts.extra, writes=writes)
 
     def _promotions(
@@ -235,12 +252,12 @@ class Returning:
             if change.decision is None:
                 return None
             frozen = change.decision.frozen
-            unseen = seconds_between(frozen.failed.last_seen_timestamp, utc_at(change.began))
+            restarted = {one.key for one in frozen.reachable if _started_after_poll(one, frozen.failed)}
             promotions.append(
                 Promotion(
                     is_forced=change.decision.policy.forced,
                     is_lossless=not lossless_settings(frozen.failed),
-                    may_have_lost_relay_log=evidence.may_have_lost_relay_log(frozen, unseen, executed),
+                    may_have_lost_relay_log=evidence.may_have_lost_relay_log(frozen, restarted, executed),
                 )
             )
         return tuple(promotions) if promotions and current == master else None
@@ -258,7 +275,9 @@ class Returning:
         master = self._monitor.instance(loss.master)
         if key == master.key or not (server.is_last_check_valid and master.is_last_check_valid):
             return f"{key} is a master, or it or its master is unreachable"
-        facts = replace(self._facts(server, master, loss, is_automatic=is_automatic), accepts_loss=accepts_loss)
+        facts = replace(
+            self._facts(server, master, loss, is_automatic=is_automatic), accepts_loss=accepts_loss
+        )
         verdict = delete_gate(facts)
         if not verdict.is_allowed:
             self._leader.say(f"{key} is not rebuilt: {verdict.reason}")
@@ -295,18 +314,21 @@ class Returning:
         await asyncio.sleep(_COPY_SECONDS)
         if record is None or host.executed:  # the DBA has given it data meanwhile
             del self._store.rebuilds[host.key]
+            self._store.downtimes.pop(host.key, None)
             return
         donor = site.by_key[record.master_key]
         if donor.waiting and leader.may_change(cluster_id):
             await leader.start(cluster_id, leader.converge(donor.key, is_needed=True))
         are_reachable = site.answer(host) is site.answer(donor) is CheckOutcome.OK
-        if not are_reachable or not site.are_linked(host.name, donor.name) or host.executed:
+        has_account = donor.executed and not donor.is_stranger
+        if not (are_reachable and has_account and site.are_linked(host.name, donor.name)) or host.executed:
             return
         leader.say(f"{host.name} is copied from {donor.name}")
         site.take_down(host)
         site.copy_data(donor, host, by_clone=not host.is_mariadb)
         site.boot(host, is_master=False)
         host.point_to(donor)
+        self._store.incomplete |= {host.key} if site.is_clone_incomplete else set()
         del self._store.rebuilds[host.key]
         self._store.downtimes.pop(host.key, None)
 

@@ -108,6 +108,11 @@ class Site(Servers):
         timeout = replace(lossless(1), timeout_ms=_DEFAULT_TIMEOUT_MS)
         return {"lossless": lossless(1), "timeout": timeout}.get(self.walk.cluster.durability)
 
+    @property
+    def is_clone_incomplete(self) -> bool:
+        """Whether a rebuild uses CLONE, as on MySQL, although there is a MyISAM table."""
+        return self.walk.schema == "MyISAM" and not self.gtids.mariadb
+
     def _read_options(self, host: Host, *, is_master: bool) -> None:
         is_configured = not self.walk.is_managed and not host.is_stranger
         host.semi_sync = self.configured_semi_sync if is_configured and is_master else None
@@ -118,7 +123,9 @@ class Site(Servers):
     def write(self, server: Host, domain: int = 0) -> int:
         busy = {self.written[row].connection[2] for row in server.waiting}
         row = self._new_row(server)
-        self.written[row] = Written(self.now(), (server.name, server.started_at, min({*range(CLIENTS)} - busy)))
+        idle = sorted({*range(CLIENTS)} - busy)
+        client = idle[len(self.written) % len(idle)]
+        self.written[row] = Written(self.now(), (server.name, server.started_at, client))
         server.logged |= row
         server.waiting[row] = set()
         return row

@@ -114,6 +114,7 @@ class Store:
         self.downtimes: dict[InstanceKey, Downtime] = {}
         self.maintenances: dict[InstanceKey, Maintenance] = {}
         self.switches: list[RecoveriesOff] = []
+        self.incomplete: set[InstanceKey] = set()
         self.changes: list[Change] = []
         self.open: list[Change] = []
         self.rebuilds: dict[InstanceKey, str] = {}

@@ -27,10 +27,9 @@ _IN_A_GROUP = {Kind.FAULT, Kind.POWER_LOSS, Kind.NODE_DOWN, Kind.ROLLING_RESTART
 
 
 class SimulatedWalk(World):
-    """In one seed of twenty-five, the master is a member of a group whose other members keep taking writes."""
+    """With ``in_group`` the master is a member of a group whose other members keep taking writes."""
 
-    def __init__(self, described: Walk, seed: int, *, aloud: bool = False) -> None:
-        in_group = seed % 25 == 24
+    def __init__(self, described: Walk, seed: int, *, aloud: bool = False, in_group: bool = False) -> None:
         if in_group:
             cluster = replace(described.cluster, policy="", durability="async")
             steps = tuple(step for step in described.steps if step.kind in _IN_A_GROUP)
@@ -116,11 +115,13 @@ class SimulatedWalk(World):
         if not await within(_PATIENCE_SECONDS, self.is_protected):
             return False
         master = self.judge.master
-        return not await within(STEADY_SECONDS, lambda: not self.is_protected() or self.judge.master is not master)
+        return not await within(
+            STEADY_SECONDS, lambda: not self.is_protected() or self.judge.master is not master
+        )
 
 
 def walk(seed: int, *, aloud: bool = False) -> SimulatedWalk:
     """Raises BrokenPromiseError, or what else went wrong."""
-    walked = SimulatedWalk(walk_of(seed), seed, aloud=aloud)
+    walked = SimulatedWalk(walk_of(seed), seed, aloud=aloud, in_group=seed % 25 == 24)
     walked.run(walked.happen())
     return walked

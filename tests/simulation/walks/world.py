@@ -38,6 +38,7 @@ class World:
         self._aloud = aloud
         self.site = Site(walk, self.loop.time)
         self.judge = Judge(self.site, self.say)
+        self.counts = self.judge.counts
         self.node = Node(self.site, self.judge, self.chance, self.say)
         self.dba = Dba(self.site, self.judge, self.chance, self.say)
 
@@ -51,7 +52,9 @@ class World:
         for host in self.site:
             source = f"{host.source.name}, IO thread {host.receiver.name}" if host.source else "none"
             state = "down" if not host.is_up else "read-only" if host.read_only else "writable"
-            self.say(f"{host.name}: {state}; source {source}; lossless {host.is_lossless}; {text(host.logged)}")
+            self.say(
+                f"{host.name}: {state}; source {source}; lossless {host.is_lossless}; {text(host.logged)}"
+            )
         for finding in self.node.findings() if self.node.is_up else ():
             self.say(f"finding: {finding}")
 
@@ -61,9 +64,9 @@ class World:
         if not host.takes_writes or len(host.waiting) >= CLIENTS:
             return
         site, row = self.site, self.site.write(host)
-        if site.walk.schema == "MyISAM" and self.chance.random() < 0.3:
+        if site.walk.schema == "MyISAM" and len(site.written) % 2:
             site.myisam |= row
-        if site.walk.schema == "binlog filter" and self.chance.random() < 0.3:
+        if site.walk.schema == "binlog filter" and len(site.written) % 2:
             site.write_unlogged(host)
 
     def begin_writes(self) -> None:
@@ -106,13 +109,15 @@ class World:
         return bool(self.site.cut or is_paused or not node.is_up or node.is_busy)
 
     def is_sound(self) -> bool:
-        """Return whether nothing is left to heal or to finish, so that the master's death is an ordinary one."""
+        """Return whether nothing is left to heal, so that the master's death is an ordinary one."""
         self.dba.split_off -= {host for host in self.site if host.replicates or host.takes_writes}
         return (
             self.is_protected()
             and not self.is_hindered()
-            and all(host.works and not host.is_stranger for host in self.site)
-            and all(host.replicates != (host.takes_writes or host in self.dba.split_off) for host in self.site)
+            and all(host.works and not host.is_stranger and not host.gaps for host in self.site)
+            and all(
+                host.replicates != (host.takes_writes or host in self.dba.split_off) for host in self.site
+            )
         )
 
     def run(self, work: Coroutine[Any, Any, None]) -> None:

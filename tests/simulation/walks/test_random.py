@@ -1,0 +1,35 @@
+"""Seeds of simulated walks; ``scripts/simulate --walks`` runs any number."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from tests.simulation.walks.walk import walk
+
+_SEEDS_PER_TEST = 25
+_SHORT, _IN_ALL = 50, 2000
+
+
+@pytest.mark.parametrize(
+    "first",
+    [
+        first if first < _SHORT else pytest.param(first, marks=pytest.mark.long)
+        for first in range(0, _IN_ALL, _SEEDS_PER_TEST)
+    ],
+)
+def test_no_walk_breaks_a_rule(first: int) -> None:
+    counts, failures = Counter[str](), []
+    for seed in range(first, first + _SEEDS_PER_TEST):
+        try:
+            counts.update(walk(seed).counts)
+        except Exception as error:
+            failures.append(f"scripts/simulate --walks --seed {seed}: {error!r}")
+    assert not failures, "\n".join(failures)
+    assert counts["promotions"] > _SEEDS_PER_TEST / 2, "there are no faults, or no failovers"
+    assert counts["automatic rebuilds"] + counts["requested rebuilds"]
+
+
+def test_a_seed_replays() -> None:
+    assert walk(1).told == walk(1).told
