@@ -236,8 +236,9 @@ def _is_not_known_yet(instance: Instance, topology: Topology) -> bool:
 
 
 def _is_reduced_away(facts: Facts) -> bool:
-    if facts.is_read_only_master and facts.instance.membership.writes is Writes.WRITABLE:
-        return False  # it has booted read-only, which is an outage even without replicas
+    record = facts.instance.membership
+    if facts.is_read_only_master and (record.writes is Writes.WRITABLE or len(record.members) > 1):
+        return False  # it has booted or was promoted read-only, which is an outage even without replicas
     return facts.count_replicas == 0 and facts.is_valid and not facts.is_failing_to_connect
 
 

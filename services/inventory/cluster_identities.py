@@ -235,7 +235,7 @@ class ClusterIdentities:
             if has_rejoined(topology, one.key, record.master_key):
                 await self._end_deposal(one, record.master_key)
             elif is_reinstated(topology, one.key, record.master_key):
-                await self._change_master(record, one.key)
+                await self._reinstate(record, topology.instances[one.key])
         for record in list(self._records.values()):
             if self._has_merged(record, topology):
                 await self._forget(record, "its master has become a replica in another cluster")
@@ -287,6 +287,13 @@ class ClusterIdentities:
             AuditEntry(at=utc_now(), type="deposed", instance=deposed.key, message=message)
         )
         self._event("deposed", message, deposed.key, "")
+
+    async def _reinstate(self, record: ClusterRecord, master: Instance) -> None:
+        if master.downtime_reason == LOST_IN_RECOVERY:  # it would hide that the master is read-only
+            message = f"{master.key} is the master again: its downtime has ended"
+            entry = AuditEntry(at=utc_now(), type="end-downtime", instance=master.key, message=message)
+            await self._store.registrations.end_downtime(master.key, entry)
+        await self._change_master(record, master.key)
 
     async def _change_master(self, record: ClusterRecord, master: InstanceKey) -> None:
         now = utc_now()

@@ -205,7 +205,9 @@ def test_a_deposed_master_that_answers_is_a_finding_where_that_is_to_be_reported
     def found(had: str, policy: AnalysisPolicy = policy) -> tuple[ReplicationAnalysis, ...]:
         old = server("m", read_only=True, gtid_mode="ON", executed_gtid_set=f"{gtid}:{had}")
         new = server("a", gtid_mode="ON", executed_gtid_set=f"{gtid}:1-5")
-        return analyze(derive([old, new], [identity], TreePolicy(), NOW), policy)
+        follower = server("b", "a", gtid_mode="ON")  # without one, the old master is always reported
+        entries = analyze(derive([old, new, follower], [identity], TreePolicy(), NOW), policy)
+        return tuple(entry for entry in entries if entry.analyzed_instance_key == old_key)
 
     (entry,) = found("1-5")
     assert entry.analyzed_instance_key == old_key

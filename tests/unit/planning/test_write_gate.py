@@ -245,6 +245,8 @@ def test_a_deposed_master_is_reported_if_its_successor_has_no_replica():
     )
     site.set("a", **DETACHED, read_only=False)
     assert "orchestray -c rejoin" in dict(site.finding().advice)[AnalysisCode.DEPOSED_MASTER]
+    site.set("a", read_only=True)
+    assert "set-writeable" in site.finding("a").reasons[-1]
 
 
 # identity and data
