@@ -109,6 +109,7 @@ class Store:
     def __init__(self) -> None:
         self.clusters, self.memberships = _Clusters(self), _Memberships()
         self.audit = self.attributes = self.recoveries = _Unread()
+        self.registrations = self
         self.instances: dict[InstanceKey, Instance] = {}
         self.durability: dict[str, dict[InstanceKey, DurabilityRecord]] = {}
         self.downtimes: dict[InstanceKey, Downtime] = {}
@@ -119,6 +120,9 @@ class Store:
         self.open: list[Change] = []
         self.rebuilds: dict[InstanceKey, str] = {}
         """The servers whose data a rebuild has deleted and not yet replaced, with their clusters."""
+
+    async def end_downtime(self, key: InstanceKey, _audit: object) -> bool:
+        return self.downtimes.pop(key, None) is not None
 
     def summary(self) -> object:
         """Return a value that changes whenever a pause or a change begins or ends."""
