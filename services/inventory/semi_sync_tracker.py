@@ -38,7 +38,10 @@ class SemiSyncTracker:
         for key in {before.master_key, after.master_key}:
             master = self._known.all.get(key)
             if master is not None and (
-                master.semi_sync_master_enabled or master.semi_sync_master_clients or master.departures
+                master.semi_sync_master_enabled
+                or master.semi_sync_master_clients
+                or master.departures
+                or master.durability.is_protected  # the record is stored before the poll that shows it
             ):
                 self._touched.setdefault(key, master)
                 if not may_be_out_of_order(before, after):
