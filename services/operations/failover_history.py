@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from services.lifecycle.explanation import RecordedDecision, record_from
 from services.operations.lost_servers import Loss
-from services.planning.delete_evidence import may_have_lost_relay_log
+from services.planning.delete_evidence import as_known_to, may_have_lost_relay_log
 from services.planning.delete_gate import Promotion
 from services.planning.request import FORCED_TAKEOVERS, TAKEOVERS
 from services.store.recoveries import RecoveryFilter
@@ -31,9 +31,7 @@ class FailoverRecord:
 
     def server(self, key: InstanceKey) -> Instance | None:
         """Return the server as the failover knew it."""
-        frozen = self.decision.frozen
-        servers = (frozen.failed, *frozen.reachable, *frozen.unreachable, *frozen.below)
-        return next((server for server in servers if server.key == key and server.server_id), None)
+        return as_known_to(self.decision.frozen, key)
 
 
 async def read_failover(store: Store, loss: Loss | None) -> FailoverRecord | None:

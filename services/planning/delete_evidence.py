@@ -9,7 +9,7 @@ from services.planning.acknowledgers import after_replica_poll, clients_of, incl
 from services.planning.delete_gate import Identity
 from services.planning.frozen import Frozen, acknowledges
 from services.planning.holdings import numbered_by_others
-from services.planning.lost_data import held_by, parsed_for
+from services.planning.lost_data import held_by, lost_data, parsed_for
 from services.topology.aliases import REBUILDING
 from services.topology.departure import DepartureCause
 from services.topology.durability import is_left_alone
@@ -21,6 +21,7 @@ from services.topology.merging import has_lossless_settings
 from services.topology.transactions import TransactionSet
 
 __all__ = [
+    "as_known_to",
     "as_recorded_replica",
     "has_restarted_since",
     "identity_of",
@@ -38,6 +39,13 @@ def identity_of(server: Instance) -> Identity:
         name=f"server_id {server.server_id}" if server.is_mariadb else server.server_uuid,
         executed=parse_gtids(server.executed, mariadb=server.is_mariadb),
     )
+
+
+def as_known_to(frozen: Frozen, key: InstanceKey) -> Instance | None:
+    """Return a server as a failover knew it. A master that was replaced for lost data may be a stranger."""
+    replicas = (*frozen.reachable, *frozen.unreachable, *frozen.below)
+    failed = () if lost_data(frozen.failed, ()) else (frozen.failed,)
+    return next((server for server in (*failed, *replicas) if server.key == key and server.server_id), None)
 
 
 def as_recorded_replica(replica: Instance, master: Instance) -> Instance | None:

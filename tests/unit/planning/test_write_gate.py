@@ -10,8 +10,10 @@ from services.analysis import AnalysisCode, AnalysisPolicy, RecoveryKind
 from services.analysis.restored_masters import gate_of
 from services.inventory.inventory import Inventory
 from services.inventory.policy import InventoryPolicy
+from services.planning.delete_evidence import as_known_to
 from services.planning.durability import Transition, due_plans
 from services.planning.eligibility import PromotionPolicy
+from services.planning.frozen import Frozen
 from services.planning.membership_updates import SETTLED_SECONDS, promoted_by_hand, strays_of
 from services.planning.operation import OperationRefusal
 from services.planning.plan import HAS_LOST_DATA, Plan, RefusalCode, StepKind
@@ -262,6 +264,23 @@ def test_a_restore_of_all_servers_does_not_block_later_failovers():
     site.set("m", "m:1-3", started_at=5000)
     site.wait(1)
     assert not site["m"].departures
+
+
+def test_a_lost_relay_log_counts_under_a_protected_record_although_the_last_poll_shows_no_semi_sync():
+    site = Site(replicas="a")
+    record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"),), started_at=1000)
+    site.inventory.set_registered(key("m"), durability=record)
+    site.down.add("m")
+    site.set("a", started_at=5000, uptime_seconds=1, relay_log_recovery=True, master_server_id=0)
+    assert [one.cause.name for one in site["m"].departures] == ["RELAY_LOG_LOST"]
+
+
+def test_a_stranger_that_a_failover_replaced_is_not_the_recorded_server():
+    site = Site()
+    frozen = Frozen(cluster_id="m", failed=site["m"], reachable=(), unreachable=())
+    assert as_known_to(frozen, key("m")) == site["m"]
+    site.set("m", "", server_uuid=OTHER_UUID, **BOOTED)
+    assert as_known_to(replace(frozen, failed=site["m"]), key("m")) is None
 
 
 def test_a_replica_that_attached_and_rebooted_between_two_polls_may_have_lost_its_relay_log():
