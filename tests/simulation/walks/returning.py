@@ -187,7 +187,10 @@ class Returning:
         """Save the extra transactions, and collect the evidence."""
         site, failover = self._site, self._failover(loss.recovery_uid)
         host = site.by_key[server.key]
-        recorded = _as_known_to(failover, server.key) or evidence.as_recorded_replica(server, master)
+        decision = failover.decision if failover is not None else None
+        recorded = (
+            decision and evidence.as_known_to(decision.frozen, server.key)
+        ) or evidence.as_recorded_replica(server, master)
         facts = DeleteFacts(
             is_automatic=is_automatic,
             server=evidence.identity_of(server),
@@ -331,11 +334,3 @@ class Returning:
         self._store.incomplete |= {host.key} if site.is_clone_incomplete else set()
         del self._store.rebuilds[host.key]
         self._store.downtimes.pop(host.key, None)
-
-
-def _as_known_to(failover: Change | None, key: InstanceKey) -> Instance | None:
-    if failover is None or failover.decision is None:
-        return None
-    frozen = failover.decision.frozen
-    servers = (frozen.failed, *frozen.reachable, *frozen.unreachable, *frozen.below)
-    return next((server for server in servers if server.key == key and server.server_id), None)

@@ -9,13 +9,13 @@ import pytest
 from tests.simulation.walks.walk import walk
 
 _SEEDS_PER_TEST = 25
-_SHORT, _IN_ALL = 50, 2000
+_SHORT, _IN_ALL = (25, 50), 2000
 
 
 @pytest.mark.parametrize(
     "first",
     [
-        first if first < _SHORT else pytest.param(first, marks=pytest.mark.long)
+        first if first in _SHORT else pytest.param(first, marks=pytest.mark.long)
         for first in range(0, _IN_ALL, _SEEDS_PER_TEST)
     ],
 )

@@ -89,8 +89,9 @@ class SimulatedWalk(World):
         master, split_off = self.judge.master, self.dba.split_off
         split_off -= {host for host in self.site if host.replicates or host.takes_writes}
         others = [host for host in self.site if host is not master]
-        if master.takes_writes and set(others) <= split_off:
-            return await self._events.attempt(partial(self.dba.set_up_again, others[0]))
+        roots = [host for host in others if host in split_off]
+        if master.takes_writes and all(host in roots or host.source in roots for host in others):
+            return await self._events.attempt(partial(self.dba.set_up_again, roots[0]))
         return await self.commands.follow_advice()
 
     async def _end(self) -> None:
