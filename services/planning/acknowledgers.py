@@ -138,8 +138,9 @@ def _departure(
 
 def _booted_unseen(master: Instance, before: Instance, after: Instance) -> bool:
     """Return whether a server became a replica and restarted between two polls, and has not reconnected."""
-    is_waiting = after.master_key == master.key and not after.master_server_id and not _is_up(master)
-    is_volatile = acknowledges(after) and after.restart_may_lose_relay_log
+    is_waiting = after.master_key == master.key and not after.master_server_id
+    may_have_acknowledged = acknowledges(after) or after.key in master.durability.replicas
+    is_volatile = may_have_acknowledged and after.restart_may_lose_relay_log
     return is_waiting and is_volatile and bool(before.started_at) and _has_restarted(before, after)
 
 
