@@ -181,6 +181,7 @@ def test_a_master_is_replaced_as_usual_after_a_restore_of_all_servers(program):
         backed_up(cluster, cluster.servers)
         cluster.watch().settled()
         commit(master)
+        cluster.node.api(f"refresh/{master.key.replace(':', '/')}")  # the record holds what a poll has seen
         run(cluster, "begin-downtime", "-i", master.key, "-r", "restore")
         for one in cluster.servers:
             one.stop()
@@ -203,7 +204,7 @@ def test_a_master_is_replaced_as_usual_after_a_switch_by_hand(program):
     with healing(program) as cluster:
         old, new, other = cluster.servers
         cluster.watch().settled()
-        run(cluster, "set-cluster-alias", "-i", old.key, "-a", "shop")
+        cluster.node.api(f"set-cluster-alias/{old.key}?alias=shop")
         detach(new)  # first, so that it is taken for a cluster of its own
         cluster.until(lambda: len(cluster.node.api("clusters")) == 2)
         time.sleep(WATCH_SECONDS)

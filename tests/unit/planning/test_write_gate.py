@@ -10,8 +10,10 @@ from services.analysis import AnalysisCode, AnalysisPolicy, RecoveryKind
 from services.analysis.restored_masters import gate_of
 from services.inventory.inventory import Inventory
 from services.inventory.policy import InventoryPolicy
+from services.planning.delete_evidence import as_known_to
 from services.planning.durability import Transition, due_plans
 from services.planning.eligibility import PromotionPolicy
+from services.planning.frozen import Frozen
 from services.planning.membership_updates import SETTLED_SECONDS, promoted_by_hand, strays_of
 from services.planning.operation import OperationRefusal
 from services.planning.plan import HAS_LOST_DATA, Plan, RefusalCode, StepKind
@@ -218,7 +220,77 @@ def test_the_successor_of_a_standby_master_stays_read_only():
     assert opens(site.failover())
 
 
+def test_the_replica_of_a_detached_intermediate_master_is_not_made_writable():
+    site = Site()
+    site.set("b", master_key=key("a"), master_uuid=UUIDS["a"])
+    site.set("a", **DETACHED)
+    site.identify("a")
+    site.poll()
+    site.kill("a")
+    plan = rehearse("a", site["a"], [site["b"]], PromotionPolicy(), [site["a"], site["b"]]).decided
+    assert isinstance(plan, Plan) and not opens(plan)
+
+
+@pytest.mark.parametrize("semi_sync", [{}, stories.LOSSLESS], ids=["asynchronous", "lossless"])
+def test_a_master_without_replicas_that_booted_read_only_has_a_finding(semi_sync):
+    site = Site(replicas="", **{**semi_sync, "semi_sync_master_clients": 0})
+    site.set("m", **BOOTED)
+    site.wait(SETTLED_SECONDS)
+    assert "set-writeable" in site.finding().reasons[-1]
+
+
+def test_a_deposed_master_is_reported_if_its_successor_has_no_replica():
+    site = Site(replicas="a")
+    site.servers["m"] = replace(site.servers["m"], **BOOTED)
+    site.inventory.set_identities(
+        [ClusterIdentity(id="m", master_key=key("a"), deposed=frozenset({key("m")}))]
+    )
+    site.set("a", **DETACHED, read_only=False)
+    assert "orchestray -c rejoin" in dict(site.finding().advice)[AnalysisCode.DEPOSED_MASTER]
+    site.set("a", read_only=True)
+    assert "set-writeable" in site.finding("a").reasons[-1]
+
+
 # identity and data
+
+
+def test_a_restore_of_all_servers_does_not_block_later_failovers():
+    site = Site(replicas="a", **stories.LOSSLESS)
+    site.set("a", semi_sync_replica_enabled=True, semi_sync_replica_status=True)
+    site.set("a", **DETACHED)
+    site.kill("m")
+    site.servers["a"] = replace(Site().servers["a"], semi_sync_replica_enabled=True, started_at=5000)
+    site.set("a", "m:1-3", retrieved_gtid_set="")
+    site.set("m", "m:1-3", started_at=5000)
+    site.wait(1)
+    assert not site["m"].departures
+
+
+def test_a_lost_relay_log_counts_under_a_protected_record_although_the_last_poll_shows_no_semi_sync():
+    site = Site(replicas="a")
+    record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"),), started_at=1000)
+    site.inventory.set_registered(key("m"), durability=record)
+    site.down.add("m")
+    site.set("a", started_at=5000, uptime_seconds=1, relay_log_recovery=True, master_server_id=0)
+    assert [one.cause.name for one in site["m"].departures] == ["RELAY_LOG_LOST"]
+
+
+def test_a_stranger_that_a_failover_replaced_is_not_the_recorded_server():
+    site = Site()
+    frozen = Frozen(cluster_id="m", failed=site["m"], reachable=(), unreachable=())
+    assert as_known_to(frozen, key("m")) == site["m"]
+    site.set("m", "", server_uuid=OTHER_UUID, **BOOTED)
+    assert as_known_to(replace(frozen, failed=site["m"]), key("m")) is None
+
+
+def test_a_replica_that_attached_and_rebooted_between_two_polls_may_have_lost_its_relay_log():
+    site = Site(replicas="a", **stories.LOSSLESS)
+    attached = replace(site.servers["a"], semi_sync_replica_enabled=True, relay_log_recovery=True)
+    site.set("a", **DETACHED)
+    site.kill("m")
+    site.servers["a"] = replace(attached, receiver_state=ThreadState.OTHER, master_server_id=0)
+    site.set("a", started_at=5000, uptime_seconds=1)
+    assert not isinstance(site.failover(), Plan)
 
 
 @pytest.mark.parametrize(
