@@ -74,6 +74,7 @@ class AnalysisCode(str, Enum):
     APPLIER_BLOCKED = "SemiSyncBlocksReplicaStructureWarning"  # ours
     EVENTS_ON_REPLICA = "ScheduledEventsOnReplicaStructureWarning"  # ours
     DETACHED_MEMBER = "DetachedMemberStructureWarning"  # ours
+    SECOND_WRITER = "SecondWriterStructureWarning"  # ours
     MASTER_LOST_DATA = "MasterLostDataStructureWarning"  # ours
     DEPOSED_MASTER = "DeposedMasterStructureWarning"  # ours
 

@@ -8,6 +8,7 @@ from services.analysis.facts import Facts
 from services.analysis.outages import left_behind
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.restored_masters import detached_members, lost_data_gap
+from services.analysis.second_writers import second_writers
 from services.analysis.semi_sync import blocked_applier, blocked_commits, semi_sync_gap
 from services.analysis.structure import lacks_gtid
 from services.topology.durability import UNMANAGED
@@ -44,6 +45,7 @@ def gaps_of(facts: Facts, topology: Topology, policy: AnalysisPolicy) -> dict[An
         if is_managed
         else "",
         AnalysisCode.DETACHED_MEMBER: detached_members(facts, topology, durability) if is_master else "",
+        AnalysisCode.SECOND_WRITER: second_writers(instance, topology) if is_master else "",
         AnalysisCode.MASTER_LOST_DATA: lost_data_gap(facts) if is_master else "",
         AnalysisCode.APPLIER_BLOCKED: blocked_applier(facts) if is_live and not is_master else "",
         AnalysisCode.EVENTS_ON_REPLICA: "" if is_master else _events_gap(instance),

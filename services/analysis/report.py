@@ -239,6 +239,8 @@ def _is_reduced_away(facts: Facts) -> bool:
     record = facts.instance.membership
     if facts.is_read_only_master and (record.writes is Writes.WRITABLE or len(record.members) > 1):
         return False  # it has booted or was promoted read-only, which is an outage even without replicas
+    if any(member.is_unconfirmed for member in record.members):
+        return False  # its only replica may have become a second writer
     return facts.count_replicas == 0 and facts.is_valid and not facts.is_failing_to_connect
 
 

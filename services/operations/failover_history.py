@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from services.lifecycle.explanation import RecordedDecision, record_from
 from services.operations.lost_servers import Loss
-from services.planning.delete_evidence import as_known_to, may_have_lost_relay_log
+from services.planning.delete_evidence import as_known_to, may_have_lost_relay_log, was_undone
 from services.planning.delete_gate import Promotion
 from services.planning.request import FORCED_TAKEOVERS, TAKEOVERS
 from services.store.recoveries import RecoveryFilter
@@ -88,6 +88,7 @@ async def _promotion(
         is_forced=record.decision.policy.forced,
         is_lossless=not lossless_settings(frozen.failed),
         may_have_lost_relay_log=may_have_lost_relay_log(frozen, restarted, master_executed),
+        was_undone=was_undone(frozen, recovery.successor_key, master_executed),
     )
 
 

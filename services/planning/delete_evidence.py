@@ -30,6 +30,7 @@ __all__ = [
     "may_hide_extra",
     "operator_pauses",
     "special_role",
+    "was_undone",
     "why_not_blocked",
 ]
 
@@ -122,6 +123,12 @@ def may_hide_extra(frozen: Frozen, server: Instance, master: Instance) -> bool:
     doubtful = (held_by(server, master) & executed) - promoted
     later = executed - promoted - parsed_for(master, failed.executed)
     return all(part - numbered_by_others(part, failed, ()) for part in (doubtful, later))
+
+
+def was_undone(frozen: Frozen, successor: InstanceKey, master_executed: TransactionSet) -> bool:
+    """Return whether the current master lacks transactions that a failover's successor had."""
+    held = (held_by(one, frozen.failed) for one in frozen.reachable if one.key == successor)
+    return any(type(one) is type(master_executed) and one - master_executed for one in held)
 
 
 def operator_pauses(*servers: Instance) -> list[str]:

@@ -44,6 +44,8 @@ class Promotion:
     is_forced: bool = False
     is_lossless: bool = False
     may_have_lost_relay_log: bool = False
+    was_undone: bool = False
+    """The current master lacks transactions that the promoted server had, as after a restore."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -168,13 +170,18 @@ def _unsafe_promotion(facts: DeleteFacts) -> str:
         return ""
     if facts.promotions is None:
         return "it is unknown how the current master was promoted, so it may lack acknowledged transactions"
-    for promotion in facts.promotions:
-        if promotion.is_forced:
-            return f"{promotion.title} was forced"
-        if not promotion.is_lossless:
-            return f"{promotion.title} was not lossless"
-        if promotion.may_have_lost_relay_log:
-            return f"a replica may have lost its relay log before {promotion.title}"
+    return next(filter(None, map(_doubt_about_promotion, facts.promotions)), "")
+
+
+def _doubt_about_promotion(promotion: Promotion) -> str:
+    if promotion.is_forced:
+        return f"{promotion.title} was forced"
+    if not promotion.is_lossless:
+        return f"{promotion.title} was not lossless"
+    if promotion.may_have_lost_relay_log:
+        return f"a replica may have lost its relay log before {promotion.title}"
+    if promotion.was_undone:
+        return f"the master has lost transactions that {promotion.title} had preserved"
     return ""
 
 

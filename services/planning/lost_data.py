@@ -17,12 +17,14 @@ __all__ = [
     "as_recorded",
     "held_by",
     "is_recorded_server",
+    "is_second_writer",
     "left_ahead",
     "lost_data",
     "parsed_for",
     "shares_history",
     "shown",
     "without_refusals",
+    "written_by",
 ]
 
 _SHOWN_CHARACTERS = 300
@@ -43,6 +45,19 @@ def held_by(member: Instance, master: Instance) -> TransactionSet:
     if member.is_mariadb != master.is_mariadb:
         return none
     return holdings_of(master, member, none).all | parsed_for(master, member.executed)
+
+
+def written_by(author: Instance, holder: Instance, master: Instance) -> TransactionSet:
+    """Return the transactions of ``author`` that ``holder`` has and the master lacks."""
+    extra = held_by(holder, master) - parsed_for(master, master.executed)
+    return extra - numbered_by_others(extra, author, ())
+
+
+def is_second_writer(server: Instance, member: Member, master: Instance) -> bool:
+    """Return whether a member was promoted unseen, while the master was down."""
+    is_root = member.is_unconfirmed and not server.read_only and not server.replication_running
+    is_member = is_root and is_recorded_server(server, member, master.membership)
+    return is_member and bool(written_by(server, server, master))
 
 
 def shown(transactions: TransactionSet) -> str:

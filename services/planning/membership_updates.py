@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from services.planning.holdings import numbered_by_others
-from services.planning.lost_data import held_by, is_recorded_server, lost_data, parsed_for
+from services.planning.lost_data import held_by, is_recorded_server, is_second_writer, lost_data, parsed_for
 from services.topology.ancestry import is_unread
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
@@ -105,6 +105,7 @@ class _Update:
                 member = before.member(key) or Member(key=key, server_uuid=server.server_uuid)
                 if key in inside:
                     member = self._compared(_attached(member, server), server, has_lost=has_lost)
+                member = replace(member, is_unconfirmed=self._is_unconfirmed(member, server))
                 members.append(self._confirmed(member, server, is_detached=key not in inside))
         record = replace(before, members=tuple(sorted(members, key=lambda one: one.key)))
         if not master.read_only:
@@ -156,6 +157,14 @@ class _Update:
         self.pending[key] = state, since if before == state else self._topology.now
         return self._master.seen_at - self.pending[key][1]
 
+    def _is_unconfirmed(self, member: Member, server: Instance) -> bool:
+        if server.is_last_check_valid:
+            return member.is_unconfirmed and not server.read_only and not server.replication_running
+        before, master = self._before, self._master
+        was_master = before.writes is not Writes.NEVER
+        is_reopened = was_master and not master.read_only and before.is_other_run(master.started_at)
+        return member.is_unconfirmed or (is_reopened and not member.is_detached and not member.is_writable)
+
     def _confirmed(self, member: Member, server: Instance, *, is_detached: bool) -> Member:
         """Record that a member is detached or writable only once the master was seen writable afterwards."""
         if not is_detached:
@@ -167,10 +176,15 @@ class _Update:
             return member
         state = is_detached, not server.read_only, self._takes_writes
         seconds = self._lasted(member.key, state)
-        if not self._takes_writes or seconds <= 0:
+        if not self._takes_writes or seconds <= 0 or is_second_writer(server, member, self._master):
             return member
-        has_left = is_detached and seconds >= SETTLED_SECONDS
-        return replace(member, is_detached=is_detached, is_writable=not server.read_only, has_left=has_left)
+        return replace(
+            member,
+            is_detached=is_detached,
+            is_writable=not server.read_only,
+            has_left=is_detached and seconds >= SETTLED_SECONDS,
+            is_unconfirmed=member.is_unconfirmed and not server.is_last_check_valid,
+        )
 
     def _compared(self, member: Member, server: Instance, *, has_lost: bool) -> Member:
         """Mark the members that have what a master lacks which was made writable despite its loss."""

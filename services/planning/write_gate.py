@@ -11,8 +11,15 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any
 
-from services.planning.holdings import numbered_by_others
-from services.planning.lost_data import held_by, is_recorded_server, left_ahead, lost_data, parsed_for, shown
+from services.planning.lost_data import (
+    held_by,
+    is_recorded_server,
+    left_ahead,
+    lost_data,
+    parsed_for,
+    shown,
+    written_by,
+)
 from services.planning.plan import Step, StepKind
 from services.topology.instance import CheckOutcome, Instance, ThreadState
 from services.topology.keys import NO_KEY, InstanceKey
@@ -191,7 +198,9 @@ def _exclusivity(
             continue
         top = _top_of(other, master, known)
         if top is None:
-            found = _promoted_in_place(claim, member, other, master)
+            found = _promoted_in_place(claim, member, other, master) or _promoted_unseen(
+                claim, other, master, known
+            )
         elif top.key != server.key and is_recorded_server(other, member, master.membership):
             found = _promoted_elsewhere(claim, member, top, master, known)
         else:
@@ -230,6 +239,22 @@ def _promoted_in_place(claim: Claim, member: Member, replica: Instance, master: 
     )
 
 
+def _promoted_unseen(
+    claim: Claim, replica: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
+) -> Objection | None:
+    """Find an unreachable replica that has written since its last poll, as its own replicas show."""
+    if claim.is_succession or replica.is_last_check_valid:
+        return None
+    for below in known.values():
+        if below.master_key == replica.key and below.is_last_check_valid:
+            extra = written_by(replica, below, master) - held_by(replica, master)
+            if extra:
+                text = f"{replica.key} is unreachable and has written {shown(extra)}"
+                fix = f"start it, or, to do without its writes, run {_command('set-writeable', master.key)}"
+                return Objection(Condition.EXCLUSIVITY, f"{text}, so it may have been promoted by hand", fix)
+    return None
+
+
 def _promoted_elsewhere(
     claim: Claim, member: Member, top: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
 ) -> Objection | None:
@@ -247,12 +272,14 @@ def _promoted_elsewhere(
         fixes = (promoted, separate) if member.is_writable else (separate, promoted)
         text = f"{subject} is writable and does not replicate from {master.key}"
         return Objection(Condition.EXCLUSIVITY, text, "; ".join(fixes))
-    if not is_new or member.is_detached or top.master_key != NO_KEY:
+    # A former master leads a cluster of its own only if it was promoted again after it had rejoined.
+    has_own_record = top.key == member.key == top.membership.master
+    if not (is_new or has_own_record) or member.is_detached or top.master_key != NO_KEY:
         return None
-    extra = held_by(top, master) - parsed_for(master, master.executed)
+    own = written_by(top, top, master)
     for other in known.values():
-        extra = extra - held_by(other, master) if other.master_key == master.key else extra
-    if own := extra - numbered_by_others(extra, top, ()):
+        own = own - held_by(other, master) if other.master_key == master.key else own
+    if own:
         text = f"{top.key} was detached and has written {shown(own)}, so it may have been promoted by hand"
         fix = f"{separate}; if it is the master now, run {_command('set-writeable', top.key)}"
         return Objection(Condition.EXCLUSIVITY, text, fix)

@@ -64,6 +64,8 @@ class Member:
     history: History = History.SAME
     acknowledging_run: int = 0
     """Its start time when it was last seen with replica-side semi-sync; 0 if that was disabled since."""
+    is_unconfirmed: bool = False
+    """It was unreachable when the restarted master became writable, and has not been seen read-only since."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,8 +108,9 @@ class Membership:
                 Member(
                     key=InstanceKey(*key), server_uuid=uuid, role=Role(role), is_detached=detached,
                     is_writable=writable, has_left=left, history=History(history), acknowledging_run=run,
+                    is_unconfirmed=any(rest[:1]),
                 )
-                for key, uuid, role, detached, writable, left, history, run, *_ in values["members"]
+                for key, uuid, role, detached, writable, left, history, run, *rest in values["members"]
             )  # fmt: skip
             return cls(
                 kind=ClusterKind(values["kind"]),

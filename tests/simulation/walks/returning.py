@@ -261,6 +261,7 @@ class Returning:
                     is_forced=change.decision.policy.forced,
                     is_lossless=not lossless_settings(frozen.failed),
                     may_have_lost_relay_log=evidence.may_have_lost_relay_log(frozen, restarted, executed),
+                    was_undone=evidence.was_undone(frozen, current, executed),
                 )
             )
         return tuple(promotions) if promotions and current == master else None

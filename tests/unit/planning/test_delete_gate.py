@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from services.planning.delete_evidence import may_hide_extra
+from services.planning.delete_evidence import may_hide_extra, was_undone
 from services.planning.delete_gate import Condition, DeleteFacts, Identity, Promotion, Writes, delete_gate
 from services.planning.frozen import Frozen
 from services.topology.instance import Instance
@@ -49,6 +49,7 @@ FAULTS = [
     (Condition.SAFE_PROMOTIONS, {"promotions": (SAFE, replace(SAFE, is_forced=True))}),
     (Condition.SAFE_PROMOTIONS, {"promotions": (Promotion(), SAFE)}),
     (Condition.SAFE_PROMOTIONS, {"promotions": (replace(SAFE, may_have_lost_relay_log=True),)}),
+    (Condition.SAFE_PROMOTIONS, {"promotions": (replace(SAFE, was_undone=True),)}),
     (Condition.NO_LOCAL_DATA, {"local_tables": None}),
     (Condition.NO_LOCAL_DATA, {"local_tables": ("app.notes",)}),
     (Condition.NO_LOCAL_DATA, {"has_binlog_filter": True}),
@@ -115,3 +116,18 @@ def test_new_writes_of_a_failed_mariadb_master_hide_what_the_failover_lost(lost,
         cluster_id="c", failed=server(1, "0-1-2"), reachable=(server(2, "0-1-2"),), unreachable=()
     )
     assert may_hide_extra(frozen, server(3, lost), server(1, now)) is is_hidden
+
+
+@pytest.mark.parametrize(("now", "is_undone"), [("0-1-5,0-2-9", False), ("0-1-3", True)])
+def test_a_restore_of_the_successor_undoes_the_failover(now, is_undone):
+    old, new = (
+        Instance(
+            key=InstanceKey(f"db{one}", 3306),
+            server_id=one,
+            version="10.11.8-MariaDB",
+            gtid_binlog_state="0-1-5",
+        )
+        for one in (1, 2)
+    )
+    frozen = Frozen(cluster_id="c", failed=old, reachable=(new,), unreachable=())
+    assert was_undone(frozen, new.key, gtids(now)) is is_undone

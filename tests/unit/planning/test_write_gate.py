@@ -568,3 +568,32 @@ def test_the_record_survives_json_and_the_gtid_set_is_written_at_a_bounded_rate(
     assert not tracker.unsaved
     site.poll(60)
     assert list(tracker.unsaved) == ["m"] and site["m"].membership.gtid_set == transactions("m:1-6")
+
+
+def test_the_replica_of_an_unreachable_member_reveals_its_promotion():
+    site = Site(repairs=True)
+    site.down |= {"m", "a"}
+    site.set("b", master_key=key("a"))
+    site.set("m", **BOOTED)
+    assert site.fails(Claim.READ_ONLY_ROOT) == set()
+    site.set("b", "m:1-5 a:1")
+    assert site.fails(Claim.READ_ONLY_ROOT) == {Condition.EXCLUSIVITY}
+
+
+@pytest.mark.parametrize("replicas", ["a", "ab"])
+@pytest.mark.parametrize("was_seen_between", [False, True])
+def test_a_member_that_was_promoted_unseen_is_reported_as_a_second_writer(replicas, was_seen_between):
+    site = Site(replicas)
+    site.down |= {"m", "a"}
+    site.set("m", **BOOTED)
+    site.set("m", read_only=False)
+    if was_seen_between:  # so it was split off later, on purpose
+        site.set("a")
+    site.set("a", "m:1-5 a:1", read_only=False, **DETACHED)
+    site.wait(SETTLED_SECONDS + 1)
+    warnings = {code for one in site.inventory.analysis(site.now) for code in one.structure_analysis}
+    assert (AnalysisCode.SECOND_WRITER in warnings) is not was_seen_between
+    site.set("a", read_only=True)
+    assert not any(
+        AnalysisCode.SECOND_WRITER in one.structure_analysis for one in site.inventory.analysis(site.now)
+    )
