@@ -273,8 +273,8 @@ def _promoted_elsewhere(
         text = f"{subject} is writable and does not replicate from {master.key}"
         return Objection(Condition.EXCLUSIVITY, text, "; ".join(fixes))
     # A former master leads a cluster of its own only if it was promoted again after it had rejoined.
-    has_own_record = top.key == member.key == top.membership.master
-    if not (is_new or has_own_record) or member.is_detached or top.master_key != NO_KEY:
+    leads_again = member.role is Role.MASTER and top.key == member.key == top.membership.master
+    if not (leads_again or (is_new and not member.is_detached)) or top.master_key != NO_KEY:
         return None
     own = written_by(top, top, master)
     for other in known.values():

@@ -31,7 +31,17 @@ def test_planned_operations(tmp_path: Path) -> None:
 @pytest.mark.timeout(RUN_SECONDS)
 @pytest.mark.usefixtures("mariadbd")
 def test_managed_clusters(tmp_path: Path) -> None:
-    verdicts = run_trials(map(scenario_of, (*range(1, 11), 30, 73, 85)), tmp_path, "--managed")
+    verdicts = run_trials(map(scenario_of, (*range(1, 11), 30, 73, 85, 81011)), tmp_path, "--managed")
+
+    assert {seed: one for seed, one in verdicts.items() if not one.passed} == {}
+
+
+@pytest.mark.long
+@pytest.mark.alone
+@pytest.mark.timeout(RUN_SECONDS)
+@pytest.mark.usefixtures("mariadbd")
+def test_a_failover_predicts_correctly_whether_writes_will_hang(tmp_path: Path) -> None:
+    verdicts = run_trials(map(scenario_of, (70023, 70034, 70053, 70057)), tmp_path)
 
     assert {seed: one for seed, one in verdicts.items() if not one.passed} == {}
 
