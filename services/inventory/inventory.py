@@ -293,7 +293,7 @@ class Inventory(NamedInstances):
             failed = self._new_partial_failure(merged)
             merged = self._put(merged)
             self.semi_sync.observed(known, merged, now)
-            self.memberships.polled(merged.key)
+            self.memberships.polled(known, merged)
             ended = outcome_message(known, merged)
             texts = ended, privileges_message(known, merged), failed
             messages += [(seen.key, text) for text in texts if text]

@@ -6,7 +6,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 
 from services.inventory.known_instances import KnownInstances
-from services.planning.membership_updates import Pending, updated
+from services.planning.lost_data import has_lost_transactions
+from services.planning.membership_updates import Pending, updated, with_restored
 from services.topology.cluster import ClusterIdentity
 from services.topology.deadlines import Deadlines
 from services.topology.instance import Instance
@@ -43,9 +44,14 @@ class MembershipTracker:
         """The ids of the clusters in which a member is detached or newly writable."""
         return self._pending.keys()
 
-    def polled(self, key: InstanceKey) -> None:
-        """Note that the state of a server may have changed."""
-        self._polled.add(key)
+    def polled(self, before: Instance, after: Instance) -> None:
+        """Note that a server may have changed. Only two successive polls show that a replica was restored."""
+        self._polled.add(after.key)
+        if has_lost_transactions(before, after):
+            for cluster_id, record in list(self.records.items()):
+                if (changed := with_restored(record, after.key)) is not record:
+                    self._put(cluster_id, changed)
+                    self.unsaved[cluster_id] = None
 
     def adopt(self, cluster_id: str, record: Membership) -> None:
         """Continue from a record that an earlier run or another node has stored."""

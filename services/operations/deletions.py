@@ -34,6 +34,7 @@ from services.store.times import seconds_until, utc_now
 from services.topology.gtid_text import parse_gtids
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.membership import History
 from services.topology.records import AuditEntry
 from services.topology.transactions import TransactionSet
 
@@ -185,7 +186,11 @@ class Deletions:
         facts = replace(
             facts, has_binlog_filter=bool(target.binlog_filters or (recorded or target).binlog_filters)
         )
-        if failover is not None and may_hide_extra(failover.decision.frozen, target, master):
+        member = master.membership.member(target.key)
+        has_diverged = member is not None and member.history is not History.SAME
+        if has_diverged or (
+            failover is not None and may_hide_extra(failover.decision.frozen, target, master)
+        ):
             facts = replace(facts, may_hide_extra=True)
         if failover is None or not facts.extra:
             return replace(evidence, facts=facts)

@@ -52,10 +52,13 @@ def as_known_to(frozen: Frozen, key: InstanceKey) -> Instance | None:
 def as_recorded_replica(replica: Instance, master: Instance) -> Instance | None:
     """Return a replica with the identity that the cluster record has for it, if it is a recorded member.
 
-    One that is ahead of a restored master does not count: the master may have reused its GTIDs.
+    One that is ahead of a restored master does not count: the master may have reused its GTIDs. Nor does
+    one that was restored, perhaps to recover rows.
     """
     member = master.membership.member(replica.key)
-    if member is None or member.history is not History.SAME or replica.cluster_name != master.cluster_name:
+    if member is None or member.history is not History.SAME or member.was_restored:
+        return None
+    if replica.cluster_name != master.cluster_name:
         return None
     return replace(replica, server_uuid=member.server_uuid)
 

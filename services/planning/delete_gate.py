@@ -68,7 +68,7 @@ class DeleteFacts:
     extra: TransactionSet
     """Transactions that the server has executed or received, and that the master lacks."""
     may_hide_extra: bool = False
-    """The master's MariaDB GTID state may cover transactions that it never had, which ``extra`` omits."""
+    """The master's GTIDs may cover transactions that it never had, which ``extra`` omits."""
     saved: TransactionSet | None = None
     save_error: str = ""
     recorded: Identity | None = None
@@ -125,7 +125,7 @@ def delete_gate(facts: DeleteFacts) -> Verdict:
 
 def _not_saved(facts: DeleteFacts) -> str:
     if facts.may_hide_extra:
-        return "its extra transactions cannot be identified, because the failed master has taken writes again"
+        return "its extra transactions cannot be identified, or saved, because the master may have reused their GTIDs"
     if not _outside(facts.extra, facts.saved):
         return ""
     return f"its extra transactions are not saved ({facts.save_error or 'they have changed'})"

@@ -10,11 +10,13 @@ from services.topology.gtid import GtidSyntaxError
 from services.topology.gtid_text import parse_gtids
 from services.topology.instance import Instance
 from services.topology.instance_fields import with_fields
-from services.topology.membership import SEMI_SYNC_FIELDS, History, Member, Membership, Role
+from services.topology.membership import SEMI_SYNC_FIELDS, History, Member, Membership, Role, Writes
 from services.topology.transactions import TransactionSet
 
 __all__ = [
     "as_recorded",
+    "has_lost_transactions",
+    "has_taken_over",
     "held_by",
     "is_recorded_server",
     "is_second_writer",
@@ -51,6 +53,20 @@ def written_by(author: Instance, holder: Instance, master: Instance) -> Transact
     """Return the transactions of ``author`` that ``holder`` has and the master lacks."""
     extra = held_by(holder, master) - parsed_for(master, master.executed)
     return extra - numbered_by_others(extra, author, ())
+
+
+def has_taken_over(replica: Instance, member: Member, master: Instance) -> bool:
+    """Return whether a replica was made writable after the master last was, and has writes that it lacks."""
+    was_seen = master.membership.writes is not Writes.NEVER
+    is_new = was_seen and not replica.read_only and not member.is_writable and not replica.in_group
+    return (member.was_promoted or is_new) and bool(written_by(replica, replica, master))
+
+
+def has_lost_transactions(before: Instance, after: Instance) -> bool:
+    """Return whether a server has restarted between two polls, and came back with less."""
+    if abs(after.started_at - before.started_at) <= 1:
+        return False
+    return bool(parsed_for(after, before.executed) - parsed_for(after, after.executed))
 
 
 def is_second_writer(server: Instance, member: Member, master: Instance) -> bool:

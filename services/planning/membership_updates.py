@@ -6,7 +6,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from services.planning.holdings import numbered_by_others
-from services.planning.lost_data import held_by, is_recorded_server, is_second_writer, lost_data, parsed_for
+from services.planning.lost_data import (
+    has_taken_over,
+    held_by,
+    is_recorded_server,
+    is_second_writer,
+    lost_data,
+    parsed_for,
+)
 from services.topology.ancestry import is_unread
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
@@ -21,10 +28,12 @@ from services.topology.membership import (
 )
 from services.topology.tree import Cluster, Topology
 
-__all__ = ["SETTLED_SECONDS", "Pending", "promoted_by_hand", "strays_of", "updated"]
+__all__ = ["SETTLED_SECONDS", "Pending", "promoted_by_hand", "strays_of", "updated", "with_restored"]
 
 SETTLED_SECONDS = 60.0
 """After this long, a detached member has left its cluster, and a read-only master is a standby."""
+_CONNECTING_SECONDS = 10
+"""A replica that its source will refuse can appear to replicate just after it has booted."""
 
 Pending = Mapping[InstanceKey, tuple[object, float]]
 """States of servers that change the record if they last, each with the time when it was first seen."""
@@ -50,6 +59,14 @@ def updated(
         return replace(_with_member(record, demoted), writes=Writes.NEVER), pending
     update = _Update(record, master, topology, pending)
     return update.record(topology.instances_of(cluster)), update.pending
+
+
+def with_restored(record: Membership, key: InstanceKey) -> Membership:
+    """Return the record after a replica has come back with fewer transactions."""
+    member = record.member(key)
+    if member is None or member.role is not Role.REPLICA:
+        return record
+    return _with_member(record, replace(member, was_restored=True))
 
 
 def _own(record: Membership) -> Member:
@@ -102,9 +119,15 @@ class _Update:
         members = [self._master_entry()]
         for key in (inside | {one.key for one in before.members}) - {master.key}:
             if (server := self._topology.instances.get(key)) is not None:  # otherwise it was forgotten
-                member = before.member(key) or Member(key=key, server_uuid=server.server_uuid)
+                member = before.member(key) or Member(
+                    key=key,
+                    server_uuid=server.server_uuid,
+                    is_writable=self._takes_writes and not server.read_only,
+                )
                 if key in inside:
                     member = self._compared(_attached(member, server), server, has_lost=has_lost)
+                    was_promoted = not self._takes_writes and has_taken_over(server, member, master)
+                    member = replace(member, was_promoted=was_promoted)
                 member = replace(member, is_unconfirmed=self._is_unconfirmed(member, server))
                 members.append(self._confirmed(member, server, is_detached=key not in inside))
         record = replace(before, members=tuple(sorted(members, key=lambda one: one.key)))
@@ -182,9 +205,16 @@ class _Update:
             member,
             is_detached=is_detached,
             is_writable=not server.read_only,
-            has_left=is_detached and seconds >= SETTLED_SECONDS,
+            has_left=is_detached and seconds >= SETTLED_SECONDS and not self._is_abandoned(server),
             is_unconfirmed=member.is_unconfirmed and not server.is_last_check_valid,
         )
+
+    def _is_abandoned(self, server: Instance) -> bool:
+        """Return whether the master has neither a replica nor a write since this server left: a migration."""
+        master = self._master
+        if not master.executed or self._topology.replicas_of(master.key):
+            return False
+        return not parsed_for(master, master.executed) - held_by(server, master)
 
     def _compared(self, member: Member, server: Instance, *, has_lost: bool) -> Member:
         """Mark the members that have what a master lacks which was made writable despite its loss."""
@@ -194,7 +224,9 @@ class _Update:
         extra = held_by(server, master) - parsed_for(master, master.executed)
         extra = numbered_by_others(extra, server, ()) if not server.is_mariadb else extra  # merely errant
         is_following = server.is_last_check_valid and server.replication_running
-        if is_following:  # it may have been polled after the master
+        if member.history is History.DIVERGED and abs(member.diverged_run - server.started_at) <= 1:
+            history = History.DIVERGED
+        elif is_following:  # it may have been polled after the master
             history = History.AHEAD if numbered_by_others(extra, master, ()) else History.SAME
         elif master.is_last_check_valid and extra:
             history = History.DIVERGED
@@ -202,7 +234,10 @@ class _Update:
             history = member.history
         if history is not History.SAME:
             self._lasted(member.key, history)
-        return replace(member, history=history)
+        is_new = history is History.DIVERGED and (member.history is not history or bool(extra))
+        return replace(
+            member, history=history, diverged_run=server.started_at if is_new else member.diverged_run
+        )
 
 
 def _group_kind(server: Instance) -> ClusterKind:
@@ -221,6 +256,8 @@ def _attached(member: Member, server: Instance) -> Member:
         role=Role.GROUP_MEMBER if server.in_group else Role.REPLICA,
         server_uuid=server.server_uuid if server.replication_running else member.server_uuid,
         acknowledging_run=run,
+        was_restored=member.was_restored
+        and not (server.replication_running and server.uptime_seconds > _CONNECTING_SECONDS),
     )
 
 

@@ -12,6 +12,7 @@ from enum import Enum, auto
 from typing import Any
 
 from services.planning.lost_data import (
+    has_taken_over,
     held_by,
     is_recorded_server,
     left_ahead,
@@ -198,8 +199,10 @@ def _exclusivity(
             continue
         top = _top_of(other, master, known)
         if top is None:
-            found = _promoted_in_place(claim, member, other, master) or _promoted_unseen(
-                claim, other, master, known
+            found = (
+                _took_writes(claim, member, other, master)
+                or _promoted_in_place(claim, member, other, master)
+                or _promoted_unseen(claim, other, master, known)
             )
         elif top.key != server.key and is_recorded_server(other, member, master.membership):
             found = _promoted_elsewhere(claim, member, top, master, known)
@@ -218,6 +221,25 @@ def _top_of(server: Instance, master: Instance, known: Mapping[InstanceKey, Inst
             break
         server = known[server.master_key]
     return server
+
+
+def _took_writes(claim: Claim, member: Member, replica: Instance, master: Instance) -> Objection | None:
+    """Find a replica that has taken writes in the master's place, even if it has restarted since."""
+    if claim is Claim.ROLLBACK or not has_taken_over(replica, member, master):
+        return None
+    promote = _command("force-master-takeover", master.key, f"-d {replica.key} --accept-loss")
+    return Objection(
+        Condition.EXCLUSIVITY,
+        f"{replica.key} has written {shown(written_by(replica, replica, master))} since {master.key} was last "
+        "writable, and may have been promoted by hand",
+        f"if it was, run {promote}; to do without those writes, run {_override(claim, master)}",
+    )
+
+
+def _override(claim: Claim, master: Instance) -> str:
+    if claim.is_succession:
+        return _command("force-master-failover", master.key, "--accept-loss")
+    return _command("set-writeable", master.key)
 
 
 def _promoted_in_place(claim: Claim, member: Member, replica: Instance, master: Instance) -> Objection | None:
@@ -262,11 +284,7 @@ def _promoted_elsewhere(
     is_new = member.role is Role.REPLICA and top.key == member.key
     is_seen = top.is_last_check_valid or (is_new and not member.is_writable and not claim.is_succession)
     promoted = f"if it is the master now, run {_command('relocate-replicas', master.key, f'-d {top.key}')}"
-    separate = "if it is a separate cluster, run " + (
-        _command("force-master-failover", master.key, "--accept-loss")
-        if claim.is_succession
-        else _command("set-writeable", master.key)
-    )
+    separate = f"if it is a separate cluster, run {_override(claim, master)}"
     if not top.read_only and is_seen and not top.replication_running:
         subject = top.key if top.key == member.key else f"{top.key}, the source of {member.key},"
         fixes = (promoted, separate) if member.is_writable else (separate, promoted)

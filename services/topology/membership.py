@@ -6,8 +6,9 @@ A server that has lost its channel, its group or its data looks like a master. T
 from __future__ import annotations
 
 import json
-from dataclasses import astuple, dataclass
+from dataclasses import astuple, dataclass, fields
 from enum import Enum
+from typing import Any
 
 from services.topology.keys import NO_KEY, InstanceKey
 
@@ -66,6 +67,12 @@ class Member:
     """Its start time when it was last seen with replica-side semi-sync; 0 if that was disabled since."""
     is_unconfirmed: bool = False
     """It was unreachable when the restarted master became writable, and has not been seen read-only since."""
+    was_promoted: bool = False
+    """It was made writable and has taken writes since the master last was writable."""
+    was_restored: bool = False
+    """It lost transactions in a restart, and has not replicated since."""
+    diverged_run: int = 0
+    """Its start time when it diverged. Equal GTIDs prove nothing until it has restarted, as for a restore."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,14 +111,7 @@ class Membership:
         """Parse a stored record, ignoring what a later version has appended. Raises ValueError."""
         try:
             values = json.loads(text)
-            members = tuple(
-                Member(
-                    key=InstanceKey(*key), server_uuid=uuid, role=Role(role), is_detached=detached,
-                    is_writable=writable, has_left=left, history=History(history), acknowledging_run=run,
-                    is_unconfirmed=any(rest[:1]),
-                )
-                for key, uuid, role, detached, writable, left, history, run, *rest in values["members"]
-            )  # fmt: skip
+            members = tuple(map(_member_from, values["members"]))
             return cls(
                 kind=ClusterKind(values["kind"]),
                 members=members,
@@ -123,6 +123,12 @@ class Membership:
             )
         except (KeyError, TypeError) as error:
             raise ValueError(f"not a cluster record: {error!r}") from None
+
+
+def _member_from(values: list[Any]) -> Member:
+    named = dict(zip((field.name for field in fields(Member)), values, strict=False))
+    named.update(key=InstanceKey(*named["key"]), role=Role(named["role"]), history=History(named["history"]))
+    return Member(**named)
 
 
 NO_MEMBERSHIP = Membership()

@@ -95,7 +95,9 @@ def test_each_command_prints_as_orchestrator_client_does(
         return replies[-1]
 
     monkeypatch.setattr(Api, "get", get_and_keep)
-    assert asked(live, command, *options.split()) == (0, [printed], "")
+    status, lines, complaint = asked(live, command, *options.split())
+    assert (status, lines) == (0, [printed])
+    assert "overrides the write gate" in complaint if command == "set-writeable" else not complaint
     name = route_of(command)
     kind = next(route.kind for route in ROUTES if route.path.partition("/")[0] == name)
     assert misfits(replies[-1]["Details"], kind) == []
@@ -219,8 +221,8 @@ def test_all_that_was_changed_is_seen_at_once(live: Watched) -> None:
 
 def test_a_replica_moves_into_a_cluster_that_was_split_off(live: Watched) -> None:
     one, leaf = str(live.topology.replicas[0].key), str(live.topology.below[0].key)
-    for command in ("reset-replica", "set-writeable"):
-        assert asked(live, command, "-i", one) == (0, [one], "")
+    assert asked(live, "reset-replica", "-i", one) == (0, [one], "")
+    assert asked(live, "set-writeable", "-i", one)[:2] == (0, [one])
     assert asked(live, "relocate", "-i", leaf, "-d", one) == (0, [f"{leaf}<{one}"], "")
     assert asked(live, "which-cluster", "-i", leaf) == (0, [one], "")
 

@@ -20,7 +20,15 @@ from services.planning.plan import Plan, StepKind
 from services.topology.durability import DurabilityPolicy
 from services.topology.durability_record import HELD, NO_RECORD, DurabilityRecord
 from services.topology.instance import CheckOutcome, ThreadState
+from services.topology.membership import Member, Membership, Role, Writes
 from tests.unit.planning import stories
+
+WAS_WRITABLE = Membership(
+    members=(Member(key=stories.key("m"), role=Role.MASTER),),
+    master=stories.key("m"),
+    writes=Writes.WRITABLE,
+    started_at=100,
+)
 
 
 @dataclass
@@ -99,6 +107,7 @@ class Model:
             started_at=self.started_at,
             sync_binlog=1,
             durability=self.record,
+            membership=WAS_WRITABLE,
         )
         return [master, *map(self._polled, self.replicas)]
 

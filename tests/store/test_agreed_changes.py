@@ -133,6 +133,7 @@ CALLS: tuple[tuple[str, tuple[Any, ...], dict[str, Any]], ...] = (
     ("witnesses.begin", ("c1", REPLICA, 60), {"term": TERM}),
     ("witnesses.begin", ("c9", REPLICA, 60), {"term": TERM}),
     ("witnesses.end", ("c9",), {}),
+    ("memberships.put", ([("c1", "{}"), ("forgotten", "{}")],), {}),
     (
         "durability.put",
         ("c1", REPLICA, DurabilityRecord(protection=Protection.PROTECTED, replicas=(REPLICA,))),

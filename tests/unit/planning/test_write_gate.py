@@ -10,7 +10,7 @@ from services.analysis import AnalysisCode, AnalysisPolicy, RecoveryKind
 from services.analysis.restored_masters import gate_of
 from services.inventory.inventory import Inventory
 from services.inventory.policy import InventoryPolicy
-from services.planning.delete_evidence import as_known_to
+from services.planning.delete_evidence import as_known_to, as_recorded_replica
 from services.planning.durability import Transition, due_plans
 from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen
@@ -25,7 +25,7 @@ from services.topology.durability import DurabilityPolicy
 from services.topology.durability_record import HELD, DurabilityRecord, Protection
 from services.topology.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.topology.keys import NO_KEY
-from services.topology.membership import ClusterKind, Membership, Writes
+from services.topology.membership import ClusterKind, History, Membership, Writes
 from tests.unit.planning import stories
 from tests.unit.planning.stories import UUIDS, key, transactions
 
@@ -597,3 +597,54 @@ def test_a_member_that_was_promoted_unseen_is_reported_as_a_second_writer(replic
     assert not any(
         AnalysisCode.SECOND_WRITER in one.structure_analysis for one in site.inventory.analysis(site.now)
     )
+
+
+def test_a_replica_that_takes_writes_while_reconnecting_stops_a_failover():
+    site = Site()
+    site.kill("m")
+    site.set("a", "m:1-5 a:1", read_only=False, receiver_state=ThreadState.OTHER)
+    decided = site.failover()
+    assert decided.successor == key("a") if isinstance(decided, Plan) else "promoted by hand" in str(decided)
+
+
+def test_a_promotion_in_place_is_remembered_after_a_restart():
+    site = Site()
+    site.kill("m")
+    site.set("a", "m:1-5 a:1", read_only=False, receiver_state=ThreadState.STOPPED)
+    site.set("m", **BOOTED)
+    site.set("a", **BOOTED)
+    assert site.fails() == {Condition.EXCLUSIVITY}
+    site.set("m", read_only=False)
+    site.set("m", read_only=True, started_at=9000)
+    assert site.fails() == set()
+
+
+def test_a_diverged_replica_stays_so_until_it_may_have_been_restored():
+    site = Site()
+    site.kill("m")
+    site.set("a", receiver_state=ThreadState.STOPPED, last_io_errno=1236)
+    site.set("m", "m:1-2", read_only=False, started_at=5000)
+    site.set("m", "m:1-9")
+    site.set("a", "m:1-9", receiver_state=ThreadState.RUNNING, last_io_errno=0)
+    assert site["m"].membership.member(key("a")).history is History.DIVERGED
+    site.set("a", started_at=7000)
+    assert site["m"].membership.member(key("a")).history is History.SAME
+
+
+def test_a_restored_replica_is_not_the_recorded_one_until_it_replicates():
+    site = Site()
+    site.set("a", "m:1-2", started_at=5000, receiver_state=ThreadState.STOPPED, last_io_errno=1236)
+    assert as_recorded_replica(site["a"], site["m"]) is None
+    site.set("a", receiver_state=ThreadState.RUNNING, last_io_errno=0)
+    assert as_recorded_replica(site["a"], site["m"]) is not None
+
+
+@pytest.mark.parametrize(("executed", "successor"), [("m:1-5", key("a")), ("m:1-6", None)])
+def test_a_migration_is_followed_unless_the_old_master_went_on_writing(executed, successor):
+    site = Site()
+    site.set("a", read_only=False, **DETACHED)
+    site.set("b", master_key=key("a"))
+    site.set("m", executed)
+    site.wait(SETTLED_SECONDS + 1)
+    site.kill("m")
+    assert promoted_by_hand(site["m"], site.topology) == successor
