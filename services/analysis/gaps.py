@@ -5,14 +5,15 @@ from __future__ import annotations
 from services.analysis.codes import AnalysisCode
 from services.analysis.durability import policy_gap, unprotected
 from services.analysis.facts import Facts
-from services.analysis.outages import left_behind
+from services.analysis.outages import unfinished_promotion
 from services.analysis.policy import AnalysisPolicy
-from services.analysis.restored_masters import detached_members, lost_data_gap
+from services.analysis.restored_masters import lost_data_gap
 from services.analysis.semi_sync import blocked_applier, blocked_commits, semi_sync_gap
+from services.analysis.stranded_servers import detached_members, lost_replica, master_of, replicas_first
 from services.analysis.structure import lacks_gtid
 from services.topology.durability import UNMANAGED
 from services.topology.instance import Instance
-from services.topology.rejoining import purged_advice, way_back
+from services.topology.rejoining import rebuild_advice, way_back
 from services.topology.tree import Topology
 
 __all__ = ["gaps_of"]
@@ -28,15 +29,17 @@ def gaps_of(facts: Facts, topology: Topology, policy: AnalysisPolicy) -> dict[An
         policy.durability(cluster.name, cluster.alias) if cluster is not None and is_master else UNMANAGED
     )
     is_managed = durability.is_managed and facts.is_valid
-    source = topology.instances.get(instance.master_key)
+    deposed = _deposed_gap(instance, topology, policy)
     found = {
         AnalysisCode.NO_FAILOVER_SUPPORT: _gtid_gap(facts) if is_live else "",
         AnalysisCode.MISSING_PRIVILEGES: _privilege_gap(instance, topology, policy),
         AnalysisCode.SEMI_SYNC_NOT_LOSSLESS: semi_sync_gap(facts) if is_live and not is_managed else "",
         AnalysisCode.WRITABLE_REPLICA: _writable_gap(instance, topology, policy),
-        AnalysisCode.DEPOSED_MASTER: _deposed_gap(instance, topology, policy),
-        AnalysisCode.LOST_REPLICA: (purged_advice(instance, source) or left_behind(instance))
-        if is_live
+        AnalysisCode.DEPOSED_MASTER: deposed,
+        AnalysisCode.LOST_REPLICA: (
+            unfinished_promotion(instance, topology) or lost_replica(instance, topology)
+        )
+        if is_live and not deposed
         else "",
         AnalysisCode.COMMITS_BLOCKED: blocked_commits(facts) if is_master else "",
         AnalysisCode.UNPROTECTED_MASTER: unprotected(instance) if is_managed else "",
@@ -114,10 +117,13 @@ def _deposed_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy)
         return ""
     if not fragment.id or not instance.is_last_check_valid or instance.is_replica:
         return ""
-    for cluster in topology.clusters:
-        if cluster.id == fragment.id and not cluster.is_fragment:
-            master = topology.instances.get(cluster.master_key)
-            is_needed = topology.is_live and not topology.replicas_of(cluster.master_key)
-            if master is not None and (is_needed or policy.reports_deposed(cluster.name, cluster.alias)):
-                return way_back(instance, master)
-    return ""
+    if (master := master_of(instance, topology)) is None:
+        return ""
+    is_needed = topology.is_live and not any(
+        one.replication_running for one in topology.replicas_of(master.key)
+    )
+    cluster = topology.cluster_of(master.key)
+    if not is_needed and not (cluster and policy.reports_deposed(cluster.name, cluster.alias)):
+        return ""
+    rebuild = rebuild_advice(instance.key)
+    return way_back(instance, master).replace(rebuild, rebuild + replicas_first(instance, master, topology))

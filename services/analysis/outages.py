@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from services.analysis.facts import Facts
 from services.analysis.restored_masters import gate_of
+from services.analysis.stranded_servers import broken_replicas
 from services.planning.write_gate import Claim
 from services.topology.durability import awaits_reopening
 from services.topology.instance import Instance, ThreadState
+from services.topology.membership import Role
 from services.topology.tree import LOST_IN_RECOVERY, Topology
 
-__all__ = ["left_behind", "way_out"]
+__all__ = ["unfinished_promotion", "way_out"]
 
 
 def way_out(facts: Facts, topology: Topology) -> str:
@@ -18,7 +20,9 @@ def way_out(facts: Facts, topology: Topology) -> str:
     is_lost = master.is_downtimed and master.downtime_reason == LOST_IN_RECOVERY
     if facts.is_valid and facts.is_read_only_master and not is_lost and not master.master_key.is_detached:
         return _for_read_only(master, topology)
-    if facts.is_valid or master.last_check_outcome.is_answer or master.maintenance or not facts.count_valid:
+    if facts.is_valid:
+        return broken_replicas(facts, topology)
+    if master.last_check_outcome.is_answer or master.maintenance or not facts.count_valid:
         return ""
     if master.in_group:
         return ""
@@ -42,17 +46,21 @@ def _for_read_only(master: Instance, topology: Topology) -> str:
     )
 
 
-def left_behind(replica: Instance) -> str:
-    """For a reachable replica that a failover lost and that still does not replicate; otherwise ""."""
-    is_lost = replica.is_downtimed and replica.downtime_reason == LOST_IN_RECOVERY
-    if (
-        not is_lost
-        or not replica.is_last_check_valid
-        or not replica.is_replica
-        or replica.replication_running
-    ):
+def unfinished_promotion(server: Instance, topology: Topology) -> str:
+    """Describe a recorded master that still has its stopped channel to the server that it replaced."""
+    record = server.membership
+    if record.master != server.key or not server.is_replica or not server.is_last_check_valid:
+        return ""
+    old = topology.instances.get(server.master_key)
+    if old is None or server.receiver_state is not ThreadState.STOPPED or old.is_replica:
+        return ""
+    member = record.member(old.key)
+    is_replaced = old.downtime_reason == LOST_IN_RECOVERY or (
+        member is not None and member.role is Role.MASTER
+    )
+    if not is_replaced or (old.is_last_check_valid and not old.read_only):
         return ""
     return (
-        f"{replica.key} was lost in a failover and serves stale data; the audit of that recovery has the "
-        f"cause: fix it and run `orchestray -c rejoin -i {replica.key}`, or rebuild it"
+        f"{server.key} has replaced {old.key} as the master, but still has its channel to it: remove that "
+        f"with `orchestray -c reset-replica -i {server.key}`"
     )

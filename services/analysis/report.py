@@ -41,6 +41,7 @@ _OF_SEMI_SYNC = (
     AnalysisCode.UNPROTECTED_MASTER,
     AnalysisCode.DURABILITY_POLICY_NOT_MET,
 )
+_OF_A_REBUILD = (AnalysisCode.DEPOSED_MASTER, AnalysisCode.LOST_REPLICA)
 _NOTHING: Mapping[InstanceKey, tuple[str, ...]] = {}
 
 
@@ -209,7 +210,7 @@ def analyze_instances(
         if instance.is_downtimed and instance.downtime_reason == REBUILDING and not replicas:
             # It has no source and restarts during the copy, which makes it look like a failed master.
             problem, structure = NO_PROBLEM, ()
-            gaps = {code: text for code, text in gaps.items() if code is AnalysisCode.DEPOSED_MASTER}
+            gaps = {code: text for code, text in gaps.items() if code in _OF_A_REBUILD}
         if instance.key in disputed:
             problem = as_disputed(problem, disputed[instance.key])
         if AnalysisCode.DEPOSED_MASTER in gaps:  # it is read-only on purpose

@@ -7,17 +7,14 @@ from dataclasses import replace
 from services.analysis.codes import AnalysisCode, RecoveryKind
 from services.analysis.facts import Facts
 from services.analysis.problems import NO_PROBLEM, Problem
-from services.planning.lost_data import held_by, left_ahead, lost_data, parsed_for, shares_history, shown
+from services.planning.lost_data import held_by, left_ahead, lost_data, parsed_for
 from services.planning.membership_updates import strays_of
 from services.planning.write_gate import Claim, Verdict, write_gate
-from services.topology.durability import DurabilityPolicy
 from services.topology.instance import Instance
 from services.topology.membership import Role
-from services.topology.merging import has_lossless_settings
-from services.topology.rejoining import rebuild_advice
 from services.topology.tree import Topology
 
-__all__ = ["detached_members", "gate_of", "lost_data_gap", "with_write_gate"]
+__all__ = ["gate_of", "lost_data_gap", "with_write_gate"]
 
 _LOST_DATA = Problem(
     AnalysisCode.DEAD_MASTER,
@@ -72,27 +69,3 @@ def lost_data_gap(facts: Facts) -> str:
         f"{master.key} was restored or reinstalled, and lacks transactions that are still on {names}; to "
         f"keep its present data, run `orchestray -c rebuild -i {ahead[0].key} --confirm`"
     ) + (f"; to go back to a replica's data, run {revert}" if are_all else "")
-
-
-def detached_members(facts: Facts, topology: Topology, policy: DurabilityPolicy) -> str:
-    """Describe how former replicas can return, if a master that needs a semi-sync replica has none."""
-    master = facts.instance
-    if facts.count_replicating or not (policy.is_managed or has_lossless_settings(master)):
-        return ""
-    former = (
-        topology.instances.get(one.key) for one in master.membership.members if one.role is Role.REPLICA
-    )
-    detached = [
-        one for one in former if one and one.is_last_check_valid and one.read_only and not one.is_replica
-    ]
-    return "; ".join(_way_back(one, master) for one in detached if one.key != master.key)
-
-
-def _way_back(former: Instance, master: Instance) -> str:
-    key = former.key
-    if not shares_history(former, master.membership):
-        command = f"`orchestray -c rebuild -i {key} -d {master.key} --confirm`"
-        return f"the former replica {key} is now another server; if it is empty, {command} makes it a replica"
-    if extra := held_by(former, master) - parsed_for(master, master.executed):
-        return f"{key} has no source, and has {shown(extra)}, which {master.key} lacks: {rebuild_advice(key)}"
-    return f"{key} has no source: `orchestray -c rejoin -i {key}` makes it a replica of {master.key} again"

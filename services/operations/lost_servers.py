@@ -19,6 +19,7 @@ from services.planning.lost_data import is_recorded_server
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from services.store.times import utc_now
+from services.topology.aliases import LOST_IN_RECOVERY
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.membership import Membership
@@ -91,10 +92,18 @@ async def find_loss(store: Store, server: Instance) -> Loss | None:
 
 
 async def find_former_cluster(store: Store, server: Instance) -> Loss | None:
-    """Like `find_loss`, but also for a recorded member without a source, which returns only on request."""
-    if (loss := await find_loss(store, server)) is not None or server.is_replica or not server.read_only:
+    """Like `find_loss`, but also for the servers that return only on request.
+
+    Those are a recorded member without a source, and a lost replica that has been given another source.
+    """
+    if (loss := await find_loss(store, server)) is not None or not server.read_only:
         return loss
     masters = {one.id: one.master_key for one in await store.clusters.load()}
+    if server.is_replica:
+        master = masters.get(server.cluster_id, server.key)
+        if server.downtime_reason != LOST_IN_RECOVERY or master == server.key:
+            return None
+        return Loss(cluster_id=server.cluster_id, master=master, recovery_uid="", at="")
     for cluster_id, text in (await store.memberships.load()).items():
         if masters.get(cluster_id, server.key) != server.key and server.key.hostname in text:
             with suppress(ValueError):

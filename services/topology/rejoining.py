@@ -14,10 +14,12 @@ from services.topology.transactions import TransactionSet
 __all__ = [
     "errant_or_extra",
     "forgotten",
+    "is_refused_by_source",
     "needs_purged_logs",
     "own_transactions",
     "purged_advice",
     "rebuild_advice",
+    "unfinished_rebuild",
     "way_back",
     "why_not_comparable",
 ]
@@ -68,16 +70,26 @@ def needs_purged_logs(server: Instance, source: Instance) -> bool:
     return bool(purged - executed - retrieved)
 
 
+def is_refused_by_source(replica: Instance) -> bool:
+    return replica.last_io_errno in _CANNOT_READ_BINLOG and replica.is_last_check_valid
+
+
 def purged_advice(replica: Instance, source: Instance | None) -> str:
     """Describe a replica that has stopped because its source purged binary logs; "" for any other server."""
-    has_failed = replica.last_io_errno in _CANNOT_READ_BINLOG and replica.is_last_check_valid
-    if not has_failed or source is None or not needs_purged_logs(replica, source):
+    if not is_refused_by_source(replica) or source is None or not needs_purged_logs(replica, source):
         return ""
     return f"{replica.key} needs binary logs that {source.key} has purged: {rebuild_advice(replica.key)}"
 
 
 def rebuild_advice(key: InstanceKey) -> str:
     return f"replace its data with `orchestray -c rebuild -i {key} --confirm`"
+
+
+def unfinished_rebuild(key: InstanceKey) -> str:
+    return (
+        f"the rebuild of {key} is not complete: see `orchestray -c operations`; if it failed, "
+        f"{rebuild_advice(key)}"
+    )
 
 
 def forgotten(had: TransactionSet, ours: TransactionSet, theirs: TransactionSet) -> str:
@@ -96,10 +108,7 @@ def way_back(deposed: Instance, master: Instance) -> str:
     """For operators: whether it can replicate from ``master`` as it is, and what to do."""
     key, new = deposed.key, master.key
     if deposed.downtime_reason == REBUILDING:
-        return (
-            f"the rebuild of {key} is not complete: see `orchestray -c operations`; if it failed, "
-            f"{rebuild_advice(key)}"
-        )
+        return unfinished_rebuild(key)
     why = why_not_comparable(deposed, master)
     try:
         own = None if why else own_transactions(deposed, master)
@@ -107,6 +116,10 @@ def way_back(deposed: Instance, master: Instance) -> str:
         own, why = None, f"the transactions of {key} and {new} cannot be compared: {error}"
     if own is None:
         return f"{why}: compare their data, or clone {key} from {new}"
+    if not own and needs_purged_logs(deposed, master):
+        return f"{key} needs binary logs that {new} has purged: {rebuild_advice(key)}"
+    if not own and not deposed.executed:
+        return f"{key} has no transactions, so it may have been reinstalled: {rebuild_advice(key)}"
     if not own:
         command = f"`orchestray -c rejoin -i {key}`"
         return f"{key} has no transaction that {new} lacks: {command} makes it a replica of {new}"

@@ -91,11 +91,19 @@ class Commands:
                 return await self._node.returning.rejoin(host.key)
             case "rebuild":
                 return await self._node.returning.rebuild(
-                    host.key, is_automatic=False, accepts_loss=accepts_loss
+                    host.key,
+                    others[0].key if others else NO_KEY,
+                    is_automatic=False,
+                    accepts_loss=accepts_loss,
                 )
             case "set-writeable":
                 host.read_only = False
                 self._judge.made_master(host)
+            case "start-replica":
+                host.start_receiver()
+            case "reset-replica":
+                with self._judge.destroying():
+                    host.forget_source()
             case "set-read-only":
                 host.close()
             case "disable-semi-sync-master":

@@ -14,7 +14,9 @@ from services.operations.failover_history import _started_after_poll
 from services.operations.lost_servers import Loss, Proof
 from services.planning import delete_evidence as evidence
 from services.planning.delete_gate import DeleteFacts, Promotion, Writes, delete_gate
+from services.planning.lost_data import is_recorded_server
 from services.planning.operation import OperationPlan
+from services.planning.rebuild import REBUILD, RebuildRequest, plan_rebuild
 from services.planning.rejoin import (
     extra_transactions,
     plan_rejoin,
@@ -26,8 +28,9 @@ from services.policies.operations import operation_policy
 from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.topology.gtid_text import parse_gtids
 from services.topology.instance import CheckOutcome, Instance
-from services.topology.keys import InstanceKey
+from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.lossless import lossless_settings
+from services.topology.membership import NO_MEMBERSHIP
 from services.topology.rejoining import needs_purged_logs, purged_advice
 from services.topology.transactions import TransactionSet
 from tests.simulation.walks.judge import Judge
@@ -98,6 +101,25 @@ class Returning:
             ):
                 master = masters[change.cluster_id]
                 return Loss(cluster_id=change.cluster_id, master=master, recovery_uid=change.uid, at="")
+        for one in self._store.clusters.deposed.values():
+            if one.key == server.master_key and not one.recovery_uid and one.cluster_id in masters:
+                return Loss(cluster_id=one.cluster_id, master=masters[one.cluster_id], recovery_uid="", at="")
+        return None
+
+    def former_cluster_of(self, server: Instance) -> Loss | None:
+        """Do what `find_former_cluster` does."""
+        if (loss := self.loss_of(server)) is not None or not server.read_only:
+            return loss
+        records = self._monitor.inventory.memberships.records
+        for cluster in self._store.clusters.records.values():
+            record = records.get(cluster.id, NO_MEMBERSHIP)
+            if server.is_replica:
+                is_former = server.downtime_reason == LOST_IN_RECOVERY and server.cluster_id == cluster.id
+            else:
+                member = record.member(server.key)
+                is_former = member is not None and is_recorded_server(server, member, record)
+            if is_former and cluster.master_key != server.key:
+                return Loss(cluster_id=cluster.id, master=cluster.master_key, recovery_uid="", at="")
         return None
 
     def consider(self, view: ClusterView) -> None:
@@ -153,7 +175,7 @@ class Returning:
     async def rejoin(self, key: InstanceKey, expendable: str = "") -> str:
         """Return why it failed, or ""."""
         leader, server = self._leader, self._monitor.instance(key)
-        if (loss := self.loss_of(server)) is None:
+        if (loss := self.former_cluster_of(server)) is None:
             return f"{key} is not a deposed master, and did not miss a failover"
         if not leader.may_change(loss.cluster_id):
             return "another change is running"
@@ -166,6 +188,8 @@ class Returning:
         policy = operation_policy(self._leader.settings, "")
         servers, rules = policy.servers(view.with_strays), replace(policy.rejoin, queries_account=True)
         if server.is_replica and key not in self._monitor.identities.deposed_keys:
+            if server.master_key == loss.master:
+                return f"{key} is not a deposed master"
             plan = plan_return(key, loss.master, servers, rules, expendable)
         else:
             plan = plan_rejoin(key, loss.master, servers, rules, loss.had)
@@ -267,17 +291,26 @@ class Returning:
 
     # Rebuilding
 
-    async def rebuild(self, key: InstanceKey, *, is_automatic: bool, accepts_loss: bool = False) -> str:
+    async def rebuild(
+        self, key: InstanceKey, donor: InstanceKey = NO_KEY, *, is_automatic: bool, accepts_loss: bool = False
+    ) -> str:
         """Return why the rebuild was refused, or "" once the copy has begun."""
         await asyncio.sleep(_PREPARING_SECONDS)  # the gate runs last, on fresh polls
         cluster, host = self._monitor.fresh_view_of(key).cluster, self._site.by_key[key]
         server = self._monitor.instance(key)
-        loss = self.loss_of(server) or Loss(
-            cluster_id=cluster.id, master=cluster.master_key, recovery_uid="", at=""
-        )
+        if key in self._store.rebuilds:
+            return f"{key} is being rebuilt already"
+        former = self.loss_of(server) if is_automatic else self.former_cluster_of(server)
+        if donor != NO_KEY:
+            cluster = self._monitor.view_of(donor).cluster
+            former = former if former is not None and former.cluster_id == cluster.id else None
+        record = self._store.clusters.records.get(cluster.id, cluster)
+        loss = former or Loss(cluster_id=cluster.id, master=record.master_key, recovery_uid="", at="")
         master = self._monitor.instance(loss.master)
         if key == master.key or not (server.is_last_check_valid and master.is_last_check_valid):
             return f"{key} is a master, or it or its master is unreachable"
+        if not is_automatic and (why := await self._why_not_planned(key, donor, loss, former is not None)):
+            return why
         facts = replace(
             self._facts(server, master, loss, is_automatic=is_automatic), accepts_loss=accepts_loss
         )
@@ -294,6 +327,25 @@ class Returning:
         self._store.rebuilds[key] = loss.cluster_id
         self._leader.begin_downtime(key, REBUILDING)
         return ""
+
+    async def _why_not_planned(
+        self, key: InstanceKey, donor: InstanceKey, loss: Loss, is_former: bool
+    ) -> str:
+        """Return why `RebuildPlanner` or the check for an empty server would refuse a request, or ""."""
+        leader, host = self._leader, self._site.by_key[key]
+        if self._site.by_key[loss.master].waiting and leader.may_change(loss.cluster_id):
+            await leader.start(loss.cluster_id, leader.converge(loss.master, is_needed=True))
+        view, server = self._monitor.view_of(loss.master), self._monitor.instance(key)
+        if is_former and server.read_only and not server.replication_running:
+            server = replace(server, cluster_id=loss.cluster_id)
+        known = {one.key: one for one in (*self._monitor.view_of(key).instances, *view.instances, server)}
+        policy = operation_policy(leader.settings, REBUILD)
+        request = RebuildRequest(target=key, master=loss.master, donor=donor, has_hook=host.is_mariadb)
+        servers, rules = policy.servers(tuple(known.values())), replace(policy.rejoin, queries_account=True)
+        if not isinstance(plan := plan_rebuild(request, servers, rules), OperationPlan):
+            return plan.reason
+        is_foreign = server.cluster_id != loss.cluster_id and host.rows
+        return f"{key} is not in this cluster and not empty" if is_foreign else ""
 
     def _is_paused(self, loss: Loss, key: InstanceKey) -> bool:
         store = self._store

@@ -1,0 +1,150 @@
+"""Names the command that makes a stranded server a replica of its cluster's master again."""
+
+from __future__ import annotations
+
+from services.analysis.facts import Facts
+from services.planning.holdings import numbered_by_others
+from services.planning.lost_data import held_by, is_recorded_server, lost_data, parsed_for, shown
+from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
+from services.topology.durability import DurabilityPolicy
+from services.topology.instance import Instance, ThreadState
+from services.topology.membership import Member, Role
+from services.topology.merging import has_lossless_settings
+from services.topology.rejoining import (
+    is_refused_by_source,
+    needs_purged_logs,
+    purged_advice,
+    rebuild_advice,
+    unfinished_rebuild,
+    why_not_comparable,
+)
+from services.topology.tree import Topology
+
+__all__ = ["broken_replicas", "detached_members", "lost_replica", "master_of", "replicas_first"]
+
+_NAMED_AT_MOST = 3
+
+
+def master_of(server: Instance, topology: Topology) -> Instance | None:
+    """Return the master of the server's cluster, even if a failover left the server in a fragment."""
+    cluster = topology.cluster_of(server.key)
+    if cluster is not None and cluster.is_fragment:
+        whole = (one for one in topology.clusters if one.id and not one.is_fragment)
+        cluster = next((one for one in whole if one.id == server.cluster_id), None)
+    return topology.instances.get(cluster.master_key) if cluster is not None else None
+
+
+def lost_replica(server: Instance, topology: Topology) -> str:
+    """Describe a server that a failover, its source or a rebuild has left without replication."""
+    if server.is_downtimed and server.downtime_reason == REBUILDING:
+        return unfinished_rebuild(server.key)
+    if not server.is_last_check_valid or not server.is_replica or server.replication_running:
+        return ""
+    is_lost = server.is_downtimed and server.downtime_reason == LOST_IN_RECOVERY
+    if not is_lost and not is_refused_by_source(server):
+        return ""
+    master = master_of(server, topology)
+    if purged := purged_advice(server, topology.instances.get(server.master_key)):
+        return purged + (replicas_first(server, master, topology) if master is not None else "")
+    if master is None or master.key == server.key or _may_be_replaced(master):
+        way_back = ""
+    else:
+        way_back = _way_back(server, master, topology)
+    if not is_lost:
+        return way_back
+    lost = f"{server.key} was lost in a failover and serves stale data"
+    return f"{lost}; {way_back or 'it can return once its cluster has a writable master'}"
+
+
+def _may_be_replaced(master: Instance) -> bool:
+    """Return whether a server with more data may yet become the master, so that no rebuild is advised."""
+    return not master.is_last_check_valid or (master.read_only and not master.durability.is_held)
+
+
+def broken_replicas(facts: Facts, topology: Topology) -> str:
+    """Describe how to repair the failed SQL threads below a writable master that has no working replica."""
+    master = facts.instance
+    if facts.count_replicating or not facts.is_valid or master.read_only:
+        return ""
+    broken = [one for one in facts.replicas if one.is_last_check_valid and _has_applier_failed(one)]
+    return "; ".join(_way_back(one, master, topology) for one in broken[:_NAMED_AT_MOST])
+
+
+def detached_members(facts: Facts, topology: Topology, policy: DurabilityPolicy) -> str:
+    """Describe how former replicas can return to a master that has no working replica."""
+    master = facts.instance
+    if facts.count_replicating or (master.read_only and lost_data(master, ())):
+        return ""
+    needs_replica = policy.is_managed or has_lossless_settings(master)
+    takes_writes = facts.is_valid and not master.read_only
+    texts = []
+    for member in master.membership.members:
+        former = topology.instances.get(member.key)
+        is_wanted = needs_replica or (takes_writes and not member.has_left)
+        if former is None or member.key == master.key or member.role is Role.GROUP_MEMBER or not is_wanted:
+            continue
+        is_deposed = former.cluster_id == master.cluster_id  # it has a finding of its own
+        if former.is_last_check_valid and former.read_only and not former.is_replica and not is_deposed:
+            texts.append(_for_detached(former, member, master, topology))
+    return "; ".join(texts)
+
+
+def _for_detached(former: Instance, member: Member, master: Instance, topology: Topology) -> str:
+    key = former.key
+    if former.downtime_reason == REBUILDING:
+        return unfinished_rebuild(key)
+    if not is_recorded_server(former, member, master.membership):
+        command = f"`orchestray -c rebuild -i {key} -d {master.key} --confirm`"
+        return f"the former replica {key} is now another server; if it is empty, {command} makes it a replica"
+    return f"{key} has no source; {_way_back(former, master, topology)}"
+
+
+def _way_back(server: Instance, master: Instance, topology: Topology) -> str:
+    key = server.key
+    if why := why_not_comparable(server, master):
+        return f"{why}: compare their data, or clone {key} from {master.key}"
+    rebuild = rebuild_advice(key) + replicas_first(server, master, topology)
+    if why := _why_not_rejoin(server, master):
+        return f"{why}: {rebuild}"
+    start = f"`orchestray -c start-replica -i {key}`"
+    if _has_applier_failed(server):
+        return f"the SQL thread of {key} has failed: correct the cause and run {start}, or else {rebuild}"
+    if is_refused_by_source(server) and server.cluster_name == master.cluster_name:
+        refused = f"{server.master_key} refuses to send its binary log to {key} (error 1236)"
+        return f"{refused}: correct the cause and run {start}, or else {rebuild}"
+    if server.master_key == master.key:
+        return f"{key} does not replicate from {master.key}: correct the cause, then run {start}"
+    return f"`orchestray -c rejoin -i {key}` makes it a replica of {master.key} again"
+
+
+def _why_not_rejoin(server: Instance, master: Instance) -> str:
+    """Explain why the server's data does not let it replicate from the master. Return "" if it does."""
+    extra = held_by(server, master) - parsed_for(master, master.executed)
+    if server.receiver_state is ThreadState.RUNNING and server.cluster_name == master.cluster_name:
+        extra = numbered_by_others(extra, master, ())  # it may have been polled after the master
+    if extra:
+        return f"{server.key} has {shown(extra)}, which {master.key} lacks"
+    if needs_purged_logs(server, master):
+        return f"{server.key} needs binary logs that {master.key} has purged"
+    return "" if server.executed or server.is_replica else f"{server.key} has no transactions"
+
+
+def _has_applier_failed(replica: Instance) -> bool:
+    return replica.applier_state is ThreadState.STOPPED and bool(replica.last_sql_error)
+
+
+def replicas_first(server: Instance, master: Instance, topology: Topology) -> str:
+    """Return a clause with the command that must precede the rebuild of a server that has replicas."""
+    seen, source = {server.key, master.key}, server
+    while below := [one for one in topology.replicas_of(source.key) if one.key not in seen]:
+        replica = max(below, key=lambda one: one.is_last_check_valid)
+        if not replica.is_last_check_valid:
+            return f", but first start or forget {replica.key}, which replicates from {source.key}"
+        if not _why_not_rejoin(replica, master):
+            move = f"`orchestray -c relocate-replicas -i {source.key} -d {master.key}`"
+            return f", but first move the replicas of {source.key} with {move}"
+        seen.add(replica.key)
+        source = replica
+    if source is server:
+        return ""
+    return f", but first rebuild {source.key} below it: `orchestray -c rebuild -i {source.key} --confirm`"
