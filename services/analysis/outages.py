@@ -6,6 +6,7 @@ from services.analysis.facts import Facts
 from services.analysis.restored_masters import gate_of
 from services.analysis.stranded_servers import broken_replicas
 from services.planning.write_gate import Claim
+from services.topology.aliases import REBUILDING
 from services.topology.durability import awaits_reopening
 from services.topology.instance import Instance, ThreadState
 from services.topology.membership import Role
@@ -17,14 +18,14 @@ __all__ = ["unfinished_promotion", "way_out"]
 def way_out(facts: Facts, topology: Topology) -> str:
     """For a cluster's master whose finding is not actionable; "" if it may be taking writes as usual."""
     master = facts.instance
+    if master.is_downtimed and master.downtime_reason == REBUILDING:
+        return ""  # its data is incomplete
     is_lost = master.is_downtimed and master.downtime_reason == LOST_IN_RECOVERY
     if facts.is_valid and facts.is_read_only_master and not is_lost and not master.master_key.is_detached:
         return _for_read_only(master, topology)
     if facts.is_valid:
         return broken_replicas(facts, topology)
-    if master.last_check_outcome.is_answer or master.maintenance or not facts.count_valid:
-        return ""
-    if master.in_group:
+    if master.last_check_outcome.is_answer or master.maintenance or master.in_group or not facts.count_valid:
         return ""
     is_connected = any(
         one.is_last_check_valid and one.receiver_state is ThreadState.RUNNING for one in facts.replicas

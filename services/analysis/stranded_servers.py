@@ -126,7 +126,8 @@ def _why_not_rejoin(server: Instance, master: Instance) -> str:
         return f"{server.key} has {shown(extra)}, which {master.key} lacks"
     if needs_purged_logs(server, master):
         return f"{server.key} needs binary logs that {master.key} has purged"
-    return "" if server.executed or server.is_replica else f"{server.key} has no transactions"
+    is_empty = master.executed and not server.executed and server.master_key != master.key
+    return f"{server.key} has no transactions" if is_empty else ""
 
 
 def _has_applier_failed(replica: Instance) -> bool:

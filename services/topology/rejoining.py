@@ -118,7 +118,7 @@ def way_back(deposed: Instance, master: Instance) -> str:
         return f"{why}: compare their data, or clone {key} from {new}"
     if not own and needs_purged_logs(deposed, master):
         return f"{key} needs binary logs that {new} has purged: {rebuild_advice(key)}"
-    if not own and not deposed.executed:
+    if not own and master.executed and not deposed.executed:
         return f"{key} has no transactions, so it may have been reinstalled: {rebuild_advice(key)}"
     if not own:
         command = f"`orchestray -c rejoin -i {key}`"

@@ -67,4 +67,7 @@ def test_a_server_that_is_being_rebuilt_is_not_a_failed_master(state: dict[str, 
     policy = AnalysisPolicy(durability=lambda _name, _alias: DurabilityPolicy(name="lossless"))
     rebuilding = {"is_downtimed": True, "downtime_reason": REBUILDING}
     assert findings(server("a", "", state), policy=policy)
-    assert findings(server("a", "", state, rebuilding), policy=policy) == ()
+    (entry,) = findings(server("a", "", state, rebuilding), policy=policy)
+    assert (entry.analysis.value, entry.text) == ("NoProblem", "LostReplicaStructureWarning")
+    assert not entry.actionable
+    assert not entry.is_detected

@@ -1,0 +1,104 @@
+"""Each server that cannot return by itself has a finding with a command that its state allows."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import pytest
+
+from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
+from services.topology.instance import Instance
+from services.topology.membership import Member, Membership, Role, Writes
+from services.topology.tree import ClusterIdentity
+from tests.unit.analysis.stories import APPLIER_STOPPED, LOST, RECEIVER_STOPPED, findings, key, server
+
+_UUID = "00000001-0000-0000-0000-000000000000"
+_IDENTITY = ClusterIdentity(id="one", master_key=key("m"), deposed=frozenset({key("old")}))
+_LEFT_BEHIND = {**RECEIVER_STOPPED, "is_downtimed": True, "downtime_reason": LOST_IN_RECOVERY}
+_REFUSED = {**RECEIVER_STOPPED, "last_io_errno": 1236}
+_REBUILD, _REJOIN, _START = "rebuild -i a:3306 --confirm", "rejoin -i a:3306", "start-replica -i a:3306"
+
+
+def _has(numbers: str) -> dict[str, Any]:
+    return {"executed_gtid_set": f"{_UUID}:{numbers}"}
+
+
+def _master(*facts: dict[str, Any], has_left: bool = False) -> Instance:
+    members = Member(key=key("a"), server_uuid="a", has_left=has_left), Member(key=key("m"), role=Role.MASTER)
+    record = Membership(master=key("m"), members=members, writes=Writes.WRITABLE, gtid_set=f"{_UUID}:1-5")
+    return server("m", "", _has("1-5"), *facts, membership=record)
+
+
+def _commands(name: str, *servers: Instance) -> list[str]:
+    found = findings(*servers, identities=(_IDENTITY,))
+    reasons = [text for one in found if one.analyzed_instance_key == key(name) for text in one.reasons]
+    return re.findall(r"`orchestray -c ([^`]+)`", " ".join(reasons))
+
+
+@pytest.mark.parametrize(
+    ("source", "has", "purged", "command"),
+    [
+        ("old", "1-3", "", _REJOIN),
+        ("old", "1-6", "", _REBUILD),
+        ("old", "1-3", f"{_UUID}:1-4", _REBUILD),
+        ("m", "1-3", "", _START),
+        ("m", "1-6", "", _REBUILD),
+    ],
+)
+def test_a_lost_replica_is_told_to_rejoin_only_if_it_can(
+    source: str, has: str, purged: str, command: str
+) -> None:
+    replica = server("a", source, _LEFT_BEHIND, _has(has))
+    assert _commands("a", _master({"gtid_purged": purged}), server("old", "", LOST), replica) == [command]
+
+
+def test_a_replica_that_its_source_refuses_can_be_rebuilt() -> None:
+    assert _commands("a", _master(), server("a", "m", _REFUSED, _has("1-6"))) == [_REBUILD]
+    assert _commands("a", _master(), server("a", "m", _REFUSED, _has("1-5"))) == [_START, _REBUILD]
+
+
+def test_a_replica_that_may_replace_its_master_is_not_to_be_rebuilt() -> None:
+    assert not _commands("a", _master({"read_only": True}), server("a", "m", _REFUSED, _has("1-6")))
+
+
+def test_the_only_replica_with_a_failed_sql_thread_can_be_rebuilt() -> None:
+    broken = server("a", "m", APPLIER_STOPPED, _has("1-5"), last_sql_error="Duplicate entry")
+    assert _commands("m", _master(), broken) == [_START, _REBUILD]
+
+
+@pytest.mark.parametrize(
+    ("has", "first"),
+    [("1-5", "relocate-replicas -i a:3306 -d m:3306"), ("1-6", "rebuild -i b:3306 --confirm")],
+)
+def test_a_server_with_replicas_is_rebuilt_after_them(has: str, first: str) -> None:
+    servers = _master(), server("a", "m", _REFUSED, _has("1-6")), server("b", "a", _has(has))
+    assert _commands("a", *servers) == [_REBUILD, first]
+
+
+@pytest.mark.parametrize("state", [{"read_only": True}, LOST])
+def test_the_target_of_a_failed_rebuild_is_a_finding(state: dict[str, Any]) -> None:
+    target = server("a", "", state, is_downtimed=True, downtime_reason=REBUILDING)
+    assert _commands("a", _master(), server("b", "m"), target) == ["operations", _REBUILD]
+
+
+def test_a_detached_replica_of_an_asynchronous_master_is_named_until_it_is_released() -> None:
+    detached = server("a", "", _has("1-3"), read_only=True, server_uuid="a")
+    assert _commands("m", _master(), detached) == [_REJOIN]
+    assert _commands("m", _master({"gtid_purged": f"{_UUID}:1-4"}), detached) == [_REBUILD]
+    assert not _commands("m", _master(has_left=True), detached)
+
+
+def test_a_deposed_master_is_named_while_no_replica_works() -> None:
+    stopped = server("a", "m", RECEIVER_STOPPED)
+    for has, command in ((_has("1-3"), "rejoin -i old:3306"), ({}, "rebuild -i old:3306 --confirm")):
+        assert _commands("old", _master(), stopped, server("old", "", has, read_only=True)) == [command]
+
+
+def test_a_successor_that_still_has_its_channel_is_told_to_remove_it() -> None:
+    successor = _master(
+        RECEIVER_STOPPED, {"master_key": key("old"), "read_only": True, "using_oracle_gtid": True}
+    )
+    old = {"is_downtimed": True, "downtime_reason": LOST_IN_RECOVERY}
+    assert _commands("m", successor, server("old", "", old, read_only=True)) == ["reset-replica -i m:3306"]
+    assert not _commands("m", successor, server("old", "", old))
