@@ -120,7 +120,8 @@ def _way_back(server: Instance, master: Instance, topology: Topology) -> str:
 def _why_not_rejoin(server: Instance, master: Instance) -> str:
     """Explain why the server's data does not let it replicate from the master. Return "" if it does."""
     extra = held_by(server, master) - parsed_for(master, master.executed)
-    if server.receiver_state is ThreadState.RUNNING and server.cluster_name == master.cluster_name:
+    is_receiving = server.receiver_state is ThreadState.RUNNING and server.cluster_name == master.cluster_name
+    if is_receiving or not master.is_last_check_valid:  # waiting commits block the polls of MariaDB
         extra = numbered_by_others(extra, master, ())  # it may have been polled after the master
     if extra:
         return f"{server.key} has {shown(extra)}, which {master.key} lacks"

@@ -102,3 +102,8 @@ def test_a_successor_that_still_has_its_channel_is_told_to_remove_it() -> None:
     old = {"is_downtimed": True, "downtime_reason": LOST_IN_RECOVERY}
     assert _commands("m", successor, server("old", "", old, read_only=True)) == ["reset-replica -i m:3306"]
     assert not _commands("m", successor, server("old", "", old))
+
+
+def test_what_a_master_wrote_after_its_last_poll_is_no_reason_for_a_rebuild() -> None:
+    detached = server("a", "", _has("1-6"), read_only=True, server_uuid="a")
+    assert _commands("m", _master(LOST, {"server_uuid": _UUID}), detached) == [_REJOIN]
