@@ -12,6 +12,7 @@ from services.topology.instance import Instance
 from services.topology.membership import Member, Membership, Role, Writes
 from services.topology.tree import ClusterIdentity
 from tests.unit.analysis.stories import APPLIER_STOPPED, LOST, RECEIVER_STOPPED, findings, key, server
+from tests.unit.planning.stories import LOSSLESS
 
 _UUID = "00000001-0000-0000-0000-000000000000"
 _IDENTITY = ClusterIdentity(id="one", master_key=key("m"), deposed=frozenset({key("old")}))
@@ -106,4 +107,4 @@ def test_a_successor_that_still_has_its_channel_is_told_to_remove_it() -> None:
 
 def test_what_a_master_wrote_after_its_last_poll_is_no_reason_for_a_rebuild() -> None:
     detached = server("a", "", _has("1-6"), read_only=True, server_uuid="a")
-    assert _commands("m", _master(LOST, {"server_uuid": _UUID}), detached) == [_REJOIN]
+    assert _commands("m", _master(LOST, LOSSLESS, {"server_uuid": _UUID}), detached) == [_REJOIN]
