@@ -16,8 +16,8 @@ def second_writers(master: Instance, topology: Topology) -> str:
     doubtful = ((one, topology.instances.get(one.key)) for one in master.membership.members)
     return "; ".join(
         f"{server.key} was promoted while {master.key} was down, and both take writes: stop one of them with "
-        f"`orchestray -c set-read-only -i {server.key}`, then compare their data and rebuild it; if it is a "
-        "separate cluster, forget it and discover it again"
+        f"`orchestray -c set-read-only -i {server.key}`, and compare their data; if it is a separate "
+        "cluster, forget it and discover it again"
         for member, server in doubtful
         if server is not None and server.is_last_check_valid and is_second_writer(server, member, master)
     )

@@ -125,7 +125,7 @@ def delete_gate(facts: DeleteFacts) -> Verdict:
 
 def _not_saved(facts: DeleteFacts) -> str:
     if facts.may_hide_extra:
-        return "its extra transactions cannot be identified, or saved, because the master may have reused their GTIDs"
+        return "its extra transactions are not saved, because the master may have reused their GTIDs"
     if not _outside(facts.extra, facts.saved):
         return ""
     return f"its extra transactions are not saved ({facts.save_error or 'they have changed'})"

@@ -230,8 +230,8 @@ def _took_writes(claim: Claim, member: Member, replica: Instance, master: Instan
     promote = _command("force-master-takeover", master.key, f"-d {replica.key} --accept-loss")
     return Objection(
         Condition.EXCLUSIVITY,
-        f"{replica.key} has written {shown(written_by(replica, replica, master))} since {master.key} was last "
-        "writable, and may have been promoted by hand",
+        f"{replica.key} has written {shown(written_by(replica, replica, master))} since {master.key} was "
+        "last writable, and may have been promoted by hand",
         f"if it was, run {promote}; to do without those writes, run {_override(claim, master)}",
     )
 
