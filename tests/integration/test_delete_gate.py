@@ -9,6 +9,7 @@ import pymysql
 import pytest
 
 from services.sandbox.binaries import find_mysqld
+from tests.support.changes.by_hand import purge_logs
 from tests.support.changes.healing import healing
 from tests.support.nodes.node import orchestray
 
@@ -30,13 +31,6 @@ def refused(cluster, server, why):
 
 def unlogged(server, *statements):
     server.execute("SET sql_log_bin = 0", *statements)
-
-
-def purge_logs(cluster, server):
-    """MariaDB keeps a log until its checkpoint is written."""
-    server.execute("FLUSH LOCAL BINARY LOGS")
-    purge = f"PURGE BINARY LOGS TO '{server.query('SHOW BINARY LOGS')[-1]['Log_name']}'"
-    cluster.until(lambda: server.execute(purge) or len(server.query("SHOW BINARY LOGS")) == 1)
 
 
 def test_writes_after_the_failover_are_saved_and_shown_but_not_deleted(program, tmp_path):

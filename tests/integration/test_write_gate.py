@@ -1,76 +1,24 @@
 """A DBA restores, resets, promotes and restarts servers under a real node."""
 
-import shutil
 import time
 
 import pytest
 
+from tests.support.changes.by_hand import (
+    WATCH_SECONDS,
+    backed_up,
+    commit,
+    detach,
+    follow,
+    is_writable,
+    restore,
+    rows_of,
+    run,
+    stays_read_only,
+)
 from tests.support.changes.healing import healing
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
-
-WATCH_SECONDS = 8  # more than a poll interval
-
-
-def is_writable(server):
-    return server.variable("read_only") == "0"
-
-
-def stays_read_only(server):
-    deadline = time.monotonic() + WATCH_SECONDS
-    while time.monotonic() < deadline:
-        if is_writable(server):
-            return False
-        time.sleep(0.2)
-    return True
-
-
-def commit(master, count=5):
-    rows = [time.time_ns() + number for number in range(count)]
-    master.execute(*(f"INSERT INTO app.written VALUES ({row}, 0)" for row in rows))
-    return set(rows)
-
-
-def rows_of(server):
-    return {row["id"] for row in server.query("SELECT id FROM app.written")}
-
-
-def detach(server):
-    server.execute(*map(server.flavour.worded, ("STOP REPLICA", "RESET REPLICA ALL")))
-
-
-def follow(cluster, replica, source):
-    replica.execute(replica.flavour.worded("STOP REPLICA"))
-    cluster.topology._replicate(replica, source)
-
-
-def back_up(server):
-    server.stop()
-    shutil.copytree(server.data_directory, server.folder / "backup")
-    server.start()
-
-
-def restore(server, *, keeps_uuid=True):
-    """Replace the data of a stopped server."""
-    shutil.rmtree(server.data_directory)
-    shutil.copytree(server.folder / "backup", server.data_directory)
-    if not keeps_uuid:
-        (server.data_directory / "auto.cnf").unlink(missing_ok=True)
-
-
-def backed_up(cluster, servers):
-    master = cluster.servers[0]
-    cluster.synchronise()
-    for one in servers:
-        back_up(one)
-    master.execute("SET GLOBAL read_only = 0")
-    cluster.until(lambda: all(cluster.source_of(one) for one in cluster.servers[1:]))
-
-
-def run(cluster, *command):
-    done = cluster.client(*command)
-    assert done.returncode == 0, (done.stderr, cluster.story())
-    return done
 
 
 def test_an_intermediate_master_whose_channel_is_reset_stays_read_only(program):

@@ -1,0 +1,110 @@
+"""A DBA promotes or restores a server only in part, or takes a long time over it."""
+
+import time
+
+import pytest
+
+from services.planning.membership_updates import SETTLED_SECONDS
+from tests.support.changes.by_hand import (
+    WATCH_SECONDS,
+    backed_up,
+    commit,
+    detach,
+    follow,
+    is_writable,
+    purge_logs,
+    restore,
+    rows_of,
+    run,
+    stays_read_only,
+)
+from tests.support.changes.healing import healing
+
+pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
+
+
+def test_a_replica_that_was_only_made_writable_is_not_passed_over(program):
+    with healing(program) as cluster:
+        old, *replicas = cluster.servers
+        cluster.watch().settled()
+        usual = cluster.rehearsal(old)["SuccessorKey"]["Port"]
+        other, new = sorted(replicas, key=lambda one: one.port != usual)
+        run(cluster, "begin-downtime", "-i", old.key, "-r", "disk")
+        old.kill()
+        new.execute("SET GLOBAL read_only = 0")  # its IO thread keeps reconnecting
+        commit(new)
+        run(cluster, "end-downtime", "-i", old.key)
+        cluster.until(lambda: "promoted by hand" in cluster.node.said)
+        assert stays_read_only(other)
+
+
+def test_the_old_master_stays_read_only_when_a_replica_promoted_in_place_restarts(program):
+    with healing(program) as cluster:
+        old, new, _ = cluster.servers
+        cluster.watch().settled()
+        run(cluster, "disable-global-recoveries")
+        old.kill()
+        new.execute(new.flavour.worded("STOP REPLICA"), "SET GLOBAL read_only = 0")
+        commit(new)
+        old.start()
+        cluster.until(lambda: f"{new.key} has written" in cluster.findings(old))
+        new.restart()
+        run(cluster, "enable-global-recoveries")
+        assert stays_read_only(old)
+
+
+def test_a_diverged_replica_is_not_promoted_after_start_replica(program):
+    with healing(program) as cluster:
+        master, *replicas = cluster.servers
+        backed_up(cluster, [master])
+        cluster.watch(OnLastReplicaLost="continue").settled()
+        commit(master)
+        cluster.synchronise()
+        run(cluster, "begin-downtime", "-i", master.key, "-r", "restore")
+        master.stop()
+        restore(master)
+        master.start()
+        cluster.until(lambda: "has lost data" in cluster.findings(master))
+        run(cluster, "set-writeable", "-i", master.key)
+        run(cluster, "end-downtime", "-i", master.key)
+        time.sleep(WATCH_SECONDS)
+        commit(master, 20)  # reuses the GTIDs of the rows that the replicas have
+        for one in replicas:
+            one.execute(*map(one.flavour.worded, ("STOP REPLICA", "START REPLICA")))
+        time.sleep(WATCH_SECONDS)
+        assert "was restored or reinstalled" in cluster.findings(master)
+        master.kill()
+        assert stays_read_only(replicas[0]) and not is_writable(replicas[1])
+
+
+def test_a_replica_that_was_restored_to_recover_rows_is_not_rebuilt(program):
+    with healing(program) as cluster:
+        master, _, spare = cluster.servers
+        rows = commit(master)
+        backed_up(cluster, [spare])
+        cluster.watch().settled()
+        master.execute("DELETE FROM app.written")
+        cluster.synchronise()
+        purge_logs(cluster, master)
+        cluster.node.api(f"refresh/{spare.key.replace(':', '/')}")
+        spare.stop()
+        restore(spare)
+        spare.start()
+        cluster.until(lambda: "there is no record of the server" in cluster.node.said)
+        assert rows <= rows_of(spare)
+
+
+def test_the_idle_master_of_a_slow_migration_is_not_reopened(program):
+    with healing(program) as cluster:
+        old, new, other = cluster.servers
+        cluster.watch(OnLastReplicaLost="continue").settled()
+        cluster.node.api(f"set-cluster-alias/{old.key}?alias=shop")
+        detach(new)
+        new.execute("SET GLOBAL read_only = 0")
+        follow(cluster, other, new)
+        commit(new)
+        time.sleep(SETTLED_SECONDS + 2 * WATCH_SECONDS)
+        old.stop()
+        cluster.until(lambda: cluster.node.api("master/shop")["Key"]["Port"] == new.port)
+        old.start()
+        assert stays_read_only(old)

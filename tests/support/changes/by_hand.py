@@ -1,0 +1,74 @@
+"""What a DBA does to the servers of a `healing` cluster."""
+
+import shutil
+import time
+
+WATCH_SECONDS = 8  # more than a poll interval
+
+
+def is_writable(server):
+    return server.variable("read_only") == "0"
+
+
+def stays_read_only(server):
+    deadline = time.monotonic() + WATCH_SECONDS
+    while time.monotonic() < deadline:
+        if is_writable(server):
+            return False
+        time.sleep(0.2)
+    return True
+
+
+def commit(master, count=5):
+    rows = [time.time_ns() + number for number in range(count)]
+    master.execute(*(f"INSERT INTO app.written VALUES ({row}, 0)" for row in rows))
+    return set(rows)
+
+
+def rows_of(server):
+    return {row["id"] for row in server.query("SELECT id FROM app.written")}
+
+
+def detach(server):
+    server.execute(*map(server.flavour.worded, ("STOP REPLICA", "RESET REPLICA ALL")))
+
+
+def follow(cluster, replica, source):
+    replica.execute(replica.flavour.worded("STOP REPLICA"))
+    cluster.topology._replicate(replica, source)
+
+
+def back_up(server):
+    server.stop()
+    shutil.copytree(server.data_directory, server.folder / "backup")
+    server.start()
+
+
+def restore(server, *, keeps_uuid=True):
+    """Replace the data of a stopped server."""
+    shutil.rmtree(server.data_directory)
+    shutil.copytree(server.folder / "backup", server.data_directory)
+    if not keeps_uuid:
+        (server.data_directory / "auto.cnf").unlink(missing_ok=True)
+
+
+def backed_up(cluster, servers):
+    master = cluster.servers[0]
+    cluster.synchronise()
+    for one in servers:
+        back_up(one)
+    master.execute("SET GLOBAL read_only = 0")
+    cluster.until(lambda: all(cluster.source_of(one) for one in cluster.servers[1:]))
+
+
+def run(cluster, *command):
+    done = cluster.client(*command)
+    assert done.returncode == 0, (done.stderr, cluster.story())
+    return done
+
+
+def purge_logs(cluster, server):
+    """MariaDB keeps a log until its checkpoint is written."""
+    server.execute("FLUSH LOCAL BINARY LOGS")
+    purge = f"PURGE BINARY LOGS TO '{server.query('SHOW BINARY LOGS')[-1]['Log_name']}'"
+    cluster.until(lambda: server.execute(purge) or len(server.query("SHOW BINARY LOGS")) == 1)
