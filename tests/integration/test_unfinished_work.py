@@ -86,7 +86,7 @@ def test_a_replica_that_was_restored_to_recover_rows_is_not_rebuilt(program):
         master.execute("DELETE FROM app.written")
         cluster.synchronise()
         purge_logs(cluster, master)
-        cluster.node.api(f"refresh/{spare.key.replace(':', '/')}")
+        cluster.node.api(f"refresh/{spare.host}/{spare.port}")
         spare.stop()
         restore(spare)
         spare.start()

@@ -129,7 +129,7 @@ def test_a_master_is_replaced_as_usual_after_a_restore_of_all_servers(program):
         backed_up(cluster, cluster.servers)
         cluster.watch().settled()
         commit(master)
-        cluster.node.api(f"refresh/{master.key.replace(':', '/')}")  # the record holds what a poll has seen
+        cluster.node.api(f"refresh/{master.host}/{master.port}")  # the record holds what a poll has seen
         run(cluster, "begin-downtime", "-i", master.key, "-r", "restore")
         for one in cluster.servers:
             one.stop()
