@@ -29,6 +29,7 @@ async def setup(tmp_path: Path) -> AsyncIterator[Setup]:
 async def _restart(member: Member) -> None:
     await member.kill()
     await member.start()
+    await member.ask("state")  # a leader keeps its lease while the process boots, but cannot commit
 
 
 async def _goes_on(setup: Setup, command: str) -> None:
