@@ -80,6 +80,7 @@ class Periodic:
         task = asyncio.ensure_future(self._guarded(work))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(lambda _: work.close())  # a task that is cancelled early never awaits it
 
     @staticmethod
     async def _guarded(work: Coroutine[Any, Any, None]) -> None:
