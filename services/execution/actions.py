@@ -127,26 +127,28 @@ async def dial_old_master(step: Step, env: Environment) -> None:
             continue  # it answered a moment ago: it is dead only if it does not answer when dialled again
         except StatementError as error:
             raise MasterAnswersError(step, f"it is reachable, but cannot be fenced: {error.text}") from None
-        if step.argument == EVEN_IF_WRITABLE:
-            return
-        is_read_only = env.before[step.instance].read_only
-        if step.by_position and is_read_only:
-            await env.journal.note(
-                f"{step.instance} is back, read-only; without GTID, its last transactions are not fetched"
-            )
-            return
-        if step.by_position:
-            raise MasterAnswersError(
-                step, "it is reachable again, and without GTID its transactions cannot be compared"
-            )
-        ahead = executed - read_text(session, step.gtid_set)
-        if ahead:
-            reason = f"it is reachable again and has {many(ahead.count, 'extra transaction')}: {ahead}"
-            raise MasterAnswersError(step, reason, surplus=str(ahead) if is_read_only else "")
-        text = f"{step.instance} is reachable again: it is now read-only and has no extra transactions"
-        await env.journal.note(text)
+        if step.argument != EVEN_IF_WRITABLE:
+            await env.journal.note(_compared(step, env, session, executed))
         return
     raise MasterAnswersError(step, "it is reachable, but drops every connection")
+
+
+def _compared(step: Step, env: Environment, session: ActingSession, executed: TransactionSet) -> str:
+    """Explain why the failover may continue although its old master answers, or raise MasterAnswersError."""
+    is_read_only = env.before[step.instance].read_only
+    if step.by_position and is_read_only:
+        return f"{step.instance} is back, read-only; without GTID, its last transactions are not fetched"
+    if step.by_position:
+        raise MasterAnswersError(
+            step, "it is reachable again, and without GTID its transactions cannot be compared"
+        )
+    kept = read_text(session, step.gtid_set)
+    if kept and executed and not kept & executed:
+        return f"{step.instance} is now a server with unrelated data: it is read-only"
+    if ahead := executed - kept:
+        reason = f"it is reachable again and has {many(ahead.count, 'extra transaction')}: {ahead}"
+        raise MasterAnswersError(step, reason, surplus=str(ahead) if is_read_only else "")
+    return f"{step.instance} is reachable again: it is now read-only and has no extra transactions"
 
 
 async def fence_and_read(step: Step, env: Environment, session: ActingSession) -> TransactionSet:

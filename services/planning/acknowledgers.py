@@ -119,6 +119,8 @@ def _departure(
     new = Departure(key=after.key, server_id=after.server_id, since=now)
     if not _is_up(after):
         return None if after.last_check_outcome.is_answer else absence or new
+    if not master.seen_at:  # a bound from the store: the replica may have been back while no node watched
+        absence = None
     if before.master_key != master.key or not (
         acknowledges(before) or before.key in master.durability.replicas
     ):

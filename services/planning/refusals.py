@@ -97,6 +97,7 @@ def may_still_acknowledge(frozen: Frozen, candidates: Sequence[Candidate], optio
     unstopped = [
         one.key for one in frozen.unreachable if clients.may_include(one) and one.key not in released
     ]
+    unstopped += _unseen_followers(frozen)
     doubts = {one.key: f"{one.key} {_DEPARTED[one.cause]}" for one in uncovered if one.cause in _DEPARTED}
     doubts |= {
         one.key: _cannot_hand_over(one, option)
@@ -128,6 +129,17 @@ _DEPARTED = {
     DepartureCause.RECONFIGURED: "was just moved or reconfigured, and may have acknowledged transactions "
     "that the other replicas lack",
 }
+
+
+def _unseen_followers(frozen: Frozen) -> list[InstanceKey]:
+    """Return the members that a promotion may have re-pointed, if no poll has shown its result."""
+    failed = frozen.failed
+    if not any(
+        one.cause is DepartureCause.PROMOTED and one.since >= failed.seen_at for one in failed.departures
+    ):
+        return []
+    lost = (one for one in frozen.strays if one.is_replica and not one.is_last_check_valid)
+    return [one.key for one in lost if acknowledges(one) and failed.membership.member(one.key)]
 
 
 def _with_latest_departures(frozen: Frozen) -> Instance:

@@ -57,11 +57,9 @@ class Succession:
                 reachable=tuple(one for one in frozen.reachable if one.key not in self._diverged),
                 unreachable=tuple(one for one in frozen.unreachable if one.key not in self._diverged),
             )
-        in_groups = {
-            one.key: "is a member of a replication group" for one in frozen.reachable if one.in_group
-        }
-        if in_groups and not policy.forced:
-            policy = replace(policy, unfit={**policy.unfit, **in_groups})
+        unfit = {one.key: why for one in frozen.reachable if (why := _why_unfit(one))}
+        if unfit and not policy.forced:
+            policy = replace(policy, unfit={**policy.unfit, **unfit})
         self.frozen, self.policy = frozen, policy
 
     def refusal(self, best: Option | None) -> Refusal | None:
@@ -133,3 +131,11 @@ class Succession:
             for step in plan.steps
         )
         return replace(plan, steps=tuple(steps))
+
+
+def _why_unfit(replica: Instance) -> str:
+    if replica.in_group:
+        return "is a member of a replication group"
+    # A backup from before its promotion has a channel to the master of that time.
+    is_restored = not replica.master_server_id and lost_data(replica, ())
+    return "was a master until it was restored, and has not replicated since" if is_restored else ""

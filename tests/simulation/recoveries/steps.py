@@ -163,8 +163,9 @@ class Steps:
         facts = self.facts(server)
         await env.remember(with_fields(Instance(key=server.key), facts), step)
         server.close()
-        ahead = server.executed & ~self.servers.gtids.parse(step.gtid_set)
-        if ahead:
+        kept = self.servers.gtids.parse(step.gtid_set)
+        is_unrelated = kept and not kept & server.executed
+        if (ahead := server.executed & ~kept) and not is_unrelated:
             text = self.servers.gtids.text(ahead)
             surplus = text if env.before[server.key].read_only else ""
             raise MasterAnswersError(step, f"it is reachable again and has more: {text}", surplus=surplus)

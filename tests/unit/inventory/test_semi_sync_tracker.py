@@ -202,3 +202,14 @@ def test_a_second_failover_needs_what_only_the_first_successor_had_acknowledged(
     behind, current = (acknowledging("b", executed, master_key=key("a")) for executed in ("m:1-5", "m:1-6"))
     assert "the previous master" in decide(polls.known("a"), behind).reason
     assert isinstance(decide(polls.known("a"), current), Plan)
+
+
+def test_a_stored_bound_does_not_cover_what_a_replica_acknowledged_while_no_node_ran(polls):
+    release_b(polls)
+    stored = [instance_to_json(one) for one in polls.inventory.instances.values()]
+    polls.inventory, polls.now = Inventory(polls.inventory.policy), 1.0
+    polls.inventory.restore(map(instance_from_json, stored), polls.now)
+    polls.down("m")
+    polls.replica("a")
+    polls.replica("b", **RESTARTED)
+    assert not polls.fails_over()
