@@ -67,6 +67,7 @@ class TopologyClient(ActorClient["TopologyActor"]):
     locate_errant = _topology(lambda topology: topology.locate_errant, seconds=90.0)
     forget = _topology(lambda topology: topology.forget, seconds=10.0)
     forget_cluster = _topology(lambda topology: topology.forget_cluster, seconds=10.0)
+    follow_promotion = _topology(lambda topology: topology.follow_promotion, seconds=10.0)
     hostname_resolves = _topology(lambda topology: topology.hostname_resolves, seconds=10.0)
     reset_hostname_resolves = _topology(lambda topology: topology.reset_hostname_resolves, seconds=10.0)
     reload = _topology(lambda topology: topology.reload, seconds=10.0)

@@ -283,6 +283,10 @@ class ApiNode:
         await self._leader.end_deposal(key, owner)
         await self._catch_up()
 
+    async def follow_promotion(self, old: InstanceKey, new: InstanceKey) -> None:
+        await self._topology.follow_promotion(old, new)
+        await self._catch_up()
+
     async def reelect(self) -> None:
         await self._leader.reelect()
 

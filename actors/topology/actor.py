@@ -208,6 +208,9 @@ class TopologyActor:
     async def forget(self, keys: list[InstanceKey]) -> None:
         await self._running.servers.forget(keys)
 
+    async def follow_promotion(self, old: InstanceKey, new: InstanceKey) -> None:
+        await self._running.servers.follow_promotion(old, new)
+
     async def forget_cluster(self, name: str) -> None:
         await self._running.servers.forget_cluster(name)
 

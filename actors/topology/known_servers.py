@@ -45,6 +45,7 @@ __all__ = ["KnownServers"]
 _GATHER_SECONDS = 0.05
 """The longest that an analysis waits for the neighbours of a server that has stopped answering."""
 _log = structlog.get_logger(__name__)
+_FRESH_POLL_SECONDS = 3.0
 
 
 class KnownServers:
@@ -228,6 +229,23 @@ class KnownServers:
         ended = await self.store_sync.clusters.record_external_changes(self.now())
         if ended:
             await self.polling.probes.renew(ended)
+
+    async def follow_promotion(self, old: InstanceKey, new: InstanceKey) -> None:
+        """Record that an operator has promoted ``new`` in place of ``old``. Raises RefusedError."""
+        old, new = self._known(old), self._known(new)
+        now = time.monotonic()
+        await self.polling.probes.poll({old, new}, burst=False)
+        await self.polled({old, new}, since=now, until=now + _FRESH_POLL_SECONDS)
+        topology = self.now()
+        try:
+            why = await self.store_sync.clusters.follow_promotion(
+                topology.instances[old], topology.instances[new], topology
+            )
+        except StoreError as error:
+            raise RequestUnconfirmedError(f"the new master was not stored: {error}") from None
+        if why:
+            raise RefusedError(why, new)
+        await self.polling.probes.renew({old, new})
 
     async def synchronise(self) -> None:
         """Take over from the store registrations, and servers that other nodes found or forgot."""

@@ -73,6 +73,8 @@ _HINT = "a cluster: its name, its alias, or host:port of a member"
 _PATH_PARAMETERS: Mapping[str, Parameter] = {
     "host": Parameter(_HOST),
     "port": Parameter("port of the instance", _PORT),
+    "new_host": Parameter("host of the server that was promoted"),
+    "new_port": Parameter("port of the server that was promoted", _PORT),
     "below_host": Parameter("host of the instance that is to be above"),
     "below_port": Parameter("port of the instance that is to be above", _PORT),
     "candidate_host": Parameter("host of the replica that is wanted as the new master"),

@@ -221,6 +221,14 @@ async def end_deposal(call: ToCall, host: str, port: str) -> Response:
     return call.ok(f"{key} is no longer deposed", key_to_wire(key))
 
 
+@route(changes, "follow-promotion/:host/:port/:new_host/:new_port", reply=Enveloped(Key))
+async def follow_promotion(call: ToCall, host: str, port: str, new_host: str, new_port: str) -> Response:
+    """Record a promotion by hand, and depose the old master. orchestrator has no such route."""
+    old, new = call.key(host, port), call.key(new_host, new_port)
+    await call.node.follow_promotion(old, new)
+    return call.ok(f"{new} is the master in place of {old}", key_to_wire(new))
+
+
 # switching automatic recoveries off and on
 
 

@@ -5,14 +5,15 @@ from __future__ import annotations
 from services.analysis.codes import AnalysisCode
 from services.analysis.durability import policy_gap, unprotected
 from services.analysis.facts import Facts
-from services.analysis.outages import unfinished_promotion
+from services.analysis.outages import read_only_ring, unfinished_promotion
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.restored_masters import lost_data_gap
 from services.analysis.second_writers import second_writers
 from services.analysis.semi_sync import blocked_applier, blocked_commits, semi_sync_gap
 from services.analysis.stranded_servers import detached_members, lost_replica, master_of, replicas_first
 from services.analysis.structure import lacks_gtid
-from services.topology.durability import UNMANAGED
+from services.topology.aliases import REBUILDING
+from services.topology.durability import UNMANAGED, awaits_reopening
 from services.topology.instance import Instance
 from services.topology.rejoining import rebuild_advice, way_back
 from services.topology.tree import Topology
@@ -48,6 +49,7 @@ def gaps_of(facts: Facts, topology: Topology, policy: AnalysisPolicy) -> dict[An
         if is_managed
         else "",
         AnalysisCode.DETACHED_MEMBER: detached_members(facts, topology, durability) if is_master else "",
+        AnalysisCode.NO_WRITEABLE_MASTER: read_only_ring(instance, topology) if is_master else "",
         AnalysisCode.SECOND_WRITER: second_writers(instance, topology) if is_master else "",
         AnalysisCode.MASTER_LOST_DATA: lost_data_gap(facts) if is_master else "",
         AnalysisCode.APPLIER_BLOCKED: blocked_applier(facts) if is_live and not is_master else "",
@@ -127,5 +129,7 @@ def _deposed_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy)
     cluster = topology.cluster_of(master.key)
     if not is_needed and not (cluster and policy.reports_deposed(cluster.name, cluster.alias)):
         return ""
+    if master.read_only and not awaits_reopening(master) and instance.downtime_reason != REBUILDING:
+        return f"{instance.key} is deposed, and can return once its cluster has a writable master"
     rebuild = rebuild_advice(instance.key)
     return way_back(instance, master).replace(rebuild, rebuild + replicas_first(instance, master, topology))

@@ -12,7 +12,7 @@ from services.topology.instance import Instance, ThreadState
 from services.topology.membership import Role
 from services.topology.tree import LOST_IN_RECOVERY, Topology
 
-__all__ = ["unfinished_promotion", "way_out"]
+__all__ = ["read_only_ring", "unfinished_promotion", "way_out"]
 
 
 def way_out(facts: Facts, topology: Topology) -> str:
@@ -64,4 +64,16 @@ def unfinished_promotion(server: Instance, topology: Topology) -> str:
     return (
         f"{server.key} has replaced {old.key} as the master, but still has its channel to it: remove that "
         f"with `orchestray -c reset-replica -i {server.key}`"
+    )
+
+
+def read_only_ring(master: Instance, topology: Topology) -> str:
+    """Describe a read-only master that replicates from an indirect replica, as after a partial restore."""
+    source = topology.instances.get(master.master_key)
+    is_ring = source is not None and source.cluster_name == master.cluster_name and not master.is_co_master
+    if not is_ring or not master.read_only or not master.is_last_check_valid:
+        return ""
+    return (
+        f"{master.key} is read-only and replicates from {master.master_key}, which is below it; unless "
+        f"that ring is intended, open it with `orchestray -c reset-replica -i {master.key}`"
     )

@@ -269,7 +269,8 @@ def _entry(
     way = way_out(facts, topology) if is_top and not is_handled and not facts.is_group_member else ""
     is_replicas_downtimed = problem.is_skipped_with_replicas and facts.count_downtimed == facts.count_replicas
     advice = {code: gaps.get(code) or advice_for(code, facts) for code in structure}
-    if not details.is_fragment:  # only `way` knows whether a server may be made writable
+    # Only `way` knows whether a server may be made writable.
+    if not details.is_fragment and AnalysisCode.NO_WRITEABLE_MASTER not in gaps:
         advice.pop(AnalysisCode.NO_WRITEABLE_MASTER, None)
     # Advice on the structure would distract from a failure, or from the way out of an outage.
     texts = advice.values() if problem is NO_PROBLEM and not way else gaps.values()

@@ -17,7 +17,7 @@ import structlog
 from services.inventory.cluster_aliases import ClusterAliases
 from services.inventory.empty_clusters import EmptyClusters
 from services.inventory.inventory import Inventory
-from services.planning.membership_updates import promoted_by_hand
+from services.planning.promotions_by_hand import promoted_by_hand, why_not_follow
 from services.store.clusters import ClusterRecord
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
@@ -172,8 +172,10 @@ class ClusterIdentities:
             return  # our own promotion came first
         self._promotions += 1
         self._records[cluster_id] = replace(record, master_key=master, promoted_at=now)
-        self._deposed = (*self._deposed, deposed)
+        others = (one for one in self._deposed if (one.cluster_id, one.key) != (cluster_id, master))
+        self._deposed = (*others, deposed)
         self._publish()
+        await self._end_lost_downtime(master)
         message = f"{master} was promoted by another tool or by hand; the old master {old.key} is deposed"
         await self._store.audit.add(AuditEntry(at=now, type="cluster", instance=master, message=message))
         self._event("cluster", message, master, str(master))
@@ -201,7 +203,7 @@ class ClusterIdentities:
             if master is None or old.key in self._followed or not is_replaced_by(topology, old, master):
                 continue
             self._followed.add(old.key)
-            own = next((one for one in self._records.values() if one.master_key == old.key), None)
+            own = self._record_of(old.key)
             if own is not None:
                 await self._forget(self._records[cluster.id], f"it is the successor of {old.key}")
             await self._follow_failover(own.id if own else cluster.id, old, master.key)
@@ -235,7 +237,7 @@ class ClusterIdentities:
             if has_rejoined(topology, one.key, record.master_key):
                 await self._end_deposal(one, record.master_key)
             elif is_reinstated(topology, one.key, record.master_key):
-                await self._reinstate(record, topology.instances[one.key])
+                await self._change_master(record, one.key)
         for record in list(self._records.values()):
             if self._has_merged(record, topology):
                 await self._forget(record, "its master has become a replica in another cluster")
@@ -252,15 +254,38 @@ class ClusterIdentities:
         successor = promoted_by_hand(old, topology) if old is not None else None
         if record is None or old is None or successor is None or successor in self.deposed_keys:
             return
-        own = next((one for one in self._records.values() if one.master_key == successor), None)
+        own = self._record_of(successor)
+        if own is None or not (own.alias or own.promoted_at):  # otherwise it is an established cluster
+            await self._replace_master(record, old, topology.instances[successor])
+
+    async def follow_promotion(self, old: Instance, new: Instance, topology: Topology) -> str:
+        """Record a promotion that an operator vouches for, or return why not. Raises StoreError."""
+        async with self._changing:
+            record = self._record_of(old.key)
+            if why := why_not_follow(old, new, topology):
+                return why
+            if record is not None and self.acts:
+                await self._replace_master(record, old, new)
+                if self._records[record.id].master_key == new.key:
+                    return ""
+            return f"the cluster of {old.key} has just been changed: look at it again"
+
+    def _record_of(self, master: InstanceKey) -> ClusterRecord | None:
+        return next((one for one in self._records.values() if one.master_key == master), None)
+
+    async def _replace_master(self, record: ClusterRecord, old: Instance, new: Instance) -> None:
+        own = self._record_of(new.key)
+        inherited = [one for one in self._deposed if own is not None and one.cluster_id == own.id]
         if own is not None:
-            if own.alias:  # a DBA has declared it a cluster of its own
-                return
             await self._forget(own, f"it is the successor of {old.key}")
-        if old.cluster_name == topology.instances[successor].cluster_name:
-            await self._change_master(record, successor)
+        if old.cluster_name == new.cluster_name:
+            await self._change_master(record, new.key)
         else:
-            await self._follow_failover(cluster_id, old, successor)
+            await self._follow_failover(record.id, old, new.key)
+        for one in (replace(one, cluster_id=record.id) for one in inherited if one.key != old.key):
+            if await self._store.clusters.follow_failover(one, master=new.key, expected=new.key):
+                self._deposed = (*self._deposed, one)
+        self._publish()
 
     def _has_merged(self, record: ClusterRecord, topology: Topology) -> bool:
         """Such a record would claim the other cluster when its server is promoted or deposed there.
@@ -288,12 +313,13 @@ class ClusterIdentities:
         )
         self._event("deposed", message, deposed.key, "")
 
-    async def _reinstate(self, record: ClusterRecord, master: Instance) -> None:
-        if master.downtime_reason == LOST_IN_RECOVERY:  # it would hide that the master is read-only
-            message = f"{master.key} is the master again: its downtime has ended"
-            entry = AuditEntry(at=utc_now(), type="end-downtime", instance=master.key, message=message)
-            await self._store.registrations.end_downtime(master.key, entry)
-        await self._change_master(record, master.key)
+    async def _end_lost_downtime(self, master: InstanceKey) -> None:
+        """End the downtime of a lost server that has become the master: it would hide a failure."""
+        known = self._inventory.instances.get(master)
+        if known is not None and known.downtime_reason == LOST_IN_RECOVERY:
+            message = f"{master} is the master now: its downtime has ended"
+            entry = AuditEntry(at=utc_now(), type="end-downtime", instance=master, message=message)
+            await self._store.registrations.end_downtime(master, entry)
 
     async def _change_master(self, record: ClusterRecord, master: InstanceKey) -> None:
         now = utc_now()
@@ -306,6 +332,7 @@ class ClusterIdentities:
             one for one in self._deposed if (one.cluster_id, one.key) != (record.id, master)
         )
         self._publish()
+        await self._end_lost_downtime(master)
         message = f"{master} is the master in place of {record.master_key}, which was made its replica"
         await self._store.audit.add(AuditEntry(at=now, type="cluster", instance=master, message=message))
         self._event("cluster", message, master, str(master))
@@ -349,6 +376,7 @@ class ClusterIdentities:
         await self._aliases.forget(record.id)
         self._promotions += 1  # so that an earlier reading of the store does not bring it back
         self._records.pop(record.id, None)
+        self._deposed = tuple(one for one in self._deposed if one.cluster_id != record.id)
         message = f"cluster {record.alias or record.master_key} is forgotten: {why}"
         await self._store.audit.add(AuditEntry(at=utc_now(), type="forget-cluster", message=message))
         self._event("forgotten", message, NO_KEY, "")

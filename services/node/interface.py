@@ -152,6 +152,10 @@ class Node(Protocol):
         """Stop making a former master read-only. Raises RefusedError if it is not deposed."""
         ...
 
+    async def follow_promotion(self, old: InstanceKey, new: InstanceKey) -> None:
+        """Record a promotion by hand, and depose the old master. Raises RefusedError."""
+        ...
+
     async def reelect(self) -> None:
         """Stop leading and have an election; this node may win it again."""
         ...

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from services.planning.holdings import numbered_by_others
 from services.planning.lost_data import (
     has_taken_over,
     held_by,
-    is_recorded_server,
     is_second_writer,
     lost_data,
     parsed_for,
 )
 from services.topology.ancestry import is_unread
-from services.topology.instance import Instance, ThreadState
+from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.membership import (
     SEMI_SYNC_FIELDS,
@@ -28,7 +27,7 @@ from services.topology.membership import (
 )
 from services.topology.tree import Cluster, Topology
 
-__all__ = ["SETTLED_SECONDS", "Pending", "promoted_by_hand", "strays_of", "updated", "with_restored"]
+__all__ = ["SETTLED_SECONDS", "Pending", "strays_of", "updated", "with_restored"]
 
 SETTLED_SECONDS = 60.0
 """After this long, a detached member has left its cluster, and a read-only master is a standby."""
@@ -271,52 +270,3 @@ def strays_of(cluster: Cluster, topology: Topology) -> tuple[Instance, ...]:
             found[server.key] = server
             server = topology.instances.get(server.master_key)
     return tuple(found.values())
-
-
-def promoted_by_hand(master: Instance, topology: Topology) -> InstanceKey | None:
-    """Return the writable root that has replaced the recorded master, once the other members follow it."""
-    record = master.membership
-    if record.kind in (ClusterKind.GROUP, ClusterKind.GALERA):  # a former primary must not be fenced
-        return None
-    top = _writable_top(master, topology)
-    if top is not None and top.key != master.key:  # the old master replicates from it already
-        return top.key if master.receiver_state is ThreadState.RUNNING and record.member(top.key) else None
-    return _followed_root(master, topology)
-
-
-def _followed_root(master: Instance, topology: Topology) -> InstanceKey | None:
-    record = master.membership
-    members = list(_reachable_replicas(record, topology))
-    is_out = master.last_check_outcome.is_silence or (master.is_last_check_valid and master.read_only)
-    if not is_out or not members or len({server.cluster_name for server in members}) > 1:
-        return None
-    top = _writable_top(members[0], topology)
-    if top is None or top.key == master.key:
-        return None
-    member = record.member(top.key)
-    if member is not None and member.role is Role.MASTER:  # a deposed master that is about to be fenced
-        return None
-    is_followed = any(one.key != top.key and one.receiver_state is ThreadState.RUNNING for one in members)
-    is_new = member is not None and not member.is_writable and top in members
-    return top.key if is_followed or is_new else None
-
-
-def _reachable_replicas(record: Membership, topology: Topology) -> Iterator[Instance]:
-    for member in record.members:
-        server = topology.instances.get(member.key)
-        is_replica = member.key != record.master and member.role is Role.REPLICA and not member.has_left
-        if (
-            is_replica
-            and server
-            and server.is_last_check_valid
-            and is_recorded_server(server, member, record)
-        ):
-            yield server
-
-
-def _writable_top(server: Instance, topology: Topology) -> Instance | None:
-    cluster = topology.cluster_of(server.key)
-    top = topology.instances.get(cluster.master_key) if cluster and not cluster.is_fragment else None
-    if top is None or not top.is_last_check_valid or top.read_only or top.is_replica:
-        return None
-    return top

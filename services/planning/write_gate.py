@@ -189,7 +189,10 @@ def _identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> list[O
 def _exclusivity(
     claim: Claim, server: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
 ) -> Iterator[Objection]:
-    for member in master.membership.members:
+    def is_passive(member: Member) -> bool:
+        return member.key not in known or known[member.key].read_only
+
+    for member in sorted(master.membership.members, key=is_passive):  # a refusal names the first one
         other = known.get(member.key)
         if other is None or member.has_left or member.key in (server.key, master.key):
             continue
@@ -283,7 +286,7 @@ def _promoted_elsewhere(
     """Find a root outside the master's tree that takes the cluster's writes, or has taken some."""
     is_new = member.role is Role.REPLICA and top.key == member.key
     is_seen = top.is_last_check_valid or (is_new and not member.is_writable and not claim.is_succession)
-    promoted = f"if it is the master now, run {_command('relocate-replicas', master.key, f'-d {top.key}')}"
+    promoted = f"if it is the master now, run {_command('follow-promotion', master.key, f'-d {top.key}')}"
     separate = f"if it is a separate cluster, run {_override(claim, master)}"
     if not top.read_only and is_seen and not top.replication_running:
         subject = top.key if top.key == member.key else f"{top.key}, the source of {member.key},"
@@ -299,6 +302,5 @@ def _promoted_elsewhere(
         own = own - held_by(other, master) if other.master_key == master.key else own
     if own:
         text = f"{top.key} was detached and has written {shown(own)}, so it may have been promoted by hand"
-        fix = f"{separate}; if it is the master now, run {_command('set-writeable', top.key)}"
-        return Objection(Condition.EXCLUSIVITY, text, fix)
+        return Objection(Condition.EXCLUSIVITY, text, f"{separate}; {promoted}")
     return None

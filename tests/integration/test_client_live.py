@@ -30,7 +30,8 @@ _ELSEWHERE = {  # what changes something: test_routes_recovery_live, test_change
     "submit-masters-to-kv-stores", "proxysql-test", "proxysql-servers",
     "rehearse", "outlook", "explain", "replay", "disable-recoveries", "enable-recoveries",
     # test_orchestrator_binary
-    *(command.names[0] for command in COMPOSED), "recover-lite", "end-deposal", "regroup-replicas",
+    *(command.names[0] for command in COMPOSED), "recover-lite", "end-deposal", "follow-promotion",
+    "regroup-replicas",
     "regroup-replicas-gtid", "relocate-below", "which-cluster-domain", "resolve", "bulk-instances",
     "reset-hostname-resolve-cache", "which-downtimed-instances",
 }  # fmt: skip

@@ -108,3 +108,39 @@ def test_the_idle_master_of_a_slow_migration_is_not_reopened(program):
         cluster.until(lambda: cluster.node.api("master/shop")["Key"]["Port"] == new.port)
         old.start()
         assert stays_read_only(old)
+
+
+def test_a_promotion_that_a_replica_missed_is_followed_on_request(program):
+    with healing(program) as cluster:
+        old, new, absent = cluster.servers
+        cluster.watch().settled()
+        run(cluster, "disable-global-recoveries")
+        cluster.synchronise()
+        old.kill()
+        old.start()
+        cluster.until(lambda: cluster.source_of(absent))
+        detach(new)
+        new.execute("SET GLOBAL read_only = 0")
+        rows = commit(new)
+        command = f"follow-promotion -i {old.key} -d {new.key}"
+        cluster.until(lambda: command in cluster.findings(old))
+        assert "is a replica" in cluster.client("follow-promotion", "-i", old.key, "-d", absent.key).stderr
+        run(cluster, *command.split())
+        run(cluster, "enable-global-recoveries")
+        assert cluster.settled() is new
+        cluster.until(lambda: rows <= rows_of(old) & rows_of(absent))
+
+
+def test_taking_back_the_replica_of_a_split_off_server_keeps_the_cluster(program):
+    with healing(program, 3) as cluster:
+        master, _, split, below = cluster.servers
+        follow(cluster, below, split)
+        cluster.watch().settled()
+        cluster_id = cluster.node.api(f"v2/clusters/{master.key}/tree")["Cluster"]["Id"]
+        detach(split)
+        cluster.until(lambda: len(cluster.node.api("clusters")) == 2)
+        time.sleep(WATCH_SECONDS)
+        follow(cluster, below, master)
+        time.sleep(WATCH_SECONDS)
+        assert cluster.node.api(f"v2/clusters/{master.key}/tree")["Cluster"]["Id"] == cluster_id
+        assert "is deposed" not in cluster.node.said

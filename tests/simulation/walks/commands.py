@@ -61,6 +61,8 @@ class Commands:
         is_committing = any(map(site.can_commit, site))
         if name in _CHOOSE_A_MASTER:
             return not is_committing and not (name == "set-writeable" and master.takes_writes)
+        if name == "follow-promotion":
+            return self._hosts(command)[1] is master
         if name == "disable-semi-sync-master":
             return self._hosts(command)[0].takes_writes and not is_committing
         return name not in _NOT_RUN
@@ -80,6 +82,8 @@ class Commands:
         )
         if name in _CHOOSE_A_MASTER - {"set-writeable"}:
             return await self._fail_over(host, others, accepts_loss=accepts_loss)
+        if name == "follow-promotion":
+            return await self._node.monitor.follow_promotion(host.key, others[0].key)
         if name == "relocate-replicas":
             replicas = [one for one in self._site if one.source is host and one is not others[0]]
             moved = [await self._dba.attach(one, others[0]) for one in replicas]

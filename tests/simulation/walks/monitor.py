@@ -91,6 +91,11 @@ class Monitor:
             del store.downtimes[lifted.key]
         await self.synchronise()
 
+    async def follow_promotion(self, old: InstanceKey, new: InstanceKey) -> str:
+        self.fresh_view_of(old)
+        topology = self.inventory.topology(self._now())
+        return await self.identities.follow_promotion(self.instance(old), self.instance(new), topology)
+
     async def synchronise(self) -> None:
         stored = await self.identities.read()
         if (stored.records, stored.deposed) != self._synchronised:

@@ -172,6 +172,8 @@ class Operator:
                 and not is_hidden
                 and not (name == "set-writeable" and master and master.writable)
             )
+        if name == "follow-promotion":
+            return f"-d {self._site.servers[self._site.observer.master].key}" in command
         if name == "disable-semi-sync-master":
             target = moment.states.get(self._target(command))
             return target is not None and target.writable and not moment.committing

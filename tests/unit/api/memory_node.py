@@ -224,6 +224,9 @@ class MemoryNode:
         self.global_recoveries_enabled = await self.store.registrations.recoveries_enabled(utc_now())
         return result
 
+    async def follow_promotion(self, old: InstanceKey, new: InstanceKey) -> None:
+        self._note("follow-promotion", old, new)
+
     async def end_deposal(self, key: InstanceKey, *, owner: str) -> None:
         self._note("end-deposal", key, owner)
 

@@ -1,4 +1,4 @@
-"""The cluster record and the write gate, as a node's inventory applies them to what a DBA does."""
+"""The conditions of the write gate, as a node's inventory applies them to what a DBA does."""
 
 import ast
 from dataclasses import replace
@@ -6,126 +6,24 @@ from pathlib import Path
 
 import pytest
 
-from services.analysis import AnalysisCode, AnalysisPolicy, RecoveryKind
+from services.analysis import AnalysisCode, RecoveryKind
 from services.analysis.restored_masters import gate_of
-from services.inventory.inventory import Inventory
-from services.inventory.policy import InventoryPolicy
-from services.planning.delete_evidence import as_known_to, as_recorded_replica
-from services.planning.durability import Transition, due_plans
+from services.planning.delete_evidence import as_known_to
 from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen import Frozen
-from services.planning.membership_updates import SETTLED_SECONDS, promoted_by_hand, strays_of
+from services.planning.membership_updates import SETTLED_SECONDS
 from services.planning.operation import OperationRefusal
 from services.planning.plan import HAS_LOST_DATA, Plan, RefusalCode, StepKind
+from services.planning.promotions_by_hand import promoted_by_hand
 from services.planning.rehearsal import rehearse
-from services.planning.request import OperationPolicy, OperationRequest, plan_operation
 from services.planning.write_gate import Claim, Condition
 from services.topology.cluster import ClusterIdentity
-from services.topology.durability import DurabilityPolicy
 from services.topology.durability_record import HELD, DurabilityRecord, Protection
-from services.topology.instance import CheckOutcome, Instance, Observation, ThreadState
-from services.topology.keys import NO_KEY
-from services.topology.membership import ClusterKind, History, Membership, Writes
+from services.topology.instance import Instance, ThreadState
+from services.topology.membership import ClusterKind
 from tests.unit.planning import stories
-from tests.unit.planning.stories import UUIDS, key, transactions
-
-BOOTED = {"read_only": True, "started_at": 5000}
-DETACHED = {
-    "master_key": NO_KEY,
-    "master_uuid": "",
-    "using_oracle_gtid": False,
-    "receiver_state": ThreadState.NO_THREAD,
-    "applier_state": ThreadState.NO_THREAD,
-}
-OTHER_UUID = "99999999-9999-9999-9999-999999999999"
-
-
-class Site:
-    """Master m with replicas a and b. Every change is followed by a poll of all running servers."""
-
-    def __init__(self, replicas="ab", *, repairs=False, **master):
-        self.inventory = Inventory(
-            InventoryPolicy(analysis=AnalysisPolicy(recover_non_writeable_master=repairs))
-        )
-        self.now, self.down, self.identities = 100.0, set(), {}
-        usual = {"started_at": 1000, "uptime_seconds": 5000, "sync_binlog": 1, "sync_relay_log": 1}
-        self.servers = {
-            "m": stories.master(**usual | master),
-            **{
-                name: stories.replica(
-                    name, receiver_state=ThreadState.RUNNING, seconds_behind_master=0, **usual
-                )
-                for name in replicas
-            },
-        }
-        for name in self.servers:
-            self.inventory.add(key(name), self.now)
-        self.identify("m")
-        self.poll()
-
-    def identify(self, master, cluster_id=None):
-        cluster_id = cluster_id or master
-        self.identities[cluster_id] = ClusterIdentity(id=cluster_id, master_key=key(master))
-        self.inventory.set_identities(self.identities.values())
-
-    def poll(self, seconds=1.0):
-        self.now += seconds
-        seen = [
-            Observation(key=key(name), outcome=CheckOutcome.REFUSED)
-            if name in self.down
-            else Observation(key=key(name), outcome=CheckOutcome.OK, instance=replace(server, seen_at=0.0))
-            for name, server in self.servers.items()
-        ]
-        self.inventory.observe(seen, now=self.now, utc="2026-11-23T08:00:00Z")
-        self.inventory.findings(self.now)
-
-    def set(self, name, executed=None, **facts):
-        if executed is not None:
-            facts["executed_gtid_set"] = transactions(executed)
-        self.servers[name] = replace(self.servers[name], **facts)
-        self.down.discard(name)
-        self.poll()
-
-    def kill(self, name):
-        self.down.add(name)
-        self.poll()
-
-    def wait(self, seconds):
-        self.poll()
-        self.poll(seconds)
-
-    @property
-    def topology(self):
-        return self.inventory.topology(self.now)
-
-    def __getitem__(self, name):
-        return self.topology.instances[key(name)]
-
-    def fails(self, claim=Claim.RESTARTED, name="m"):
-        return {one.condition for one in gate_of(claim, self[name], self.topology).objections}
-
-    def finding(self, name="m"):
-        return next(
-            one for one in self.inventory.analysis(self.now) if one.analyzed_instance_key == key(name)
-        )
-
-    @property
-    def cluster(self):
-        cluster = self.topology.cluster_of(key("m"))
-        return self.topology.instances_of(cluster), strays_of(cluster, self.topology)
-
-    def failover(self, **policy):
-        members, strays = self.cluster
-        replicas = self.topology.replicas_of(key("m"))
-        return rehearse("m", self["m"], replicas, PromotionPolicy(**policy), members, strays=strays).decided
-
-    def request(self, name, server="m", other=None):
-        request = OperationRequest(name=name, key=key(server), other=key(other) if other else NO_KEY)
-        return plan_operation(request, sum(self.cluster, ()), OperationPolicy())
-
-
-def opens(plan):
-    return any(step.kind is StepKind.OPEN for step in plan.steps)
+from tests.unit.planning.recorded_site import BOOTED, DETACHED, OTHER_UUID, Site, opens
+from tests.unit.planning.stories import UUIDS, key
 
 
 def test_only_the_gate_creates_a_step_that_makes_a_server_writable():
@@ -411,7 +309,7 @@ def test_a_promotion_by_hand_blocks_the_old_master_and_a_failover():
     site.set("a", **DETACHED, read_only=False)
     site.wait(2 * SETTLED_SECONDS)
     refusal = site.failover()
-    assert refusal.cause.code is RefusalCode.WRITE_GATE and "relocate-replicas" in refusal.way
+    assert refusal.cause.code is RefusalCode.WRITE_GATE and "follow-promotion" in refusal.way
     assert "(exclusivity)" in " ".join(site.failover(forced=True).notes)
     site.set("m", **BOOTED)
     assert site.fails() == site.fails(Claim.ROLLBACK) == {Condition.EXCLUSIVITY}
@@ -516,135 +414,3 @@ def test_a_replica_that_is_a_group_member_is_passed_over():
     assert isinstance(site.request("graceful-master-takeover", other="a"), OperationRefusal)
     site.kill("m")
     assert site.failover().candidate == key("b")
-
-
-# pauses
-
-
-@pytest.mark.parametrize("pause", ["switch", "master", "replica"])
-def test_a_pause_restores_semi_sync_after_a_restart_but_not_after_a_dba_disabled_it(pause):
-    site = Site(**stories.LOSSLESS, semi_sync_master_clients=1)
-    record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"), key("b")), started_at=1000)
-    site.inventory.set_registered(key("m"), durability=record, is_downtimed=pause == "master")
-    site.inventory.set_registered(key("a"), is_downtimed=pause == "replica")
-    on, off = ({"semi_sync_replica_enabled": one, "semi_sync_replica_status": one} for one in (True, False))
-
-    def joins():
-        policy = DurabilityPolicy(name="lossless", is_paused=pause == "switch")
-        return any(plan.name == Transition.JOIN for plan in due_plans(site["m"], site.cluster[0], policy))
-
-    site.set("b", **on)
-    site.set("a", **on)
-    site.set("a", **off, started_at=5000)
-    assert joins()
-    site.inventory.set_registered(key("a"), maintenance="dba: upgrade")
-    assert not joins()
-    site.inventory.set_registered(key("a"), maintenance="")
-    site.set("a", **on)
-    site.set("a", **off)
-    assert not joins()
-
-
-def test_a_pause_protects_a_restarted_master_but_does_not_make_it_writable():
-    site = Site(**stories.LOSSLESS)
-    record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"),), started_at=1000)
-    site.inventory.set_registered(key("m"), durability=record)
-    site.set("a", semi_sync_replica_enabled=True, semi_sync_replica_status=True)
-    site.set("m", **BOOTED, semi_sync_master_enabled=False)
-    (plan,) = due_plans(site["m"], site.cluster[0], DurabilityPolicy(name="lossless", is_paused=True))
-    assert plan.steps[-1].kind is StepKind.SEMI_SYNC_SOURCE
-    assert opens(next(due_plans(site["m"], site.cluster[0], DurabilityPolicy(name="lossless"))))
-
-
-# the record
-
-
-def test_the_record_survives_json_and_the_gtid_set_is_written_at_a_bounded_rate():
-    site = Site(**stories.LOSSLESS)
-    tracker, record = site.inventory.memberships, site["m"].membership
-    assert Membership.from_json(record.to_json()) == record and record.writes is Writes.WRITABLE
-    tracker.unsaved.clear()
-    site.set("m", "m:1-6")
-    assert not tracker.unsaved
-    site.poll(60)
-    assert list(tracker.unsaved) == ["m"] and site["m"].membership.gtid_set == transactions("m:1-6")
-
-
-def test_the_replica_of_an_unreachable_member_reveals_its_promotion():
-    site = Site(repairs=True)
-    site.down |= {"m", "a"}
-    site.set("b", master_key=key("a"))
-    site.set("m", **BOOTED)
-    assert site.fails(Claim.READ_ONLY_ROOT) == set()
-    site.set("b", "m:1-5 a:1")
-    assert site.fails(Claim.READ_ONLY_ROOT) == {Condition.EXCLUSIVITY}
-
-
-@pytest.mark.parametrize("replicas", ["a", "ab"])
-@pytest.mark.parametrize("was_seen_between", [False, True])
-def test_a_member_that_was_promoted_unseen_is_reported_as_a_second_writer(replicas, was_seen_between):
-    site = Site(replicas)
-    site.down |= {"m", "a"}
-    site.set("m", **BOOTED)
-    site.set("m", read_only=False)
-    if was_seen_between:  # so it was split off later, on purpose
-        site.set("a")
-    site.set("a", "m:1-5 a:1", read_only=False, **DETACHED)
-    site.wait(SETTLED_SECONDS + 1)
-    warnings = {code for one in site.inventory.analysis(site.now) for code in one.structure_analysis}
-    assert (AnalysisCode.SECOND_WRITER in warnings) is not was_seen_between
-    site.set("a", read_only=True)
-    assert not any(
-        AnalysisCode.SECOND_WRITER in one.structure_analysis for one in site.inventory.analysis(site.now)
-    )
-
-
-def test_a_replica_that_takes_writes_while_reconnecting_stops_a_failover():
-    site = Site()
-    site.kill("m")
-    site.set("a", "m:1-5 a:1", read_only=False, receiver_state=ThreadState.OTHER)
-    decided = site.failover()
-    assert decided.successor == key("a") if isinstance(decided, Plan) else "promoted by hand" in str(decided)
-
-
-def test_a_promotion_in_place_is_remembered_after_a_restart():
-    site = Site()
-    site.kill("m")
-    site.set("a", "m:1-5 a:1", read_only=False, receiver_state=ThreadState.STOPPED)
-    site.set("m", **BOOTED)
-    site.set("a", **BOOTED)
-    assert site.fails() == {Condition.EXCLUSIVITY}
-    site.set("m", read_only=False)
-    site.set("m", read_only=True, started_at=9000)
-    assert site.fails() == set()
-
-
-def test_a_diverged_replica_stays_so_until_it_may_have_been_restored():
-    site = Site()
-    site.kill("m")
-    site.set("a", receiver_state=ThreadState.STOPPED, last_io_errno=1236)
-    site.set("m", "m:1-2", read_only=False, started_at=5000)
-    site.set("m", "m:1-9")
-    site.set("a", "m:1-9", receiver_state=ThreadState.RUNNING, last_io_errno=0)
-    assert site["m"].membership.member(key("a")).history is History.DIVERGED
-    site.set("a", started_at=7000)
-    assert site["m"].membership.member(key("a")).history is History.SAME
-
-
-def test_a_restored_replica_is_not_the_recorded_one_until_it_replicates():
-    site = Site()
-    site.set("a", "m:1-2", started_at=5000, receiver_state=ThreadState.STOPPED, last_io_errno=1236)
-    assert as_recorded_replica(site["a"], site["m"]) is None
-    site.set("a", receiver_state=ThreadState.RUNNING, last_io_errno=0)
-    assert as_recorded_replica(site["a"], site["m"]) is not None
-
-
-@pytest.mark.parametrize(("executed", "successor"), [("m:1-5", key("a")), ("m:1-6", None)])
-def test_a_migration_is_followed_unless_the_old_master_went_on_writing(executed, successor):
-    site = Site()
-    site.set("a", read_only=False, **DETACHED)
-    site.set("b", master_key=key("a"))
-    site.set("m", executed)
-    site.wait(SETTLED_SECONDS + 1)
-    site.kill("m")
-    assert promoted_by_hand(site["m"], site.topology) == successor

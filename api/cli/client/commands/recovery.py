@@ -39,6 +39,13 @@ RECOVERY = (
         "Stop fencing a deposed master",
     ),
     change(
+        "follow-promotion",
+        "follow-promotion/{instance}/{destination}",
+        printers.details_key,
+        "instance destination",
+        "Record that a server (-d) was promoted by hand in place of this master",
+    ),
+    change(
         "ack-cluster-recoveries",
         "ack-recovery/cluster/{hint}?comment={reason}",
         printers.details_text,

@@ -1,0 +1,117 @@
+"""A cluster in a node's inventory, for tests of the cluster record and the gates."""
+
+from dataclasses import replace
+
+from services.analysis import AnalysisPolicy
+from services.analysis.restored_masters import gate_of
+from services.inventory.inventory import Inventory
+from services.inventory.policy import InventoryPolicy
+from services.planning.eligibility import PromotionPolicy
+from services.planning.membership_updates import strays_of
+from services.planning.plan import StepKind
+from services.planning.rehearsal import rehearse
+from services.planning.request import OperationPolicy, OperationRequest, plan_operation
+from services.planning.write_gate import Claim
+from services.topology.cluster import ClusterIdentity
+from services.topology.instance import CheckOutcome, Observation, ThreadState
+from services.topology.keys import NO_KEY
+from tests.unit.planning import stories
+from tests.unit.planning.stories import key, transactions
+
+BOOTED = {"read_only": True, "started_at": 5000}
+DETACHED = {
+    "master_key": NO_KEY,
+    "master_uuid": "",
+    "using_oracle_gtid": False,
+    "receiver_state": ThreadState.NO_THREAD,
+    "applier_state": ThreadState.NO_THREAD,
+}
+OTHER_UUID = "99999999-9999-9999-9999-999999999999"
+
+
+class Site:
+    """Master m with replicas a and b. Every change is followed by a poll of all running servers."""
+
+    def __init__(self, replicas="ab", *, repairs=False, **master):
+        self.inventory = Inventory(
+            InventoryPolicy(analysis=AnalysisPolicy(recover_non_writeable_master=repairs))
+        )
+        self.now, self.down, self.identities = 100.0, set(), {}
+        usual = {"started_at": 1000, "uptime_seconds": 5000, "sync_binlog": 1, "sync_relay_log": 1}
+        self.servers = {
+            "m": stories.master(**usual | master),
+            **{
+                name: stories.replica(
+                    name, receiver_state=ThreadState.RUNNING, seconds_behind_master=0, **usual
+                )
+                for name in replicas
+            },
+        }
+        for name in self.servers:
+            self.inventory.add(key(name), self.now)
+        self.identify("m")
+        self.poll()
+
+    def identify(self, master, cluster_id=None):
+        cluster_id = cluster_id or master
+        self.identities[cluster_id] = ClusterIdentity(id=cluster_id, master_key=key(master))
+        self.inventory.set_identities(self.identities.values())
+
+    def poll(self, seconds=1.0):
+        self.now += seconds
+        seen = [
+            Observation(key=key(name), outcome=CheckOutcome.REFUSED)
+            if name in self.down
+            else Observation(key=key(name), outcome=CheckOutcome.OK, instance=replace(server, seen_at=0.0))
+            for name, server in self.servers.items()
+        ]
+        self.inventory.observe(seen, now=self.now, utc="2026-11-23T08:00:00Z")
+        self.inventory.findings(self.now)
+
+    def set(self, name, executed=None, **facts):
+        if executed is not None:
+            facts["executed_gtid_set"] = transactions(executed)
+        self.servers[name] = replace(self.servers[name], **facts)
+        self.down.discard(name)
+        self.poll()
+
+    def kill(self, name):
+        self.down.add(name)
+        self.poll()
+
+    def wait(self, seconds):
+        self.poll()
+        self.poll(seconds)
+
+    @property
+    def topology(self):
+        return self.inventory.topology(self.now)
+
+    def __getitem__(self, name):
+        return self.topology.instances[key(name)]
+
+    def fails(self, claim=Claim.RESTARTED, name="m"):
+        return {one.condition for one in gate_of(claim, self[name], self.topology).objections}
+
+    def finding(self, name="m"):
+        return next(
+            one for one in self.inventory.analysis(self.now) if one.analyzed_instance_key == key(name)
+        )
+
+    @property
+    def cluster(self):
+        cluster = self.topology.cluster_of(key("m"))
+        return self.topology.instances_of(cluster), strays_of(cluster, self.topology)
+
+    def failover(self, **policy):
+        members, strays = self.cluster
+        replicas = self.topology.replicas_of(key("m"))
+        return rehearse("m", self["m"], replicas, PromotionPolicy(**policy), members, strays=strays).decided
+
+    def request(self, name, server="m", other=None):
+        request = OperationRequest(name=name, key=key(server), other=key(other) if other else NO_KEY)
+        return plan_operation(request, sum(self.cluster, ()), OperationPolicy())
+
+
+def opens(plan):
+    return any(step.kind is StepKind.OPEN for step in plan.steps)

@@ -1,0 +1,246 @@
+"""How the cluster record follows what a DBA does, and what a pause leaves running."""
+
+from dataclasses import replace
+
+import pytest
+
+from services.analysis import AnalysisCode
+from services.planning.delete_evidence import as_recorded_replica
+from services.planning.durability import Transition, due_plans
+from services.planning.eligibility import PromotionPolicy
+from services.planning.frozen import Frozen
+from services.planning.membership_updates import SETTLED_SECONDS, strays_of
+from services.planning.plan import Plan, RefusalCode, StepKind
+from services.planning.promotions_by_hand import promoted_by_hand, why_not_follow
+from services.planning.rehearsal import rehearse
+from services.planning.succession import Succession
+from services.planning.write_gate import Claim, Condition
+from services.topology.durability import DurabilityPolicy
+from services.topology.durability_record import DurabilityRecord, Protection
+from services.topology.instance import ThreadState
+from services.topology.membership import History, Membership, Writes
+from tests.unit.planning import stories
+from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site, opens
+from tests.unit.planning.stories import UUIDS, key, transactions
+
+# pauses
+
+
+@pytest.mark.parametrize("pause", ["switch", "master", "replica"])
+def test_a_pause_restores_semi_sync_after_a_restart_but_not_after_a_dba_disabled_it(pause):
+    site = Site(**stories.LOSSLESS, semi_sync_master_clients=1)
+    record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"), key("b")), started_at=1000)
+    site.inventory.set_registered(key("m"), durability=record, is_downtimed=pause == "master")
+    site.inventory.set_registered(key("a"), is_downtimed=pause == "replica")
+    on, off = ({"semi_sync_replica_enabled": one, "semi_sync_replica_status": one} for one in (True, False))
+
+    def joins():
+        policy = DurabilityPolicy(name="lossless", is_paused=pause == "switch")
+        return any(plan.name == Transition.JOIN for plan in due_plans(site["m"], site.cluster[0], policy))
+
+    site.set("b", **on)
+    site.set("a", **on)
+    site.set("a", **off, started_at=5000)
+    assert joins()
+    site.inventory.set_registered(key("a"), maintenance="dba: upgrade")
+    assert not joins()
+    site.inventory.set_registered(key("a"), maintenance="")
+    site.set("a", **on)
+    site.set("a", **off)
+    assert not joins()
+
+
+def test_a_pause_protects_a_restarted_master_but_does_not_make_it_writable():
+    site = Site(**stories.LOSSLESS)
+    record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"),), started_at=1000)
+    site.inventory.set_registered(key("m"), durability=record)
+    site.set("a", semi_sync_replica_enabled=True, semi_sync_replica_status=True)
+    site.set("m", **BOOTED, semi_sync_master_enabled=False)
+    (plan,) = due_plans(site["m"], site.cluster[0], DurabilityPolicy(name="lossless", is_paused=True))
+    assert plan.steps[-1].kind is StepKind.SEMI_SYNC_SOURCE
+    assert opens(next(due_plans(site["m"], site.cluster[0], DurabilityPolicy(name="lossless"))))
+
+
+# the record
+
+
+def test_the_record_survives_json_and_the_gtid_set_is_written_at_a_bounded_rate():
+    site = Site(**stories.LOSSLESS)
+    tracker, record = site.inventory.memberships, site["m"].membership
+    assert Membership.from_json(record.to_json()) == record and record.writes is Writes.WRITABLE
+    tracker.unsaved.clear()
+    site.set("m", "m:1-6")
+    assert not tracker.unsaved
+    site.poll(60)
+    assert list(tracker.unsaved) == ["m"] and site["m"].membership.gtid_set == transactions("m:1-6")
+
+
+def test_the_replica_of_an_unreachable_member_reveals_its_promotion():
+    site = Site(repairs=True)
+    site.down |= {"m", "a"}
+    site.set("b", master_key=key("a"))
+    site.set("m", **BOOTED)
+    assert site.fails(Claim.READ_ONLY_ROOT) == set()
+    site.set("b", "m:1-5 a:1")
+    assert site.fails(Claim.READ_ONLY_ROOT) == {Condition.EXCLUSIVITY}
+
+
+@pytest.mark.parametrize("replicas", ["a", "ab"])
+@pytest.mark.parametrize("was_seen_between", [False, True])
+def test_a_member_that_was_promoted_unseen_is_reported_as_a_second_writer(replicas, was_seen_between):
+    site = Site(replicas)
+    site.down |= {"m", "a"}
+    site.set("m", **BOOTED)
+    site.set("m", read_only=False)
+    if was_seen_between:  # so it was split off later, on purpose
+        site.set("a")
+    site.set("a", "m:1-5 a:1", read_only=False, **DETACHED)
+    site.wait(SETTLED_SECONDS + 1)
+    warnings = {code for one in site.inventory.analysis(site.now) for code in one.structure_analysis}
+    assert (AnalysisCode.SECOND_WRITER in warnings) is not was_seen_between
+    site.set("a", read_only=True)
+    assert not any(
+        AnalysisCode.SECOND_WRITER in one.structure_analysis for one in site.inventory.analysis(site.now)
+    )
+
+
+def test_a_replica_that_takes_writes_while_reconnecting_stops_a_failover():
+    site = Site()
+    site.kill("m")
+    site.set("a", "m:1-5 a:1", read_only=False, receiver_state=ThreadState.OTHER)
+    decided = site.failover()
+    assert decided.successor == key("a") if isinstance(decided, Plan) else "promoted by hand" in str(decided)
+
+
+def test_a_promotion_in_place_is_remembered_after_a_restart():
+    site = Site()
+    site.kill("m")
+    site.set("a", "m:1-5 a:1", read_only=False, receiver_state=ThreadState.STOPPED)
+    site.set("m", **BOOTED)
+    site.set("a", **BOOTED)
+    assert site.fails() == {Condition.EXCLUSIVITY}
+    site.set("m", read_only=False)
+    site.set("m", read_only=True, started_at=9000)
+    assert site.fails() == set()
+
+
+def test_a_diverged_replica_stays_so_until_it_may_have_been_restored():
+    site = Site()
+    site.kill("m")
+    site.set("a", receiver_state=ThreadState.STOPPED, last_io_errno=1236)
+    site.set("m", "m:1-2", read_only=False, started_at=5000)
+    site.set("m", "m:1-9")
+    site.set("a", "m:1-9", receiver_state=ThreadState.RUNNING, last_io_errno=0)
+    assert site["m"].membership.member(key("a")).history is History.DIVERGED
+    site.set("a", started_at=7000)
+    assert site["m"].membership.member(key("a")).history is History.SAME
+
+
+def test_a_restored_replica_is_not_the_recorded_one_until_it_replicates():
+    site = Site()
+    site.set("a", "m:1-2", started_at=5000, receiver_state=ThreadState.STOPPED, last_io_errno=1236)
+    assert as_recorded_replica(site["a"], site["m"]) is None
+    site.set("a", receiver_state=ThreadState.RUNNING, last_io_errno=0)
+    assert as_recorded_replica(site["a"], site["m"]) is not None
+
+
+@pytest.mark.parametrize(("executed", "successor"), [("m:1-5", key("a")), ("m:1-6", None)])
+def test_a_migration_is_followed_unless_the_old_master_went_on_writing(executed, successor):
+    site = Site()
+    site.set("a", read_only=False, **DETACHED)
+    site.set("b", master_key=key("a"))
+    site.set("m", executed)
+    site.wait(SETTLED_SECONDS + 1)
+    site.kill("m")
+    assert promoted_by_hand(site["m"], site.topology) == successor
+
+
+# promotions by hand
+
+
+def test_a_detached_read_only_member_does_not_keep_a_promotion_from_being_followed():
+    site = Site()
+    site.set("b", **DETACHED)
+    site.kill("m")
+    site.set("a", **DETACHED, read_only=False)
+    assert promoted_by_hand(site["m"], site.topology) == key("a")
+
+
+def test_a_master_that_was_pointed_at_a_writable_member_is_replaced_even_if_that_refuses_it():
+    site = Site("a")
+    site.set("a", **DETACHED, read_only=False)
+    site.set("m", read_only=True, master_key=key("a"), receiver_state=ThreadState.STOPPED)
+    assert promoted_by_hand(site["m"], site.topology) == key("a")
+
+
+def test_the_master_that_takes_back_a_replica_does_not_succeed_a_split_off_server():
+    site = Site()
+    site.set("b", master_key=key("a"))
+    site.set("a", **DETACHED)
+    site.identify("a")
+    site.poll()
+    site.set("b", master_key=key("m"))
+    assert promoted_by_hand(site["a"], site.topology) is None
+
+
+@pytest.mark.parametrize(("executed", "successor"), [("m:1-5 c:1", key("c")), ("c:1-9", None)])
+def test_a_server_outside_the_record_succeeds_the_master_only_with_its_data(executed, successor):
+    site = Site("a")
+    site.servers["c"] = replace(site.servers["m"], key=key("c"), server_uuid=UUIDS["c"], server_id=99)
+    site.inventory.add(key("c"), site.now)
+    site.set("c", executed)
+    site.kill("m")
+    site.set("a", master_key=key("c"))
+    assert promoted_by_hand(site["m"], site.topology) == successor
+
+
+def test_an_operator_can_declare_a_promotion_once_the_old_master_takes_no_writes():
+    site = Site()
+
+    def why_not(old="m", new="a"):
+        return why_not_follow(site[old], site[new], site.topology)
+
+    assert "set-read-only" in why_not()
+    site.set("m", **BOOTED)
+    assert "is a replica" in why_not()
+    site.set("a", **DETACHED, read_only=False)
+    assert promoted_by_hand(site["m"], site.topology) is None  # b still follows m
+    assert f"follow-promotion -i {key('m')} -d {key('a')}" in " ".join(site.finding().reasons)
+    assert why_not() == ""
+    assert "not the recorded master" in why_not(old="b")
+    assert "already" in why_not(new="m")
+    site.kill("a")
+    assert "unreachable" in why_not()
+
+
+def test_a_read_only_ring_has_a_finding_that_opens_it():
+    site = Site()
+    site.set("b", master_key=key("a"))
+    site.set("m", read_only=True, master_key=key("b"), receiver_state=ThreadState.RUNNING)
+    assert f"reset-replica -i {key('m')}" in " ".join(site.finding().reasons)
+
+
+def test_a_master_that_a_restore_has_made_a_replica_again_is_not_promoted():
+    site = Site("a")
+    site.set("a", "m:1-5 a:1-9", **DETACHED, read_only=False)
+    site.identify("a")
+    site.poll()
+    site.kill("m")
+    connecting = {"master_key": key("m"), "using_oracle_gtid": True, "applier_state": ThreadState.RUNNING}
+    site.set("a", "m:1-5", **BOOTED, **connecting, master_server_id=0)
+    frozen = Frozen(cluster_id="m", failed=site["m"], reachable=(site["a"],), unreachable=())
+    assert key("a") in Succession(frozen, PromotionPolicy()).policy.unfit
+
+
+def test_a_replica_that_a_promotion_may_have_re_pointed_counts_in_the_next_failover():
+    site = Site("abc", **stories.LOSSLESS)
+    for name in "abc":
+        site.set(name, semi_sync_replica_enabled=True, master_key=key("a" if name == "c" else "m"))
+    site.down |= {"m", "a", "b"}
+    site.inventory.promoted(key("a"), key("m"))
+    site.identify("a", "m")
+    site.poll()
+    cluster, below = site.topology.cluster_of(key("a")), site.topology.replicas_of(key("a"))
+    strays = strays_of(cluster, site.topology)
+    refusal = rehearse("m", site["a"], below, PromotionPolicy(), below, strays=strays).decided
+    assert refusal.cause.code is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES and str(key("b")) in refusal.reason
