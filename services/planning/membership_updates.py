@@ -14,6 +14,7 @@ from services.planning.lost_data import (
     lost_data,
     parsed_for,
 )
+from services.planning.reused_gtids import after_promotion, with_orphans
 from services.topology.ancestry import is_unread
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
@@ -51,7 +52,7 @@ def updated(
     if cluster is None or is_unread(master):
         return record, {}
     if record.master != master.key:
-        record = _with_master(record, master, former_role)
+        record = _with_master(after_promotion(record, master), master, former_role)
     if cluster.master_key != master.key:  # it has become a replica, and must not be reopened after a reset
         demoted = replace(_own(record), role=Role.GROUP_MEMBER if master.in_group else Role.REPLICA)
         is_switch = record.member(cluster.master_key) is not None  # see `promoted_by_hand`
@@ -117,7 +118,9 @@ class _Update:
         has_lost = bool(lost_data(master, earlier, before))
         inside = {one.key for one in cluster if not is_unread(one)}
         members = [self._master_entry()]
-        for key in (inside | {one.key for one in before.members}) - {master.key}:
+        keys = (inside | {one.key for one in before.members}) - {master.key}
+        others = [self._topology.instances[key] for key in keys if key in self._topology.instances]
+        for key in keys:
             if (server := self._topology.instances.get(key)) is not None:  # otherwise it was forgotten
                 member = before.member(key) or Member(
                     key=key,
@@ -128,6 +131,7 @@ class _Update:
                     member = self._compared(_attached(member, server), server, has_lost=has_lost)
                     was_promoted = not self._takes_writes and has_taken_over(server, member, master)
                     member = replace(member, was_promoted=was_promoted)
+                member = with_orphans(member, server, master, others, has_lost=has_lost)
                 member = replace(member, is_unconfirmed=self._is_unconfirmed(member, server))
                 members.append(self._confirmed(member, server, is_detached=key not in inside))
         record = replace(before, members=tuple(sorted(members, key=lambda one: one.key)))

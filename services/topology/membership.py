@@ -73,6 +73,10 @@ class Member:
     """It lost transactions in a restart, and has not replicated since."""
     diverged_run: int = 0
     """Its start time when it diverged. Equal GTIDs prove nothing until it has restarted, as for a restore."""
+    orphaned_gtids: str = ""
+    """Transactions that it has, and that both the master and their author lacked."""
+    are_gtids_reused: bool = False
+    """Their author has since given some of those GTIDs to other transactions."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
