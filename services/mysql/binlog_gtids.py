@@ -11,11 +11,12 @@ from services.mysql.poll import PolledServer
 from services.topology.binlog_files import files_with
 from services.topology.gtid import GtidSet, GtidSyntaxError
 from services.topology.gtid_text import parse_gtids
+from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.mariadb_gtid import MariadbGtidSet
 from services.topology.transactions import TransactionSet
 
-__all__ = ["LocateError", "locate_in_binary_logs", "log_starts"]
+__all__ = ["LocateError", "locate_in_binary_logs", "log_starts", "read_log_starts"]
 
 _STATEMENT_SECONDS = 10.0
 _WHOLE_SECONDS = 60.0
@@ -60,6 +61,15 @@ async def _located(server: PolledServer, wanted: TransactionSet) -> tuple[str, .
     if gone := (starts[0][1] if mariadb else GtidSet.parse(row["purged"])) & wanted:
         raise LocateError(f"{connection.key}: {gone} of it is already purged")
     return files_with(wanted, starts, parse_gtids(row["executed"], mariadb=mariadb))
+
+
+async def read_log_starts(server: Instance, login: Login) -> list[TransactionSet]:
+    """Return the transactions that precede each binary log, oldest first. Raises MySQLError."""
+    connection = await Connection.open(server.key, login, timeout=_STATEMENT_SECONDS)
+    try:
+        return [start for _, start in await log_starts(connection, mariadb=server.is_mariadb)]
+    finally:
+        await connection.close()
 
 
 async def log_starts(connection: Connection, *, mariadb: bool) -> list[tuple[str, TransactionSet]]:

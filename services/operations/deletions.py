@@ -10,6 +10,7 @@ from services.execution.replication_account import ReplicationAccount
 from services.lifecycle.cluster_view import ClusterView
 from services.lifecycle.errors import ChangeRefusedError
 from services.lifecycle.runner import ChangeRunner
+from services.mysql.binlog_gtids import read_log_starts
 from services.mysql.catalog import read_catalog
 from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
@@ -22,19 +23,20 @@ from services.planning.delete_evidence import (
     as_recorded_replica,
     identity_of,
     manual_changes,
-    may_hide_extra,
     operator_pauses,
+    since_restore,
     special_role,
+    with_reuse,
 )
 from services.planning.delete_gate import Condition, DeleteFacts, Verdict, Writes, delete_gate
 from services.planning.rebuild import REBUILD
 from services.planning.rejoin import extra_transactions, without_relay_log
+from services.planning.reused_gtids import orphaned_on, purged_on
 from services.policies.polling import login
 from services.store.times import seconds_until, utc_now
 from services.topology.gtid_text import parse_gtids
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.membership import History
 from services.topology.records import AuditEntry
 from services.topology.transactions import TransactionSet
 
@@ -186,12 +188,7 @@ class Deletions:
         facts = replace(
             facts, has_binlog_filter=bool(target.binlog_filters or (recorded or target).binlog_filters)
         )
-        member = master.membership.member(target.key)
-        has_diverged = member is not None and member.history is not History.SAME
-        if has_diverged or (
-            failover is not None and may_hide_extra(failover.decision.frozen, target, master)
-        ):
-            facts = replace(facts, may_hide_extra=True)
+        facts = with_reuse(facts, target, master, failover.decision.frozen if failover else None)
         if failover is None or not facts.extra:
             return replace(evidence, facts=facts)
         proof = await read_proof(self._store, failover.recovery.uid)
@@ -218,10 +215,10 @@ class Deletions:
         dry_run: bool,
     ) -> Evidence:
         (target, master), facts = _target_and_master(deletion, view), evidence.facts
-        uid, executed = (
-            deletion.loss.recovery_uid if deletion.loss else "",
-            extra_transactions(without_relay_log(target), master),
-        )
+        if facts.may_hide_extra:
+            facts = await _with_restore_point(facts, target, master, login(self._runner.settings_of(view)))
+        wanted = facts.extra | facts.reused if facts.reused else facts.extra
+        uid, executed = deletion.loss.recovery_uid if deletion.loss else "", wanted & facts.server.executed
         parts, error = list[Saved](), ""
 
         async def save(server: Instance, wanted: TransactionSet) -> Saved:
@@ -233,15 +230,24 @@ class Deletions:
             await self._report(saved, target, view)
             return saved
 
+        async def save_own(gtids: TransactionSet) -> None:
+            parts.append(self._saver.find(gtids, uid, target) or await save(target, gtids))
+
         try:
             if executed:
-                parts.append(self._saver.find(executed, uid, target) or await save(target, executed))
-            if received := facts.extra - executed:
+                await save_own(executed)
+            if received := wanted - executed:
                 # A server does not send its relay log, so these come from the old master that wrote them.
-                found = self._saver.find(received, uid) if uid else None
-                parts.append(found or await save(_old_master(failover), received))
+                has_author = not received & (orphaned_on(target, master) & facts.master_executed)
+                found = self._saver.find(received, uid) if uid and has_author else None
+                parts.append(found or await save(_old_master(failover if has_author else None), received))
         except SaveError as failure:
             error = str(failure)
+        if error and not parts and executed and executed > (logged := executed - purged_on(target)):
+            executed = logged
+            with suppress(SaveError):
+                if logged:
+                    await save_own(logged)
         facts = replace(facts, saved=executed if parts else None, save_error=error)
         if parts and not error:
             began = time.time() + (
@@ -252,7 +258,7 @@ class Deletions:
                 seconds_after_failover=max(part.dumped.last_written_at for part in parts) - began,
                 share_a_connection=any(part.dumped.share_a_connection for part in parts),
             )
-            facts = replace(facts, saved=facts.extra, writes=writes)
+            facts = replace(facts, saved=wanted, writes=writes)
         return replace(evidence, facts=facts, files=tuple(str(part.path) for part in parts if part.path))
 
     async def _report(self, saved: Saved, target: Instance, view: ClusterView) -> None:
@@ -288,6 +294,20 @@ class Deletions:
             evidence.facts, local_tables=local_tables(target, donor), copy_problems=tuple(problems)
         )
         return replace(evidence, facts=facts, uncloned=uncloned)
+
+
+async def _with_restore_point(
+    facts: DeleteFacts, target: Instance, master: Instance, credentials: Login
+) -> DeleteFacts:
+    """Find out from the master's binary logs which GTIDs it can have reused."""
+    try:
+        found = since_restore(target, master, await read_log_starts(master, credentials))
+    except MySQLError:
+        return facts
+    if found is None:
+        return facts
+    reused = found & facts.master_executed
+    return replace(facts, reused=reused | facts.reused if facts.reused else reused, may_hide_extra=False)
 
 
 async def _uncloned_on_others(

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from services.planning.acknowledgers import after_replica_poll, clients_of, includes
-from services.planning.delete_gate import Identity
+from services.planning.delete_gate import DeleteFacts, Identity
 from services.planning.frozen import Frozen, acknowledges
-from services.planning.holdings import numbered_by_others
 from services.planning.lost_data import held_by, lost_data, parsed_for
+from services.planning.reused_gtids import authored_by, orphaned_on, purged_on
 from services.topology.aliases import REBUILDING
 from services.topology.departure import DepartureCause
 from services.topology.durability import is_left_alone
@@ -24,14 +24,16 @@ __all__ = [
     "as_known_to",
     "as_recorded_replica",
     "has_restarted_since",
+    "hidden_since",
     "identity_of",
     "manual_changes",
     "may_have_lost_relay_log",
-    "may_hide_extra",
     "operator_pauses",
+    "since_restore",
     "special_role",
     "was_undone",
     "why_not_blocked",
+    "with_reuse",
 ]
 
 
@@ -79,6 +81,8 @@ def why_not_blocked(frozen: Frozen, returned: Instance) -> str:
     if not failed.started_at:
         return "it is unknown whether it has restarted"
     has_restarted = has_restarted_since(failed, returned)
+    if has_restarted and not failed.seen_at:
+        return "the leader was not yet polling it when it failed, so its semi-sync may have been disabled"
     if has_restarted and failed.last_check_outcome is CheckOutcome.REFUSED:
         return ""
     clients = clients_of(failed, (*frozen.reachable, *frozen.unreachable))
@@ -112,20 +116,46 @@ def may_have_lost_relay_log(
     )
 
 
-def may_hide_extra(frozen: Frozen, server: Instance, master: Instance) -> bool:
-    """Return whether the master's GTID state may cover transactions of this server that the failover lost.
+def with_reuse(facts: DeleteFacts, server: Instance, master: Instance, frozen: Frozen | None) -> DeleteFacts:
+    """Add the transactions that a comparison of GTIDs misses. ``frozen`` is from the server's failover."""
+    if server.is_mariadb != master.is_mariadb:
+        return facts
+    orphans, member = orphaned_on(server, master), master.membership.member(server.key)
+    reused = orphans & facts.master_executed
+    if frozen is not None:
+        reused |= hidden_since(frozen, server, master)
+    has_diverged = member is not None and member.history is not History.SAME
+    may_hide_extra = authored_by(master, held_by(server, master) if has_diverged else orphans)
+    return replace(facts, reused=reused, may_hide_extra=bool(may_hide_extra))
 
-    MariaDB keeps only the last GTID of each ``server_id``, so new writes of the failed master hide the gap.
+
+def hidden_since(frozen: Frozen, server: Instance, master: Instance) -> TransactionSet:
+    """Return the server's transactions that a failover lost, and that the master's GTIDs cover nevertheless.
+
+    A failed master that is promoted again reuses their numbers, or on MariaDB passes them.
     """
-    if not (server.is_mariadb and master.is_mariadb):
-        return False
     failed, promoted = frozen.failed, parsed_for(master, "")
     for replica in frozen.reachable:
         promoted |= held_by(replica, master) if replica.key != server.key else promoted
     executed = parsed_for(master, master.executed)
-    doubtful = (held_by(server, master) & executed) - promoted
-    later = executed - promoted - parsed_for(master, failed.executed)
-    return all(part - numbered_by_others(part, failed, ()) for part in (doubtful, later))
+    doubtful = authored_by(failed, (held_by(server, master) & executed) - promoted)
+    later = authored_by(failed, executed - promoted - parsed_for(master, failed.executed))
+    return doubtful if later else later
+
+
+def since_restore(
+    server: Instance, master: Instance, log_starts: Sequence[TransactionSet]
+) -> TransactionSet | None:
+    """Return the server's transactions whose GTIDs a restored master may have reused, or None if unknown.
+
+    The master may have written before its first poll. But it began a binary log when it started, so its last
+    log that begins before the recorded orphans also begins before all reused GTIDs.
+    """
+    orphans = authored_by(master, orphaned_on(server, master))
+    earlier = [start for start in log_starts if not start & orphans]
+    if not orphans or not earlier:
+        return None
+    return orphans | (authored_by(master, held_by(server, master)) - earlier[-1] - purged_on(server))
 
 
 def was_undone(frozen: Frozen, successor: InstanceKey, master_executed: TransactionSet) -> bool:

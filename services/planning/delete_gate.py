@@ -67,8 +67,10 @@ class DeleteFacts:
     master_executed: TransactionSet
     extra: TransactionSet
     """Transactions that the server has executed or received, and that the master lacks."""
+    reused: TransactionSet | None = None
+    """Further transactions of the server, whose GTIDs may name other transactions on the master."""
     may_hide_extra: bool = False
-    """The master's GTIDs may cover transactions that it never had, which ``extra`` omits."""
+    """The master may have reused GTIDs beyond ``reused``."""
     saved: TransactionSet | None = None
     save_error: str = ""
     recorded: Identity | None = None
@@ -124,11 +126,11 @@ def delete_gate(facts: DeleteFacts) -> Verdict:
 
 
 def _not_saved(facts: DeleteFacts) -> str:
+    if _outside(facts.extra | facts.reused if facts.reused else facts.extra, facts.saved):
+        return f"its extra transactions are not saved ({facts.save_error or 'they have changed'})"
     if facts.may_hide_extra:
-        return "its extra transactions are not saved, because the master may have reused their GTIDs"
-    if not _outside(facts.extra, facts.saved):
-        return ""
-    return f"its extra transactions are not saved ({facts.save_error or 'they have changed'})"
+        return "some extra transactions may not be saved, because the master may have reused their GTIDs"
+    return ""
 
 
 def _not_recorded_server(facts: DeleteFacts) -> str:
@@ -147,6 +149,8 @@ def _not_recorded_server(facts: DeleteFacts) -> str:
 
 def _maybe_acknowledged(facts: DeleteFacts) -> str:
     doubt = _doubt_about_writes(facts) if facts.extra else ""
+    if facts.reused:
+        doubt = f"the master may have other transactions under the GTIDs {_shown(facts.reused)}"
     return f"its extra transactions may have been acknowledged ({doubt})" if doubt else ""
 
 

@@ -226,9 +226,7 @@ class Returning:
             copy_problems=("CLONE copies no MyISAM table",) * site.is_clone_incomplete,
             pauses=self._pauses(loss.cluster_id, server, master),
         )
-        if failover is not None and failover.decision is not None:
-            is_hidden = evidence.may_hide_extra(failover.decision.frozen, server, master)
-            facts = replace(facts, may_hide_extra=is_hidden)
+        facts = evidence.with_reuse(facts, server, master, decision and decision.frozen)
         if not facts.extra:
             return facts
         if failover is not None:

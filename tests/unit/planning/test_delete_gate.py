@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from services.planning.delete_evidence import may_hide_extra, was_undone
+from services.planning.delete_evidence import hidden_since, was_undone
 from services.planning.delete_gate import Condition, DeleteFacts, Identity, Promotion, Writes, delete_gate
 from services.planning.frozen import Frozen
 from services.topology.instance import Instance
@@ -39,6 +39,7 @@ FAULTS = [
     (Condition.RECORDED_SERVER, {"server": Identity(name="1", executed=gtids("0-1-8"))}),
     (Condition.RECORDED_SERVER, {"master_executed": gtids("0-2-20")}),
     (Condition.UNACKNOWLEDGED, {"blocked": None}),
+    (Condition.UNACKNOWLEDGED, {"reused": gtids("0-1-9..10"), "saved": gtids("0-1-9..12")}),
     (Condition.UNACKNOWLEDGED, {"blocked": gtids("0-1-11")}),
     (Condition.UNACKNOWLEDGED, {"writes": None}),
     (Condition.UNACKNOWLEDGED, {"writes": LATE}),
@@ -115,7 +116,7 @@ def test_new_writes_of_a_failed_mariadb_master_hide_what_the_failover_lost(lost,
     frozen = Frozen(
         cluster_id="c", failed=server(1, "0-1-2"), reachable=(server(2, "0-1-2"),), unreachable=()
     )
-    assert may_hide_extra(frozen, server(3, lost), server(1, now)) is is_hidden
+    assert bool(hidden_since(frozen, server(3, lost), server(1, now))) is is_hidden
 
 
 @pytest.mark.parametrize(("now", "is_undone"), [("0-1-5,0-2-9", False), ("0-1-3", True)])
