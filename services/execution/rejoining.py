@@ -33,8 +33,8 @@ async def rejoin(step: Step, env: Environment) -> None:
         raise StepFailedError(
             step, f"it has {many(own.count, 'transaction')} that {step.source} lacks: {own}"
         )
-    reason = forgotten(read_text(session, step.gtid_set), executed, theirs)
-    if reason:
+    # A fresh copy has been compared with its donor, which may have had no transactions.
+    if step.gtid_set and (reason := forgotten(read_text(session, step.gtid_set), executed, theirs)):
         raise StepFailedError(step, reason)
     await follow(step, env, like=InstanceKey.parse(step.argument))
 

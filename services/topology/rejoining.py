@@ -101,7 +101,7 @@ def forgotten(had: TransactionSet, ours: TransactionSet, theirs: TransactionSet)
     lacking = (had & theirs) - ours
     if lacking:
         return f"it does not know any more that it executed {_shown(lacking)}"
-    return "" if ours else "it does not know what it has executed"
+    return "" if ours or not (had or theirs) else "it does not know what it has executed"
 
 
 def way_back(deposed: Instance, master: Instance) -> str:
