@@ -37,6 +37,8 @@ class PromotionPolicy:
     """Open the promoted server and have it forget its source (``ApplyMySQLPromotionAfterMasterFailover``)."""
     detach_promoted: bool = False
     """If it keeps its source, detach it from that (``MasterFailoverDetachReplicaMasterHost``)."""
+    keeps_surplus: bool = False
+    """The failed master has lost data, so a relay log may have the last copy of a transaction."""
     designated: InstanceKey = NO_KEY
     undrainable: frozenset[InstanceKey] = frozenset()
     """Replicas that were seen not to execute what they retrieved (rule 1)."""

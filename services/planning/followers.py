@@ -49,7 +49,9 @@ def followers_of(
         for one in frozen.below
         if one.master_key == failed.key
     }
-    may_discard = is_guaranteed(failed, policy)
+    # No client saw the surplus committed, and the failed master logged it before sending it. That copy is
+    # deleted only through the delete gate.
+    may_discard = is_guaranteed(failed, policy) and not policy.keeps_surplus
     repointed, left = [], []
     for one in candidates:
         if one is chosen:

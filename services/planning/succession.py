@@ -45,6 +45,7 @@ class Succession:
         self._is_replaced = bool(self._loss) or is_reverting
         self._diverged = {one.key for one in ahead if one.history is History.DIVERGED and not is_reverting}
         if self._is_replaced:
+            policy = replace(policy, keeps_surplus=True)
             frozen = replace(
                 frozen,
                 failed=as_recorded(failed) if self._loss else failed,
