@@ -127,5 +127,5 @@ def _deposed_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy)
     cluster = topology.cluster_of(master.key)
     if not is_needed and not (cluster and policy.reports_deposed(cluster.name, cluster.alias)):
         return ""
-    rebuild = rebuild_advice(instance.key)
+    rebuild = rebuild_advice(instance)
     return way_back(instance, master).replace(rebuild, rebuild + replicas_first(instance, master, topology))

@@ -12,6 +12,7 @@ from services.planning.membership_updates import strays_of
 from services.planning.write_gate import Claim, Verdict, write_gate
 from services.topology.instance import Instance
 from services.topology.membership import Role
+from services.topology.rejoining import rebuild_command
 from services.topology.tree import Topology
 
 __all__ = ["gate_of", "lost_data_gap", "with_write_gate"]
@@ -64,8 +65,9 @@ def lost_data_gap(facts: Facts) -> str:
     if not ahead or not facts.is_valid or master.read_only:
         return ""
     names = ", ".join(str(one.key) for one in ahead)
+    first = next((one for one in facts.replicas if one.key == ahead[0].key), Instance(key=ahead[0].key))
     revert = f"`orchestray -c force-master-failover -i {master.key} --accept-loss`"
     return (
         f"{master.key} was restored or reinstalled, and lacks transactions that are still on {names}; to "
-        f"keep its present data, run `orchestray -c rebuild -i {ahead[0].key} --confirm`"
+        f"keep its present data, run {rebuild_command(first)}"
     ) + (f"; to go back to a replica's data, run {revert}" if are_all else "")

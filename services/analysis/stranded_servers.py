@@ -15,6 +15,7 @@ from services.topology.rejoining import (
     needs_purged_logs,
     purged_advice,
     rebuild_advice,
+    rebuild_command,
     unfinished_rebuild,
     why_not_comparable,
 )
@@ -37,7 +38,7 @@ def master_of(server: Instance, topology: Topology) -> Instance | None:
 def lost_replica(server: Instance, topology: Topology) -> str:
     """Describe a server that a failover, its source or a rebuild has left without replication."""
     if server.is_downtimed and server.downtime_reason == REBUILDING:
-        return unfinished_rebuild(server.key)
+        return unfinished_rebuild(server)
     if not server.is_last_check_valid or not server.is_replica or server.replication_running:
         return ""
     is_lost = server.is_downtimed and server.downtime_reason == LOST_IN_RECOVERY
@@ -92,7 +93,7 @@ def detached_members(facts: Facts, topology: Topology, policy: DurabilityPolicy)
 def _for_detached(former: Instance, member: Member, master: Instance, topology: Topology) -> str:
     key = former.key
     if former.downtime_reason == REBUILDING:
-        return unfinished_rebuild(key)
+        return unfinished_rebuild(former)
     if not is_recorded_server(former, member, master.membership):
         command = f"`orchestray -c rebuild -i {key} -d {master.key} --confirm`"
         return f"the former replica {key} is now another server; if it is empty, {command} makes it a replica"
@@ -103,7 +104,7 @@ def _way_back(server: Instance, master: Instance, topology: Topology) -> str:
     key = server.key
     if why := why_not_comparable(server, master):
         return f"{why}: compare their data, or clone {key} from {master.key}"
-    rebuild = rebuild_advice(key) + replicas_first(server, master, topology)
+    rebuild = rebuild_advice(server) + replicas_first(server, master, topology)
     if why := _why_not_rejoin(server, master):
         return f"{why}: {rebuild}"
     start = f"`orchestray -c start-replica -i {key}`"
@@ -149,4 +150,4 @@ def replicas_first(server: Instance, master: Instance, topology: Topology) -> st
         source = replica
     if source is server:
         return ""
-    return f", but first rebuild {source.key} below it: `orchestray -c rebuild -i {source.key} --confirm`"
+    return f", but first rebuild {source.key} below it: {rebuild_command(source)}"

@@ -86,7 +86,9 @@ async def _stop_before_surplus(step: Step, env: Environment, session: ActingSess
     surplus = read_text(session, step.gtid_set) - await executed_on(source)
     if surplus & executed:
         raise StepFailedError(
-            step, f"it has executed {surplus & executed}, which {step.source} lacks: rebuild it"
+            step,
+            f"it has executed {surplus & executed}, which {step.source} lacks: replace its data with "
+            f"`orchestray -c rebuild -i {step.instance} --confirm`",
         )
     await keep_nothing_unexecuted(
         step, env, session, await channel_of(session) or channel, executed | surplus

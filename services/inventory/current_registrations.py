@@ -42,6 +42,8 @@ class CurrentRegistrations:
     """By cluster id."""
     incomplete: frozenset[InstanceKey] = frozenset()
     """Servers with an incomplete copy."""
+    unclonable: frozenset[InstanceKey] = frozenset()
+    """Servers on which CLONE would leave tables empty."""
 
     @classmethod
     async def read(cls, store: RegistrationStore, now: str) -> CurrentRegistrations:
@@ -62,8 +64,8 @@ class CurrentRegistrations:
         names = {one.hostname: one.unresolved_hostname for one in self.unresolves if one.expires_at > now}
         inventory.claim_names({unresolved: host for host, unresolved in names.items()})
         records = self._durability_of_masters(inventory)
-        incomplete = set(map(resolve, self.incomplete))
-        keys = {*incomplete, *records, *rules, *downtimes, *maintenances, *inventory.registered}
+        incomplete, unclonable = set(map(resolve, self.incomplete)), set(map(resolve, self.unclonable))
+        keys = {*incomplete, *unclonable, *records, *rules, *downtimes, *maintenances, *inventory.registered}
         if names:
             keys.update(key for key in inventory.instances if key.hostname in names)
         for key in keys & inventory.instances.keys():
@@ -74,6 +76,7 @@ class CurrentRegistrations:
                 **_downtime(downtimes.get(key)),
                 "maintenance": f"{maintenance.owner}: {maintenance.reason}" if maintenance else "",
                 "has_incomplete_copy": key in incomplete,
+                "needs_accept_loss": key in unclonable,
                 "unresolved_hostname": names.get(key.hostname, ""),
                 "durability": records.get(key, NO_RECORD),
             }

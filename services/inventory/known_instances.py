@@ -88,6 +88,7 @@ def _is_registered(instance: Instance) -> bool:
         or instance.promotion_rule != "neutral"
         or instance.maintenance
         or instance.has_incomplete_copy
+        or instance.needs_accept_loss
         or instance.unresolved_hostname
         or instance.durability.protection is not Protection.UNRECORDED
     )

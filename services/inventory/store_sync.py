@@ -23,7 +23,7 @@ from services.store.times import utc_now
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import AuditEntry, ReportEvent
-from services.topology.tags import INCOMPLETE_COPY
+from services.topology.tags import INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS
 from services.topology.tree import Topology
 
 __all__ = ["StoreSync"]
@@ -176,7 +176,11 @@ class StoreSync:
         clusters = await self.clusters.read()
         registrations = await CurrentRegistrations.read(self._store.registrations, utc_now())
         registrations = replace(registrations, durability=await self._store.durability.load())
-        registrations = replace(registrations, incomplete=await self._store.tags.keys_with(INCOMPLETE_COPY))
+        registrations = replace(
+            registrations,
+            incomplete=await self._store.tags.keys_with(INCOMPLETE_COPY),
+            unclonable=await self._store.tags.keys_with(NEEDS_ACCEPT_LOSS),
+        )
         if self.acts:
             topology = self._inventory.topology(time.monotonic())
             lasting = await lift_or_renew(

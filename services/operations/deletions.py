@@ -40,7 +40,7 @@ from services.topology.keys import NO_KEY, InstanceKey
 from services.topology.records import AuditEntry
 from services.topology.transactions import TransactionSet
 
-__all__ = ["BY_POLICY", "Deletion", "Deletions", "Evidence", "HeldBackError"]
+__all__ = ["BY_POLICY", "Deletion", "Deletions", "Evidence", "HeldBackError", "UnclonableError"]
 
 BY_POLICY = "RejoinPolicy"
 """The requester of automatic rejoins and rebuilds."""
@@ -51,6 +51,10 @@ class HeldBackError(ChangeRefusedError):
     """A pause or the limit on concurrent rebuilds applies. The rebuild is tried again soon."""
 
 
+class UnclonableError(ChangeRefusedError):
+    """CLONE would leave tables empty, so only a request with ``--accept-loss`` rebuilds the server."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Deletion:
     """The intent to delete the data or the relay log of ``target``."""
@@ -58,6 +62,8 @@ class Deletion:
     target: InstanceKey
     cluster_id: str
     is_automatic: bool
+    donor: InstanceKey = NO_KEY
+    """The donor that the request names."""
     accepts_loss: bool = False
     loss: Loss | None = None
     """How the server was left behind."""
@@ -105,7 +111,11 @@ class Deletions:
             *(f"its extra transactions are saved in {file}" for file in evidence.files),
         ]
         if not deletion.is_automatic:
-            reasons.append("to rebuild it regardless, add --accept-loss (?accept-loss=true)")
+            donor = f" -d {deletion.donor}" if deletion.donor != NO_KEY else ""
+            command = f"orchestray -c rebuild -i {deletion.target}{donor} --confirm --accept-loss"
+            reasons.append(f"to rebuild it regardless, add --accept-loss (?accept-loss=true): `{command}`")
+        elif evidence.uncloned and Condition.COMPLETE_COPY in refused:
+            raise UnclonableError("; ".join(reasons))
         raise (HeldBackError if set(refused) == {Condition.NOT_PAUSED} else ChangeRefusedError)(
             "; ".join(reasons)
         )

@@ -8,11 +8,12 @@ from services.mysql.catalog import read_emptied_tables
 from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
 from services.store.store import Store
+from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.registration_records import InstanceTag
-from services.topology.tags import INCOMPLETE_COPY, TagTerm
+from services.topology.tags import INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS, TagTerm
 
-__all__ = ["mark_incomplete", "verify_copy"]
+__all__ = ["mark_incomplete", "note_uncloned", "verify_copy"]
 
 _COPYING, _UNVERIFIED, _EMPTY_TABLES = "copying", "unverified", "empty-tables"
 
@@ -21,6 +22,15 @@ async def mark_incomplete(store: Store, key: InstanceKey, uncloned: tuple[str, .
     """``uncloned`` are the tables that the copy will leave empty, or None if that is unknown."""
     value = _UNVERIFIED if uncloned is None else _EMPTY_TABLES if uncloned else _COPYING
     await store.tags.put(InstanceTag(key=key, name=INCOMPLETE_COPY, value=value))
+    await store.tags.remove(TagTerm(NEEDS_ACCEPT_LOSS), key=key)
+
+
+async def note_uncloned(store: Store, server: Instance, uncloned: tuple[str, ...] | None) -> None:
+    """Let findings, which know no tables, advise the form of the command that the delete gate accepts."""
+    if uncloned and not server.needs_accept_loss:
+        await store.tags.put(InstanceTag(key=server.key, name=NEEDS_ACCEPT_LOSS, value=""))
+    elif uncloned == () and server.needs_accept_loss:
+        await store.tags.remove(TagTerm(NEEDS_ACCEPT_LOSS), key=server.key)
 
 
 async def verify_copy(store: Store, key: InstanceKey, login: Login, *, is_clone: bool) -> str:

@@ -17,7 +17,7 @@ from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.plan import Step
 from services.planning.rebuild import REBUILD, RebuildRequest, plan_rebuild, steps_after_copy
 from services.policies.operations import operation_policy
-from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.keys import InstanceKey
 
 __all__ = ["RebuildPlanner", "cluster_of_slot", "slot_of"]
 
@@ -41,15 +41,13 @@ class RebuildPlanner:
     account: ReplicationAccount | None = None
     """The account with which the server will replicate, once it has been read."""
 
-    def __init__(
-        self, runner: ChangeRunner, deletion: Deletion, donor: InstanceKey = NO_KEY, *, is_former: bool
-    ) -> None:
+    def __init__(self, runner: ChangeRunner, deletion: Deletion, *, is_former: bool) -> None:
         self.deletion, self.cluster_id, self.target = deletion, deletion.cluster_id, deletion.target
         self.plan = OperationPlan(name=REBUILD, subject=self.target, steps=())
-        self._runner, self._donor, self._is_former = runner, donor, is_former
+        self._runner, self._is_former = runner, is_former
 
     async def make_plan(self) -> None:
-        self.plan = await self._plan_from(self._donor)
+        self.plan = await self._plan_from(self.deletion.donor)
 
     async def confirm_plan(self) -> None:
         """Poll again, and check that the server may still be rebuilt from the plan's donor."""

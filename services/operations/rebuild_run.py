@@ -97,7 +97,7 @@ class RebuildRun:
             await asyncio.sleep(_PAUSE_SECONDS)
         return OperationOutcome(
             error=f"{why}; {key} may have incomplete data and stays downtimed: remove the cause, then run "
-            f"`orchestray -c rebuild -i {key} --confirm`"
+            f"`orchestray -c rebuild -i {key} --confirm{' --accept-loss' * self._planner.deletion.accepts_loss}`"
         )
 
     async def resume(self, entries: Sequence[JournalEntry]) -> OperationOutcome:

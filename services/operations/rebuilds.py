@@ -21,6 +21,7 @@ from services.mysql.session import Mandate
 from services.operations.deletions import BY_POLICY, Deletion, Deletions
 from services.operations.donors import Donors
 from services.operations.durability_keeper import DurabilityKeeper
+from services.operations.incomplete_copies import note_uncloned
 from services.operations.lost_servers import find_former_cluster, find_loss
 from services.operations.operation_change import conclusion_of, recall_channels
 from services.operations.progress import request_entry, requested_by
@@ -89,7 +90,7 @@ class Rebuilds:
         await planner.make_plan()
         await self.deletions.check_pauses(planner.deletion, planner.view)
         await self._check(planner, mandate)
-        await self._ask_gate(planner)
+        await self._ask_gate(planner, dry_run=dry_run)
         if dry_run:
             return OperationResult(plan=planner.plan)
         if request.plan and request.plan != planner.plan.id:
@@ -105,12 +106,14 @@ class Rebuilds:
             recovery = await _registration_of(self._runner.start(change, mandate))
         return OperationResult(plan=plan, recovery=recovery, instances=planner.view.instances)
 
-    async def _ask_gate(self, planner: RebuildPlanner) -> None:
+    async def _ask_gate(self, planner: RebuildPlanner, *, dry_run: bool) -> None:
         """Refuse early, and add to the plan what the operator must be told."""
         deletion, view, plan = planner.deletion, planner.view, planner.plan
         evidence = await self.deletions.examine(
             deletion, view, plan.successor, planner.account, dry_run=not deletion.is_automatic
         )
+        if not dry_run and (target := view.instance(planner.target)) is not None:
+            await note_uncloned(self._runner.store, target, evidence.uncloned)
         stated = tuple((await self.deletions.decide(deletion, view, evidence)).stated.values())
         directory = self._runner.settings_of(view).saved_transactions_directory()
         saving = [f"they are saved first, in {directory} on {self._runner.hostname}"] * bool(
@@ -136,10 +139,11 @@ class Rebuilds:
             target=key,
             cluster_id=cluster_id,
             is_automatic=is_automatic,
+            donor=request.other,
             accepts_loss=request.argument == ACCEPTS_LOSS,
             loss=loss,
         )
-        return RebuildPlanner(self._runner, deletion, request.other, is_former=former == cluster_id)
+        return RebuildPlanner(self._runner, deletion, is_former=former == cluster_id)
 
     async def _check(self, planner: RebuildPlanner, mandate: Mandate) -> None:
         """Plugins, grants and the replication account, while nothing has been changed."""

@@ -19,7 +19,7 @@ from services.lifecycle.runner import ChangeRunner
 from services.mysql.errors import MySQLError
 from services.mysql.session import Mandate
 from services.operations.attempts import Attempts
-from services.operations.deletions import BY_POLICY, Deletion, HeldBackError
+from services.operations.deletions import BY_POLICY, Deletion, HeldBackError, UnclonableError
 from services.operations.lost_servers import Loss, find_former_cluster, find_loss, record_proof
 from services.operations.rebuilds import Rebuilds
 from services.operations.service import OperationService
@@ -165,7 +165,9 @@ class ReturningServers:
                 try:
                     await self._delete_and_rejoin(server, master, view, loss, mandate)
                 except ChangeRefusedError as error:
-                    raise type(error)(f"{error}; {advice if extra else rebuild_advice(server.key)}") from None
+                    known = replace(server, needs_accept_loss=isinstance(error, UnclonableError))
+                    advice = way_back(known, master) if extra else rebuild_advice(known)
+                    raise type(error)(f"{error}; {advice}") from None
                 return True
             if not extra and not purged:
                 await self.rejoin(OperationRequest(name=REJOIN, key=server.key, by=BY_POLICY), mandate)

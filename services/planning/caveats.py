@@ -32,7 +32,9 @@ _OF_ACKNOWLEDGERS: tuple[tuple[Callable[[Instance], bool], str], ...] = (
     ),
     (
         lambda one: one.relay_log_recovery and not one.using_mariadb_gtid,
-        "relay_log_recovery is ON on {}: " + _DISCARDS,
+        "relay_log_recovery is ON on {}: "
+        + _DISCARDS
+        + "; set relay_log_recovery = OFF and sync_relay_log = 1",
     ),
     (
         lambda one: not one.restart_discards_relay_log and one.sync_relay_log not in (None, 1),

@@ -11,6 +11,7 @@ from services.topology.aliases import REBUILDING
 from services.topology.durability import UNMANAGED, DurabilityPolicy
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.rejoining import rebuild_advice
 from services.topology.tags import INCOMPLETE_COPY
 
 __all__ = ["PromotionPolicy", "bans_of", "for_co_master", "replicates_by_gtid", "rule_order"]
@@ -162,7 +163,8 @@ def _takeover_bans(
     if not replica.read_only:
         yield "is writable: make it read-only first"
     if errant := replica.gtid_errant or (errant if replica.using_mariadb_gtid else ""):
-        fix = "rebuild it" if replica.is_mariadb else "gtid-errant-inject-empty, or rebuild it"
+        inject = f"run `orchestray -c gtid-errant-inject-empty -i {replica.key}`, or "
+        fix = ("" if replica.is_mariadb else inject) + rebuild_advice(replica)
         yield f"has errant transactions, which all replicas would receive: {errant} ({fix})"
 
 

@@ -18,6 +18,7 @@ from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.lossless import lossless_settings
 from services.topology.merging import has_lossless_settings
+from services.topology.rejoining import rebuild_advice
 
 __all__ = ["Followers", "followers_of", "is_guaranteed", "with_their_replicas"]
 
@@ -155,7 +156,8 @@ def _why_left(follower: Candidate, option: Option, *, may_discard: bool) -> str:
         return _unmapped(follower, chosen)
     surplus = follower.holds & option.abandoned
     if surplus & follower.executed:
-        return f"it has executed {surplus & follower.executed}, which {chosen.key} lacks: rebuild it"
+        advice = rebuild_advice(follower.instance)
+        return f"it has executed {surplus & follower.executed}, which {chosen.key} lacks: {advice}"
     if surplus and not may_discard:
         return f"its relay log holds {surplus}, which {chosen.key} lacks; the relay log is kept"
     keeps = keeps_relay_log(follower.instance) and (follower.drainable or not follower.instance.is_mariadb)
@@ -174,7 +176,8 @@ def _unmapped(follower: Candidate, chosen: Candidate) -> str:
     at = "unknown" if not follower.executed else str(follower.executed)
     return (
         f"what it has executed of the failed master's binary log ({at}) is not what {chosen.key} has "
-        f"({chosen.executed}), and without GTID its exact place there is unknown: rebuild it"
+        f"({chosen.executed}), and without GTID its exact place there is unknown: restore it from a "
+        f"backup of {chosen.key}"
     )
 
 

@@ -106,7 +106,7 @@ def plan_return(
     try:
         replica, new = servers.server(lost), servers.server(master)
         if not uses_gtid(replica):
-            return OperationRefusal(f"{lost} does not replicate by GTID: rebuild it")
+            return OperationRefusal(f"{lost} does not replicate by GTID: {rebuild_advice(replica)}")
         _check(without_relay_log(replica) if expendable else replica, new, servers, "")
     except (RefusedError, GtidSyntaxError) as error:
         return OperationRefusal(str(error))
@@ -193,6 +193,6 @@ def _check(old: Instance, new: Instance, servers: Servers, had: str) -> None:
     )
     reason = forgotten(before, ours, theirs)
     if reason:
-        raise RefusedError(f"{old.key}: {reason}; correct its GTID state, or {rebuild_advice(old.key)}")
+        raise RefusedError(f"{old.key}: {reason}; correct its GTID state, or {rebuild_advice(old)}")
     if reason := why_not_follow(old, new, servers.policy):
-        raise RefusedError(f"{reason}; fix that, or {rebuild_advice(old.key)}")
+        raise RefusedError(f"{reason}; fix that, or {rebuild_advice(old)}")

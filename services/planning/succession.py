@@ -30,6 +30,7 @@ from services.planning.write_gate import Claim, Verdict, write_gate
 from services.topology.instance import Instance
 from services.topology.log_prefix import LogPrefix
 from services.topology.membership import ClusterKind, History, Role
+from services.topology.rejoining import rebuild_advice
 
 __all__ = ["Succession"]
 
@@ -118,8 +119,9 @@ class Succession:
     def completed(self, plan: Plan) -> Plan:
         """Add what follows from the record to a promotion."""
         failed = self._polled
-        why = f"it has transactions that {failed.key} lost in a restore: rebuild it"
-        plan = replace(plan, lost={**plan.lost, **dict.fromkeys(sorted(self._diverged), why)})
+        why = f"it has transactions that {failed.key} lost in a restore"
+        lost = {key: f"{why}: {rebuild_advice(Instance(key=key))}" for key in sorted(self._diverged)}
+        plan = replace(plan, lost={**plan.lost, **lost})
         if self.policy.apply_promotion and all(step.kind is not StepKind.OPEN for step in plan.steps):
             note = (
                 f"{plan.candidate} stays read-only, as {failed.key} was; if the cluster is to take writes, "

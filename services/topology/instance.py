@@ -244,6 +244,7 @@ class Instance:
     """When the downtime began, in seconds of the snapshot's clock."""
     maintenance: str = ""  # owner and reason, while it lasts
     has_incomplete_copy: bool = False  # it has the tag INCOMPLETE_COPY
+    needs_accept_loss: bool = False  # it has the tag NEEDS_ACCEPT_LOSS
     unresolved_hostname: str = ""
     durability: DurabilityRecord = NO_RECORD
     membership: Membership = NO_MEMBERSHIP

@@ -29,6 +29,7 @@ _REGISTERED = (
     "downtimed_at",
     "maintenance",
     "has_incomplete_copy",
+    "needs_accept_loss",
     "unresolved_hostname",
     "durability",
     "membership",

@@ -19,6 +19,7 @@ __all__ = [
     "own_transactions",
     "purged_advice",
     "rebuild_advice",
+    "rebuild_command",
     "unfinished_rebuild",
     "way_back",
     "why_not_comparable",
@@ -78,17 +79,25 @@ def purged_advice(replica: Instance, source: Instance | None) -> str:
     """Describe a replica that has stopped because its source purged binary logs; "" for any other server."""
     if not is_refused_by_source(replica) or source is None or not needs_purged_logs(replica, source):
         return ""
-    return f"{replica.key} needs binary logs that {source.key} has purged: {rebuild_advice(replica.key)}"
+    return f"{replica.key} needs binary logs that {source.key} has purged: {rebuild_advice(replica)}"
 
 
-def rebuild_advice(key: InstanceKey) -> str:
-    return f"replace its data with `orchestray -c rebuild -i {key} --confirm`"
+def rebuild_command(server: Instance) -> str:
+    flag = " --accept-loss" if server.needs_accept_loss else ""
+    return f"`orchestray -c rebuild -i {server.key} --confirm{flag}`"
 
 
-def unfinished_rebuild(key: InstanceKey) -> str:
+def rebuild_advice(server: Instance) -> str:
+    advice = f"replace its data with {rebuild_command(server)}"
+    if server.needs_accept_loss:
+        return f"{advice} (CLONE leaves tables empty that are not InnoDB: reload them, or convert them first)"
+    return advice
+
+
+def unfinished_rebuild(server: Instance) -> str:
     return (
-        f"the rebuild of {key} is not complete: see `orchestray -c operations`; if it failed, "
-        f"{rebuild_advice(key)}"
+        f"the rebuild of {server.key} is not complete: see `orchestray -c operations`; if it failed, "
+        f"{rebuild_advice(server)}"
     )
 
 
@@ -108,7 +117,7 @@ def way_back(deposed: Instance, master: Instance) -> str:
     """For operators: whether it can replicate from ``master`` as it is, and what to do."""
     key, new = deposed.key, master.key
     if deposed.downtime_reason == REBUILDING:
-        return unfinished_rebuild(key)
+        return unfinished_rebuild(deposed)
     why = why_not_comparable(deposed, master)
     try:
         own = None if why else own_transactions(deposed, master)
@@ -117,9 +126,9 @@ def way_back(deposed: Instance, master: Instance) -> str:
     if own is None:
         return f"{why}: compare their data, or clone {key} from {new}"
     if not own and needs_purged_logs(deposed, master):
-        return f"{key} needs binary logs that {new} has purged: {rebuild_advice(key)}"
+        return f"{key} needs binary logs that {new} has purged: {rebuild_advice(deposed)}"
     if not own and master.executed and not deposed.executed:
-        return f"{key} has no transactions, so it may have been reinstalled: {rebuild_advice(key)}"
+        return f"{key} has no transactions, so it may have been reinstalled: {rebuild_advice(deposed)}"
     if not own:
         command = f"`orchestray -c rejoin -i {key}`"
         return f"{key} has no transaction that {new} lacks: {command} makes it a replica of {new}"
@@ -134,9 +143,9 @@ def _shown(own: TransactionSet) -> str:
 
 def _choices(key: InstanceKey, new: InstanceKey, deposed: Instance) -> str:
     if deposed.is_mariadb or deposed.is_replica:
-        return f"save what you need of them, then {rebuild_advice(key)}"
+        return f"save what you need of them, then {rebuild_advice(deposed)}"
     return (
-        f"save what you need of them, then {rebuild_advice(key)}, or have them forgotten there "
+        f"save what you need of them, then {rebuild_advice(deposed)}, or have them forgotten there "
         f"(`orchestray -c gtid-errant-reset-master -i {key}`) or counted as executed on {new} "
         f"(`orchestray -c gtid-errant-inject-empty -i {key}`), and `orchestray -c rejoin -i {key}`"
     )

@@ -20,10 +20,20 @@ from dataclasses import dataclass
 from services.topology.keys import InstanceKey
 from services.topology.registration_records import InstanceTag
 
-__all__ = ["INCOMPLETE_COPY", "InvalidTagError", "TagTerm", "matching", "parse_expression", "parse_term"]
+__all__ = [
+    "INCOMPLETE_COPY",
+    "NEEDS_ACCEPT_LOSS",
+    "InvalidTagError",
+    "TagTerm",
+    "matching",
+    "parse_expression",
+    "parse_term",
+]
 
 INCOMPLETE_COPY = "incomplete-copy"
 """The tag of a server that may lack data after a rebuild. It is never promoted, and never a donor."""
+NEEDS_ACCEPT_LOSS = "rebuild-needs-accept-loss"
+"""The tag of a server whose rebuild was last refused because CLONE would leave tables empty."""
 _NOT = ("~", "!")
 
 

@@ -105,6 +105,7 @@ class Monitor:
             maintenances=tuple(store.maintenances.values()),
             durability=store.durability,
             incomplete=frozenset(store.incomplete),
+            unclonable=frozenset(store.unclonable),
         ).apply(self.inventory, utc_at(self._site.now()))
 
     def poll(self) -> None:

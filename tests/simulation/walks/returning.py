@@ -315,6 +315,7 @@ class Returning:
         )
         verdict = delete_gate(facts)
         if not verdict.is_allowed:
+            self._store.unclonable |= {key} if facts.copy_problems else set()
             self._leader.say(f"{key} is not rebuilt: {verdict.reason}")
             self._judge.counts["refused rebuilds"] += 1
             return f"{verdict.reason}; to rebuild it regardless, add --accept-loss"
@@ -323,6 +324,7 @@ class Returning:
             self._judge.wipes(host, is_paused=self._is_paused(loss, key))
         self._judge.counts["automatic rebuilds" if is_automatic else "requested rebuilds"] += 1
         self._wipe(host, stated=host.rows if verdict.stated and not is_automatic else 0)
+        self._store.unclonable.discard(key)
         self._store.rebuilds[key] = loss.cluster_id
         self._leader.begin_downtime(key, REBUILDING)
         return ""

@@ -116,6 +116,7 @@ class Store:
         self.maintenances: dict[InstanceKey, Maintenance] = {}
         self.switches: list[RecoveriesOff] = []
         self.incomplete: set[InstanceKey] = set()
+        self.unclonable: set[InstanceKey] = set()
         self.changes: list[Change] = []
         self.open: list[Change] = []
         self.rebuilds: dict[InstanceKey, str] = {}
@@ -126,7 +127,12 @@ class Store:
 
     def summary(self) -> object:
         """Return a value that changes whenever a pause or a change begins or ends."""
-        return [*map(len, (self.downtimes, self.maintenances, self.switches, self.changes, self.open))]
+        return [
+            *map(
+                len,
+                (self.downtimes, self.maintenances, self.switches, self.changes, self.open, self.unclonable),
+            )
+        ]
 
     def put_durability(self, cluster_id: str, master: InstanceKey, record: DurabilityRecord) -> None:
         current = self.clusters.records[cluster_id].master_key

@@ -108,6 +108,7 @@ NOT_ON_THE_WIRE = {
     "commit_wait",
     "maintenance",
     "has_incomplete_copy",
+    "needs_accept_loss",
     "last_check_outcome",
     "last_check_error",
     "checked_at",
