@@ -19,6 +19,7 @@ from services.topology.rejoining import (
     unfinished_rebuild,
     why_not_comparable,
 )
+from services.topology.tags import INCOMPLETE_COPY
 from services.topology.tree import Topology
 
 __all__ = ["broken_replicas", "detached_members", "lost_replica", "master_of", "replicas_first"]
@@ -38,7 +39,7 @@ def master_of(server: Instance, topology: Topology) -> Instance | None:
 def lost_replica(server: Instance, topology: Topology) -> str:
     """Describe a server that a failover, its source or a rebuild has left without replication."""
     if server.is_downtimed and server.downtime_reason == REBUILDING:
-        return unfinished_rebuild(server)
+        return _unfinished_on_master(server, topology) or unfinished_rebuild(server)
     if not server.is_last_check_valid or not server.is_replica or server.replication_running:
         return ""
     is_lost = server.is_downtimed and server.downtime_reason == LOST_IN_RECOVERY
@@ -55,6 +56,18 @@ def lost_replica(server: Instance, topology: Topology) -> str:
         return way_back
     lost = f"{server.key} was lost in a failover and serves stale data"
     return f"{lost}; {way_back or 'it can return once its cluster has a writable master'}"
+
+
+def _unfinished_on_master(server: Instance, topology: Topology) -> str:
+    """Describe a master with a failed rebuild, which cannot be repeated. Return "" for any other server."""
+    key, master = server.key, master_of(server, topology)
+    has_members = topology.replicas_of(key) or len(server.membership.members) > 1
+    if master is None or master.key != key or not has_members:
+        return ""
+    return (
+        f"the rebuild of {key} did not complete, and it is the master now: once its data is complete, run "
+        f"`orchestray -c untag -i {key} --tag {INCOMPLETE_COPY}` and `orchestray -c end-downtime -i {key}`"
+    )
 
 
 def _may_be_replaced(master: Instance) -> bool:

@@ -13,7 +13,7 @@ from services.topology.keys import InstanceKey
 from services.topology.registration_records import InstanceTag
 from services.topology.tags import INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS, TagTerm
 
-__all__ = ["mark_incomplete", "note_uncloned", "verify_copy"]
+__all__ = ["mark_incomplete", "note_uncloned", "trust_data", "verify_copy"]
 
 _COPYING, _UNVERIFIED, _EMPTY_TABLES = "copying", "unverified", "empty-tables"
 
@@ -31,6 +31,12 @@ async def note_uncloned(store: Store, server: Instance, uncloned: tuple[str, ...
         await store.tags.put(InstanceTag(key=server.key, name=NEEDS_ACCEPT_LOSS, value=""))
     elif uncloned == () and server.needs_accept_loss:
         await store.tags.remove(TagTerm(NEEDS_ACCEPT_LOSS), key=server.key)
+
+
+async def trust_data(store: Store, key: InstanceKey) -> None:
+    """Remove the tag of an unfinished copy. One that stands for empty tables stays."""
+    if any((tag.name, tag.value) == (INCOMPLETE_COPY, _COPYING) for tag in await store.tags.tags(key)):
+        await store.tags.remove(TagTerm(INCOMPLETE_COPY), key=key)
 
 
 async def verify_copy(store: Store, key: InstanceKey, login: Login, *, is_clone: bool) -> str:

@@ -21,7 +21,7 @@ from services.mysql.session import Mandate
 from services.operations.deletions import BY_POLICY, Deletion, Deletions
 from services.operations.donors import Donors
 from services.operations.durability_keeper import DurabilityKeeper
-from services.operations.incomplete_copies import note_uncloned
+from services.operations.incomplete_copies import note_uncloned, trust_data
 from services.operations.lost_servers import find_former_cluster, find_loss
 from services.operations.operation_change import conclusion_of, recall_channels
 from services.operations.progress import request_entry, requested_by
@@ -30,12 +30,13 @@ from services.operations.rebuild_run import REPEATABLE_KIND, RebuildRun
 from services.operations.takeover_hooks import context_of
 from services.planning.operation import PLAN_CHANGED, OperationResult
 from services.planning.plan import StepKind
-from services.planning.rebuild import ACCEPTS_LOSS, REBUILD
+from services.planning.rebuild import ACCEPTS_LOSS, REBUILD, is_master_again
 from services.planning.rejoin import extra_transactions
 from services.planning.request import OperationRequest
 from services.publish.hook_context import HookContext
 from services.publish.hooks import HookKind
 from services.recovery.coordinator import Coordinator
+from services.recovery.downtimes import end_downtime
 from services.store.times import utc_now
 from services.topology.aliases import REBUILDING
 from services.topology.keys import NO_KEY, InstanceKey
@@ -66,6 +67,19 @@ class Rebuilds:
         return any(
             entry.kind == REPEATABLE_KIND for entry in await self._runner.store.journal.entries(last.uid)
         )
+
+    async def abandon(self, key: InstanceKey) -> None:
+        """Lift the downtime and the tag that a failed rebuild left on a server which is the master again."""
+        runner = self._runner
+        if runner.observes_only or await self.is_running(key):
+            return
+        view = await runner.observer.fresh_view_of(key)
+        if (master := view.instance(key)) is not None and is_master_again(master, view.instances):
+            why = f"{key} is the writable master again, so its failed rebuild no longer matters"
+            await trust_data(runner.store, key)
+            await end_downtime(runner.store.registrations, key, why)
+            runner.observer.event("downtime", why, key, view.cluster.name)
+            runner.observer.changed((key,))
 
     async def request(
         self,

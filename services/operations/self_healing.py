@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any
 
 from services.config import Settings
@@ -13,10 +14,14 @@ from services.operations.durability_keeper import DurabilityKeeper
 from services.operations.rebuilds import Rebuilds
 from services.operations.returning_servers import ReturningServers
 from services.operations.service import OperationService
+from services.planning.rebuild import REBUILD, is_master_again
 from services.recovery.coordinator import Coordinator
 from services.recovery.reason_events import NotRecovered
+from services.topology.keys import InstanceKey
 
 __all__ = ["SelfHealing"]
+
+_RETRY_SECONDS = 10.0
 
 
 class SelfHealing:
@@ -29,7 +34,7 @@ class SelfHealing:
         operations: OperationService,
         spawn: Callable[[Coroutine[Any, Any, None]], None],
     ) -> None:
-        attempts = Attempts(spawn)
+        self._attempts = attempts = Attempts(spawn)
         self._keeper = DurabilityKeeper(coordinator, operations, attempts)
         self.rebuilds = Rebuilds(coordinator, self._keeper)
         self.returning = ReturningServers(coordinator.runner, settings, operations, self.rebuilds, attempts)
@@ -37,4 +42,11 @@ class SelfHealing:
     def consider(self, view: ClusterView, mandate: Mandate) -> NotRecovered:
         """Call it after the coordinator has seen the view: recoveries go first."""
         self.returning.consider(view, mandate)
+        master = view.instance(view.cluster.master_key)
+        if master is not None and not view.cluster.is_fragment and is_master_again(master, view.instances):
+            self._attempts.start((REBUILD, master.key), partial(self._abandon_rebuild, master.key))
         return self._keeper.consider(view, mandate)
+
+    async def _abandon_rebuild(self, key: InstanceKey) -> None:
+        self._attempts.postpone((REBUILD, key), _RETRY_SECONDS)
+        await self.rebuilds.abandon(key)

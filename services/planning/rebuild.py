@@ -9,6 +9,7 @@ from services.planning.acknowledgements import first_shortage, is_acknowledging
 from services.planning.compatibility import GtidGap, uses_gtid, why_not_follow
 from services.planning.control_subject import step
 from services.planning.eligibility import rule_order
+from services.planning.lost_data import left_ahead
 from services.planning.move_checks import RefusedError, Servers
 from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.plan import Step, StepKind, in_sequence
@@ -29,6 +30,7 @@ __all__ = [
     "MUST_BE_EMPTY",
     "REBUILD",
     "RebuildRequest",
+    "is_master_again",
     "plan_rebuild",
     "steps_after_copy",
 ]
@@ -132,6 +134,22 @@ def steps_after_copy(
         required=False,
     )
     return [*prepare, events, forget, join, *([delay] if delay_seconds else [])]
+
+
+def is_master_again(master: Instance, members: Sequence[Instance]) -> bool:
+    """Return whether a DBA has made a server whose rebuild failed the working master of its cluster.
+
+    Its data is the cluster's data then, unless a member has older transactions that it lacks.
+    """
+    if master.downtime_reason != REBUILDING or not master.is_last_check_valid or master.read_only:
+        return False
+    others = [one for one in members if one.key != master.key]
+    is_followed = any(
+        one.master_key == master.key and one.is_last_check_valid and one.replication_running for one in others
+    )
+    is_comparable = not any(why_not_comparable(one, master) for one in others)
+    has_all = is_comparable and not any(extra_transactions(one, master) for one in others)
+    return is_followed and has_all and not left_ahead(master.membership)[0]
 
 
 def _check_is_leaf(target: Instance, master: Instance, servers: Servers) -> None:
