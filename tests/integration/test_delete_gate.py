@@ -104,7 +104,9 @@ def test_clone_does_not_empty_a_myisam_table_unless_that_is_accepted(mysqld, see
         old, new = fail_over(cluster)
         old.start()
         refused(cluster, old, r"not InnoDB \(app.legacy\)")
-        assert "--accept-loss" in cluster.client("rebuild", "-i", old.key, "--confirm").stderr
+        command = f"`orchestray -c rebuild -i {old.key} --confirm --accept-loss`"
+        assert command in cluster.client("rebuild", "-i", old.key, "--confirm").stderr
+        cluster.until(lambda: command in cluster.findings(old))
         assert old.query("SELECT id FROM app.legacy")
 
         cluster.supervise(old)

@@ -132,3 +132,7 @@ def test_a_restore_of_the_successor_undoes_the_failover(now, is_undone):
     )
     frozen = Frozen(cluster_id="c", failed=old, reachable=(new,), unreachable=())
     assert was_undone(frozen, new.key, gtids(now)) is is_undone
+
+
+def test_every_condition_has_a_case():
+    assert {condition for condition, _ in FAULTS} == set(Condition)

@@ -1,0 +1,151 @@
+"""Transactions whose GTIDs a restored server reuses stay known to the delete gate."""
+
+from dataclasses import replace
+
+import pytest
+
+from services.planning.delete_evidence import identity_of, since_restore, why_not_blocked, with_reuse
+from services.planning.delete_gate import Condition, DeleteFacts, delete_gate
+from services.planning.frozen import Frozen
+from services.planning.rejoin import extra_transactions
+from services.planning.reused_gtids import with_orphans
+from services.topology.aliases import REBUILDING
+from services.topology.gtid import GtidSet
+from services.topology.instance import CheckOutcome, ThreadState
+from services.topology.membership import Membership
+from tests.unit.planning import stories
+from tests.unit.planning.stories import UUIDS, key, shown, transactions
+from tests.unit.planning.test_write_gate import BOOTED, DETACHED, Site
+
+REFUSED = {"receiver_state": ThreadState.STOPPED, "last_io_errno": 13114}
+
+
+def facts_of(site, name, master="m", frozen=None):
+    server, top = site[name], site[master]
+    facts = DeleteFacts(
+        is_automatic=True,
+        server=identity_of(server),
+        master_executed=identity_of(top).executed,
+        extra=extra_transactions(server, top),
+    )
+    return with_reuse(facts, server, top, frozen)
+
+
+def reused(site, name, master="m"):
+    return shown(str(facts_of(site, name, master).reused))
+
+
+def restored(executed="m:1-2", **facts):
+    site = Site()
+    site.kill("m")
+    for name in "ab":
+        site.set(name, **REFUSED)
+    site.set("m", executed, **BOOTED | facts)
+    return site
+
+
+def promote(site, name):
+    site.set(name, read_only=False, last_io_errno=0, **DETACHED)
+    site.identify(name, "m")
+    site.poll()
+
+
+def test_a_master_that_has_passed_the_old_gtids_does_not_hide_them():
+    site = restored()
+    site.set("m", "m:1-9", read_only=False)
+    assert reused(site, "a") == "m:3-5"
+    assert {Condition.SAVED, Condition.UNACKNOWLEDGED} <= delete_gate(facts_of(site, "a")).refused.keys()
+    assert Membership.from_json(site["m"].membership.to_json()) == site["m"].membership
+
+
+@pytest.mark.parametrize(
+    ("changes", "left"),
+    [
+        ({"started_at": 6000, "receiver_state": ThreadState.RUNNING}, "m:3-5"),
+        ({"executed": "m:1-2"}, ""),
+        (
+            {
+                "executed": "m:1-9",
+                "gtid_purged": transactions("m:1-9"),
+                "receiver_state": ThreadState.RUNNING,
+            },
+            "",
+        ),
+    ],
+    ids=["restarted", "restored too", "copied by hand"],
+)
+def test_they_are_kept_until_the_replica_has_other_data(changes, left):
+    site = restored()
+    site.set("m", "m:1-9", read_only=False)
+    site.set("a", **changes)
+    assert reused(site, "a") == left
+
+
+def test_a_rebuild_ends_the_record():
+    site = restored()
+    site.set("m", "m:1-9", read_only=False)
+    member = site["m"].membership.member(key("a"))
+    server = replace(site["a"], downtime_reason=REBUILDING)
+    assert not with_orphans(member, server, site["m"], (), has_lost=False).orphaned_gtids
+
+
+def test_a_successor_that_has_them_clears_them():
+    site = restored()
+    promote(site, "a")
+    assert reused(site, "b", "a") == ""
+
+
+def test_going_back_to_the_old_transactions_makes_the_new_ones_the_extra():
+    site = restored()
+    site.set("m", "m:1-9", read_only=False)
+    site.set("m", read_only=True)
+    promote(site, "a")
+    assert (reused(site, "m", "a"), reused(site, "b", "a")) == ("m:3-5", "")
+
+
+def test_a_restored_replica_that_is_promoted_later_reuses_gtids_too():
+    site = Site()
+    site.set("b", "m:1-5 a:1-2", gtid_errant=transactions("a:1-2"))
+    site.kill("m")
+    site.set("a", "m:1-5 a:1-7", read_only=False, **DETACHED)
+    site.identify("a", "m")
+    site.poll()
+    assert reused(site, "b", "a") == "a:1-2"
+
+
+def test_a_replica_that_was_polled_after_its_master_has_no_orphans():
+    site = Site()
+    site.set("a", "m:1-7", **REFUSED)
+    site.set("m", "m:1-9")
+    assert reused(site, "a") == ""
+
+
+def test_a_failed_mysql_master_that_is_promoted_again_hides_what_the_failover_lost():
+    site = Site()
+    frozen = Frozen(
+        cluster_id="c",
+        failed=stories.master("m:1-3"),
+        reachable=(stories.replica("b", "m:1-3"),),
+        unreachable=(),
+    )
+    assert str(facts_of(site, "a", frozen=frozen).reused) == f"{UUIDS['m']}:4-5"
+
+
+@pytest.mark.parametrize(
+    ("starts", "found"), [(["", "m:1-2", "m:1-8"], "m:3-5"), (["m:1-8"], "None")], ids=["found", "purged"]
+)
+def test_the_binary_logs_show_what_was_reused_before_the_first_poll(starts, found):
+    site = restored("m:1-4", read_only=False)
+    site.set("m", "m:1-9")
+    assert reused(site, "a") == "m:5" and facts_of(site, "a").may_hide_extra
+    parsed = [GtidSet.parse(transactions(start)) for start in starts]
+    assert shown(str(since_restore(site["a"], site["m"], parsed))) == found
+
+
+@pytest.mark.parametrize("seen_at", [0.0, 99.0])
+def test_a_master_that_failed_unobserved_may_have_confirmed_its_commits(seen_at):
+    failed = stories.master(
+        started_at=1000, seen_at=seen_at, last_check_outcome=CheckOutcome.REFUSED, **stories.LOSSLESS
+    )
+    frozen = Frozen(cluster_id="c", failed=failed, reachable=(), unreachable=())
+    assert bool(why_not_blocked(frozen, replace(failed, **BOOTED))) is not bool(seen_at)

@@ -1,0 +1,70 @@
+"""Servers that a failover or a failed rebuild has left behind get a way back that works."""
+
+from dataclasses import replace
+
+import pytest
+
+from services.analysis.stranded_servers import lost_replica
+from services.planning.plan import DISCARD_SURPLUS
+from services.planning.rebuild import is_master_again
+from services.topology.aliases import REBUILDING
+from services.topology.instance import ThreadState
+from services.topology.mariadb_gtid import MariadbGtidSet
+from services.topology.rejoining import forgotten, way_back
+from tests.unit.planning import stories
+from tests.unit.planning.stories import LOSSLESS, key, transactions
+from tests.unit.planning.test_write_gate import BOOTED, Site
+
+UNFINISHED = {"is_downtimed": True, "downtime_reason": REBUILDING}
+
+
+@pytest.mark.parametrize(
+    ("master", "replica", "is_master"),
+    [
+        ({}, {}, True),
+        ({"downtime_reason": "backup"}, {}, False),
+        ({"read_only": True}, {}, False),
+        ({}, {"receiver_state": ThreadState.STOPPED}, False),
+        ({}, {"executed_gtid_set": transactions("m:1-5 b:1")}, False),
+    ],
+)
+def test_a_failed_rebuild_ends_only_for_a_working_master(master, replica, is_master):
+    site = Site("a")
+    servers = replace(site["m"], **UNFINISHED | master), replace(site["a"], **replica)
+    assert is_master_again(servers[0], servers) is is_master
+
+
+def test_a_master_is_not_told_to_rebuild_itself():
+    site = Site()
+    of_master, of_replica = (lost_replica(replace(site[name], **UNFINISHED), site.topology) for name in "ma")
+    assert "-c end-downtime -i m:3306" in of_master and "-c rebuild" not in of_master
+    assert "-c rebuild -i a:3306 --confirm`" in of_replica
+
+
+@pytest.mark.parametrize(
+    ("had", "theirs", "is_refused"), [("", "", False), ("0-1-5", "", True), ("", "0-1-5", True)]
+)
+def test_an_empty_server_may_follow_an_empty_master(had, theirs, is_refused):
+    assert bool(forgotten(*map(MariadbGtidSet.parse, (had, "", theirs)))) is is_refused
+
+
+@pytest.mark.parametrize("is_needed", [False, True])
+def test_the_advice_has_accept_loss_if_the_gate_needs_it(is_needed):
+    advice = way_back(stories.replica("a", "m:1-6", needs_accept_loss=is_needed), stories.master())
+    assert ("-c rebuild -i a:3306 --confirm --accept-loss`" in advice) is is_needed
+
+
+@pytest.mark.parametrize("has_lost_data", [False, True])
+def test_a_surplus_is_kept_if_the_master_has_lost_its_copy(has_lost_data):
+    site = Site(**LOSSLESS, semi_sync_master_clients=1)
+    site.set("a", semi_sync_replica_enabled=True, semi_sync_replica_status=True)
+    site.wait(2)
+    site.kill("m")
+    site.set("b", sql_delay_seconds=3600, retrieved_gtid_set=transactions("m:1-6"))
+    if has_lost_data:
+        site.set("m", "m:1-2", **BOOTED)
+    plan = stories.plan_of(
+        site["m"], *(replace(site[name], receiver_state=ThreadState.STOPPED) for name in "ab")
+    )
+    assert any(step.argument == DISCARD_SURPLUS for step in plan.steps) is not has_lost_data
+    assert (key("b") in plan.lost) is has_lost_data
