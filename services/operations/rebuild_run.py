@@ -95,9 +95,10 @@ class RebuildRun:
             if self._run.lock.stop_reason():
                 break
             await asyncio.sleep(_PAUSE_SECONDS)
+        flag = " --accept-loss" if self._planner.deletion.accepts_loss else ""
         return OperationOutcome(
             error=f"{why}; {key} may have incomplete data and stays downtimed: remove the cause, then run "
-            f"`orchestray -c rebuild -i {key} --confirm{' --accept-loss' * self._planner.deletion.accepts_loss}`"
+            f"`orchestray -c rebuild -i {key} --confirm{flag}`"
         )
 
     async def resume(self, entries: Sequence[JournalEntry]) -> OperationOutcome:
