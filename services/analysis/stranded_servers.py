@@ -16,6 +16,7 @@ from services.topology.rejoining import (
     purged_advice,
     rebuild_advice,
     rebuild_command,
+    reused_gtids,
     unfinished_rebuild,
     why_not_comparable,
 )
@@ -137,7 +138,7 @@ def _why_not_rejoin(server: Instance, master: Instance) -> str:
     is_receiving = server.receiver_state is ThreadState.RUNNING and server.cluster_name == master.cluster_name
     if is_receiving or not master.is_last_check_valid:  # waiting commits block the polls of MariaDB
         extra = numbered_by_others(extra, master, ())  # it may have been polled after the master
-    if extra:
+    if extra := extra | reused_gtids(server, master):
         return f"{server.key} has {shown(extra)}, which {master.key} lacks"
     if needs_purged_logs(server, master):
         return f"{server.key} needs binary logs that {master.key} has purged"

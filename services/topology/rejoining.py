@@ -20,6 +20,7 @@ __all__ = [
     "purged_advice",
     "rebuild_advice",
     "rebuild_command",
+    "reused_gtids",
     "unfinished_rebuild",
     "way_back",
     "why_not_comparable",
@@ -43,7 +44,15 @@ def own_transactions(deposed: Instance, master: Instance) -> TransactionSet:
     """Those that ``master``, which took its place, has not. Raises GtidSyntaxError."""
     theirs, ours = (parse_gtids(one.executed, mariadb=one.is_mariadb) for one in (master, deposed))
     retrieved = parse_gtids(deposed.retrieved_gtid_set or deposed.gtid_io_pos, mariadb=deposed.is_mariadb)
-    return (ours | retrieved) - theirs
+    held = ours | retrieved
+    return (held - theirs) | (held & reused_gtids(deposed, master))
+
+
+def reused_gtids(server: Instance, master: Instance) -> TransactionSet:
+    """Return the GTIDs that name other transactions on the server than on the master, as far as recorded."""
+    member = master.membership.member(server.key)
+    text = member.orphaned_gtids if member is not None and member.are_gtids_reused else ""
+    return parse_gtids(text, mariadb=master.is_mariadb)
 
 
 def errant_or_extra(server: Instance, master: Instance | None) -> str:

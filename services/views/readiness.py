@@ -12,6 +12,7 @@ from services.recovery.outlook import Effect, Outlook
 from services.topology.instance import CheckOutcome, Instance
 from services.topology.keys import InstanceKey
 from services.topology.lossless import shortcomings
+from services.topology.merging import has_lossless_settings
 from services.topology.tree import Topology
 from services.topology.versions import Version
 
@@ -53,7 +54,20 @@ def notes_on(outlook: Outlook, topology: Topology) -> list[str]:
     rehearsal = outlook.supposed.rehearsal
     delays = [one.why.text for one in outlook.hindrances if one.effect is Effect.DELAYS]
     replicas = topology.replicas_of(outlook.supposed.cluster.master_key)
-    return [*delays, *(rehearsal.caveats if rehearsal is not None else ()), *_of_account(replicas)]
+    caveats = rehearsal.caveats if rehearsal is not None else ()
+    return [*delays, *caveats, *_of_relay_logs(outlook, replicas), *_of_account(replicas)]
+
+
+def _of_relay_logs(outlook: Outlook, replicas: Iterable[Instance]) -> Iterator[str]:
+    """The rehearsal covers only a master that is lossless already, not one that a policy will make so."""
+    master = outlook.supposed.master
+    if master is None or has_lossless_settings(master) or outlook.supposed.durability_policy == "unmanaged":
+        return
+    if names := [str(one.key) for one in replicas if one.restart_may_lose_relay_log and not one.is_mariadb]:
+        yield (
+            f"a power loss can drop acknowledged writes from the relay log on {', '.join(names)}: set "
+            "sync_relay_log = 1, and relay_log_recovery = OFF, since ON discards the relay log at every start"
+        )
 
 
 def _of_account(replicas: Iterable[Instance]) -> Iterator[str]:

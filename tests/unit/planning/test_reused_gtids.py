@@ -13,6 +13,7 @@ from services.topology.aliases import REBUILDING
 from services.topology.gtid import GtidSet
 from services.topology.instance import CheckOutcome, ThreadState
 from services.topology.membership import Membership
+from services.topology.rejoining import way_back
 from tests.unit.planning import stories
 from tests.unit.planning.stories import UUIDS, key, shown, transactions
 from tests.unit.planning.test_write_gate import BOOTED, DETACHED, Site
@@ -55,6 +56,7 @@ def test_a_master_that_has_passed_the_old_gtids_does_not_hide_them():
     site.set("m", "m:1-9", read_only=False)
     assert reused(site, "a") == "m:3-5"
     assert {Condition.SAVED, Condition.UNACKNOWLEDGED} <= delete_gate(facts_of(site, "a")).refused.keys()
+    assert "-c rebuild" in way_back(site["a"], site["m"]) and extra_transactions(site["a"], site["m"])
     assert Membership.from_json(site["m"].membership.to_json()) == site["m"].membership
 
 
