@@ -131,5 +131,5 @@ def _deposed_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy)
         return ""
     if master.read_only and not awaits_reopening(master) and instance.downtime_reason != REBUILDING:
         return f"{instance.key} is deposed, and can return once its cluster has a writable master"
-    rebuild = rebuild_advice(instance.key)
+    rebuild = rebuild_advice(instance)
     return way_back(instance, master).replace(rebuild, rebuild + replicas_first(instance, master, topology))

@@ -15,9 +15,12 @@ from services.topology.rejoining import (
     needs_purged_logs,
     purged_advice,
     rebuild_advice,
+    rebuild_command,
+    reused_gtids,
     unfinished_rebuild,
     why_not_comparable,
 )
+from services.topology.tags import INCOMPLETE_COPY
 from services.topology.tree import Topology
 
 __all__ = ["broken_replicas", "detached_members", "lost_replica", "master_of", "replicas_first"]
@@ -37,7 +40,7 @@ def master_of(server: Instance, topology: Topology) -> Instance | None:
 def lost_replica(server: Instance, topology: Topology) -> str:
     """Describe a server that a failover, its source or a rebuild has left without replication."""
     if server.is_downtimed and server.downtime_reason == REBUILDING:
-        return unfinished_rebuild(server.key)
+        return _unfinished_on_master(server, topology) or unfinished_rebuild(server)
     if not server.is_last_check_valid or not server.is_replica or server.replication_running:
         return ""
     is_lost = server.is_downtimed and server.downtime_reason == LOST_IN_RECOVERY
@@ -54,6 +57,18 @@ def lost_replica(server: Instance, topology: Topology) -> str:
         return way_back
     lost = f"{server.key} was lost in a failover and serves stale data"
     return f"{lost}; {way_back or 'it can return once its cluster has a writable master'}"
+
+
+def _unfinished_on_master(server: Instance, topology: Topology) -> str:
+    """Describe a master with a failed rebuild, which cannot be repeated. Return "" for any other server."""
+    key, master = server.key, master_of(server, topology)
+    has_members = topology.replicas_of(key) or len(server.membership.members) > 1
+    if master is None or master.key != key or not has_members:
+        return ""
+    return (
+        f"the rebuild of {key} did not complete, and it is the master now: once its data is complete, run "
+        f"`orchestray -c untag -i {key} --tag {INCOMPLETE_COPY}` and `orchestray -c end-downtime -i {key}`"
+    )
 
 
 def _may_be_replaced(master: Instance) -> bool:
@@ -92,7 +107,7 @@ def detached_members(facts: Facts, topology: Topology, policy: DurabilityPolicy)
 def _for_detached(former: Instance, member: Member, master: Instance, topology: Topology) -> str:
     key = former.key
     if former.downtime_reason == REBUILDING:
-        return unfinished_rebuild(key)
+        return unfinished_rebuild(former)
     if not is_recorded_server(former, member, master.membership):
         command = f"`orchestray -c rebuild -i {key} -d {master.key} --confirm`"
         return f"the former replica {key} is now another server; if it is empty, {command} makes it a replica"
@@ -103,7 +118,7 @@ def _way_back(server: Instance, master: Instance, topology: Topology) -> str:
     key = server.key
     if why := why_not_comparable(server, master):
         return f"{why}: compare their data, or clone {key} from {master.key}"
-    rebuild = rebuild_advice(key) + replicas_first(server, master, topology)
+    rebuild = rebuild_advice(server) + replicas_first(server, master, topology)
     if why := _why_not_rejoin(server, master):
         return f"{why}: {rebuild}"
     start = f"`orchestray -c start-replica -i {key}`"
@@ -123,7 +138,7 @@ def _why_not_rejoin(server: Instance, master: Instance) -> str:
     is_receiving = server.receiver_state is ThreadState.RUNNING and server.cluster_name == master.cluster_name
     if is_receiving or not master.is_last_check_valid:  # waiting commits block the polls of MariaDB
         extra = numbered_by_others(extra, master, ())  # it may have been polled after the master
-    if extra:
+    if extra := extra | reused_gtids(server, master):
         return f"{server.key} has {shown(extra)}, which {master.key} lacks"
     if needs_purged_logs(server, master):
         return f"{server.key} needs binary logs that {master.key} has purged"
@@ -149,4 +164,4 @@ def replicas_first(server: Instance, master: Instance, topology: Topology) -> st
         source = replica
     if source is server:
         return ""
-    return f", but first rebuild {source.key} below it: `orchestray -c rebuild -i {source.key} --confirm`"
+    return f", but first rebuild {source.key} below it: {rebuild_command(source)}"

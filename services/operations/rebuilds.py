@@ -21,6 +21,7 @@ from services.mysql.session import Mandate
 from services.operations.deletions import BY_POLICY, Deletion, Deletions
 from services.operations.donors import Donors
 from services.operations.durability_keeper import DurabilityKeeper
+from services.operations.incomplete_copies import note_uncloned, trust_data
 from services.operations.lost_servers import find_former_cluster, find_loss
 from services.operations.operation_change import conclusion_of, recall_channels
 from services.operations.progress import request_entry, requested_by
@@ -29,12 +30,13 @@ from services.operations.rebuild_run import REPEATABLE_KIND, RebuildRun
 from services.operations.takeover_hooks import context_of
 from services.planning.operation import PLAN_CHANGED, OperationResult
 from services.planning.plan import StepKind
-from services.planning.rebuild import ACCEPTS_LOSS, REBUILD
+from services.planning.rebuild import ACCEPTS_LOSS, REBUILD, is_master_again
 from services.planning.rejoin import extra_transactions
 from services.planning.request import OperationRequest
 from services.publish.hook_context import HookContext
 from services.publish.hooks import HookKind
 from services.recovery.coordinator import Coordinator
+from services.recovery.downtimes import end_downtime
 from services.store.times import utc_now
 from services.topology.aliases import REBUILDING
 from services.topology.keys import NO_KEY, InstanceKey
@@ -66,6 +68,19 @@ class Rebuilds:
             entry.kind == REPEATABLE_KIND for entry in await self._runner.store.journal.entries(last.uid)
         )
 
+    async def abandon(self, key: InstanceKey) -> None:
+        """Lift the downtime and the tag that a failed rebuild left on a server which is the master again."""
+        runner = self._runner
+        if runner.observes_only or await self.is_running(key):
+            return
+        view = await runner.observer.fresh_view_of(key)
+        if (master := view.instance(key)) is not None and is_master_again(master, view.instances):
+            why = f"{key} is the writable master again, so its failed rebuild no longer matters"
+            await trust_data(runner.store, key)
+            await end_downtime(runner.store.registrations, key, why)
+            runner.observer.event("downtime", why, key, view.cluster.name)
+            runner.observer.changed((key,))
+
     async def request(
         self,
         request: OperationRequest,
@@ -89,7 +104,7 @@ class Rebuilds:
         await planner.make_plan()
         await self.deletions.check_pauses(planner.deletion, planner.view)
         await self._check(planner, mandate)
-        await self._ask_gate(planner)
+        await self._ask_gate(planner, dry_run=dry_run)
         if dry_run:
             return OperationResult(plan=planner.plan)
         if request.plan and request.plan != planner.plan.id:
@@ -105,12 +120,14 @@ class Rebuilds:
             recovery = await _registration_of(self._runner.start(change, mandate))
         return OperationResult(plan=plan, recovery=recovery, instances=planner.view.instances)
 
-    async def _ask_gate(self, planner: RebuildPlanner) -> None:
+    async def _ask_gate(self, planner: RebuildPlanner, *, dry_run: bool) -> None:
         """Refuse early, and add to the plan what the operator must be told."""
         deletion, view, plan = planner.deletion, planner.view, planner.plan
         evidence = await self.deletions.examine(
             deletion, view, plan.successor, planner.account, dry_run=not deletion.is_automatic
         )
+        if not dry_run and (target := view.instance(planner.target)) is not None:
+            await note_uncloned(self._runner.store, target, evidence.uncloned)
         stated = tuple((await self.deletions.decide(deletion, view, evidence)).stated.values())
         directory = self._runner.settings_of(view).saved_transactions_directory()
         saving = [f"they are saved first, in {directory} on {self._runner.hostname}"] * bool(
@@ -136,10 +153,11 @@ class Rebuilds:
             target=key,
             cluster_id=cluster_id,
             is_automatic=is_automatic,
+            donor=request.other,
             accepts_loss=request.argument == ACCEPTS_LOSS,
             loss=loss,
         )
-        return RebuildPlanner(self._runner, deletion, request.other, is_former=former == cluster_id)
+        return RebuildPlanner(self._runner, deletion, is_former=former == cluster_id)
 
     async def _check(self, planner: RebuildPlanner, mandate: Mandate) -> None:
         """Plugins, grants and the replication account, while nothing has been changed."""

@@ -11,6 +11,7 @@ from services.topology.aliases import REBUILDING
 from services.topology.durability import UNMANAGED, DurabilityPolicy
 from services.topology.instance import Instance
 from services.topology.keys import NO_KEY, InstanceKey
+from services.topology.rejoining import rebuild_advice
 from services.topology.tags import INCOMPLETE_COPY
 
 __all__ = ["PromotionPolicy", "bans_of", "for_co_master", "replicates_by_gtid", "rule_order"]
@@ -37,6 +38,8 @@ class PromotionPolicy:
     """Open the promoted server and have it forget its source (``ApplyMySQLPromotionAfterMasterFailover``)."""
     detach_promoted: bool = False
     """If it keeps its source, detach it from that (``MasterFailoverDetachReplicaMasterHost``)."""
+    keeps_surplus: bool = False
+    """The failed master has lost data, so a relay log may have the last copy of a transaction."""
     designated: InstanceKey = NO_KEY
     undrainable: frozenset[InstanceKey] = frozenset()
     """Replicas that were seen not to execute what they retrieved (rule 1)."""
@@ -160,7 +163,8 @@ def _takeover_bans(
     if not replica.read_only:
         yield "is writable: make it read-only first"
     if errant := replica.gtid_errant or (errant if replica.using_mariadb_gtid else ""):
-        fix = "rebuild it" if replica.is_mariadb else "gtid-errant-inject-empty, or rebuild it"
+        inject = f"run `orchestray -c gtid-errant-inject-empty -i {replica.key}`, or "
+        fix = ("" if replica.is_mariadb else inject) + rebuild_advice(replica)
         yield f"has errant transactions, which all replicas would receive: {errant} ({fix})"
 
 

@@ -226,9 +226,7 @@ class Returning:
             copy_problems=("CLONE copies no MyISAM table",) * site.is_clone_incomplete,
             pauses=self._pauses(loss.cluster_id, server, master),
         )
-        if failover is not None and failover.decision is not None:
-            is_hidden = evidence.may_hide_extra(failover.decision.frozen, server, master)
-            facts = replace(facts, may_hide_extra=is_hidden)
+        facts = evidence.with_reuse(facts, server, master, decision and decision.frozen)
         if not facts.extra:
             return facts
         if failover is not None:
@@ -317,6 +315,7 @@ class Returning:
         )
         verdict = delete_gate(facts)
         if not verdict.is_allowed:
+            self._store.unclonable |= {key} if facts.copy_problems else set()
             self._leader.say(f"{key} is not rebuilt: {verdict.reason}")
             self._judge.counts["refused rebuilds"] += 1
             return f"{verdict.reason}; to rebuild it regardless, add --accept-loss"
@@ -325,6 +324,7 @@ class Returning:
             self._judge.wipes(host, is_paused=self._is_paused(loss, key))
         self._judge.counts["automatic rebuilds" if is_automatic else "requested rebuilds"] += 1
         self._wipe(host, stated=host.rows if verdict.stated and not is_automatic else 0)
+        self._store.unclonable.discard(key)
         self._store.rebuilds[key] = loss.cluster_id
         self._leader.begin_downtime(key, REBUILDING)
         return ""
