@@ -45,6 +45,8 @@ ACCEPTS_LOSS = "accept-loss"
 
 _FIRST_WITH_CLONE = (8, 0, 17)
 _ANY_PATCH_RELEASE = (8, 0, 37)
+_HARMLESS_TIMEOUT_MS = 30_000
+"""Semi-sync gives up after its timeout, so a short one only delays a copy."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -251,7 +253,9 @@ def _why_blocked(donor: Instance, members: Sequence[Instance]) -> str:
     """A commit that waits for a replica blocks the copy. Under a policy, the rebuild sees to that."""
     acknowledging = sum(is_acknowledging(one) for one in members if one.master_key == donor.key)
     is_short = has_lossless_settings(donor) and acknowledging < max(1, donor.semi_sync_master_wait_count)
-    will_wait = (is_short and not donor.read_only) or lacks_acknowledgement(donor.commit_wait)
+    times_out = 0 < donor.semi_sync_master_timeout_ms <= _HARMLESS_TIMEOUT_MS
+    is_waiting = lacks_acknowledgement(donor.commit_wait) and not times_out
+    will_wait = (is_short and not donor.read_only) or is_waiting
     if not will_wait or donor.durability != NO_RECORD:
         return ""
     return (

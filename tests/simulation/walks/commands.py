@@ -38,9 +38,7 @@ class Commands:
         """Run the commands that findings or refusals name until one succeeds. Return whether any ran."""
         # The last command of a message restores writes, and the master's messages come first.
         named = [one for text in self._node.findings() for one in reversed(_COMMAND.findall(text))]
-        named = sorted(
-            filter(self._hosts, named), key=lambda one: self._hosts(one)[0] is not self._judge.master
-        )
+        named = sorted(filter(self._hosts, named), key=self._priority)
         wanted = [one for one in dict.fromkeys(named) if one not in self.refused and self._fits(one)]
         for command in wanted:
             self._judge.counts["commands"] += 1
@@ -54,6 +52,12 @@ class Commands:
                 self.refused = {command}
                 break
         return bool(wanted)
+
+    def _priority(self, command: str) -> tuple[bool, bool]:
+        """He makes a server that he has split off or emptied writable only as a last resort."""
+        host = self._hosts(command)[0]
+        is_master = host is self._judge.master
+        return command.startswith("set-writeable") and host in self._dba.split_off, not is_master
 
     def _fits(self, command: str) -> bool:
         """Return whether a DBA who sees the servers would run it: he never asks for a second master."""

@@ -144,7 +144,7 @@ class Operator:
         findings = self.findings()
         # The last command of a message restores writes, and the master's messages come first.
         named = [command for text in findings for command in reversed(named_commands(text))]
-        named.sort(key=lambda command: self._target(command) != self._site.observer.master)
+        named.sort(key=self._priority)
         wanted = [one for one in dict.fromkeys(named) if one not in self._refused and self._fits(one, moment)]
         for text in findings if wanted else ():
             self._site.note(f"finding: {text}")
@@ -160,6 +160,11 @@ class Operator:
 
     def forget_refusals(self) -> None:
         self._refused.clear()
+
+    def _priority(self, command: str) -> tuple[bool, bool]:
+        """He makes a server that he has split off or emptied writable only as a last resort."""
+        site, target = self._site, self._target(command)
+        return " set-writeable " in command and target in site.split_off, target != site.observer.master
 
     def _fits(self, command: str, moment: Moment) -> bool:
         """Return whether a DBA who sees the servers would run it: he never asks for a second master."""
