@@ -16,6 +16,7 @@ from services.lifecycle.cluster_view import ClusterView
 from services.planning.acknowledgers import still_connected
 from services.planning.durability import due_plans
 from services.planning.membership_updates import strays_of
+from services.planning.rebuild import is_master_again
 from services.planning.rejoin import stranded_replicas
 from services.requests.errors import NodeError
 from services.topology.durability import awaits_reopening
@@ -254,7 +255,11 @@ def _to_heal(
         topology.instances.get(cluster.master_key),
         policy.durability(cluster.name, cluster.alias),
     )
-    if master is None or cluster.is_fragment or not (durability.is_managed or master.durability != NO_RECORD):
+    if master is None or cluster.is_fragment:
+        return
+    if master.is_downtimed and is_master_again(master, topology.instances_of(cluster)):
+        yield master.key, "restored"
+    if not (durability.is_managed or master.durability != NO_RECORD):
         return
     if awaits_reopening(master):
         yield master.key, "restarted"
