@@ -108,6 +108,10 @@ class Commands:
             case "reset-replica":
                 with self._judge.destroying():
                     host.forget_source()
+            case "end-downtime":
+                self._node.store.downtimes.pop(host.key, None)
+            case "untag":
+                self._node.store.incomplete.discard(host.key)
             case "set-read-only":
                 host.close()
             case "disable-semi-sync-master":

@@ -373,6 +373,9 @@ class Returning:
             self._store.downtimes.pop(host.key, None)
             return
         donor = site.by_key[record.master_key]
+        if donor is host:  # a master is not rebuilt, so the rebuild fails and its downtime stays
+            del self._store.rebuilds[host.key]
+            return
         if donor.waiting and leader.may_change(cluster_id):
             await leader.start(cluster_id, leader.converge(donor.key, is_needed=True))
         are_reachable = site.answer(host) is site.answer(donor) is CheckOutcome.OK
