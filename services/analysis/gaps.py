@@ -12,6 +12,7 @@ from services.analysis.second_writers import second_writers
 from services.analysis.semi_sync import blocked_applier, blocked_commits, semi_sync_gap
 from services.analysis.stranded_servers import detached_members, lost_replica, master_of, replicas_first
 from services.analysis.structure import lacks_gtid
+from services.planning.lost_data import lost_data
 from services.topology.aliases import REBUILDING
 from services.topology.durability import UNMANAGED, awaits_reopening
 from services.topology.instance import Instance
@@ -129,7 +130,8 @@ def _deposed_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy)
     cluster = topology.cluster_of(master.key)
     if not is_needed and not (cluster and policy.reports_deposed(cluster.name, cluster.alias)):
         return ""
-    if master.read_only and not awaits_reopening(master) and instance.downtime_reason != REBUILDING:
+    is_in_doubt = master.read_only and (not awaits_reopening(master) or lost_data(master, ()))
+    if is_in_doubt and instance.downtime_reason != REBUILDING:
         return f"{instance.key} is deposed, and can return once its cluster has a writable master"
     rebuild = rebuild_advice(instance)
     return way_back(instance, master).replace(rebuild, rebuild + replicas_first(instance, master, topology))

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from services.analysis.facts import Facts
+from services.analysis.restored_masters import gate_of
 from services.planning.holdings import numbered_by_others
 from services.planning.lost_data import held_by, is_recorded_server, lost_data, parsed_for, shown
+from services.planning.write_gate import Claim
 from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
-from services.topology.durability import DurabilityPolicy
+from services.topology.durability import DurabilityPolicy, awaits_reopening
 from services.topology.instance import Instance, ThreadState
 from services.topology.membership import Member, Role
 from services.topology.merging import has_lossless_settings
@@ -49,7 +51,7 @@ def lost_replica(server: Instance, topology: Topology) -> str:
     master = master_of(server, topology)
     if purged := purged_advice(server, topology.instances.get(server.master_key)):
         return purged + (replicas_first(server, master, topology) if master is not None else "")
-    if master is None or master.key == server.key or _may_be_replaced(master):
+    if master is None or master.key == server.key or _may_be_replaced(master, topology):
         way_back = ""
     else:
         way_back = _way_back(server, master, topology)
@@ -71,9 +73,13 @@ def _unfinished_on_master(server: Instance, topology: Topology) -> str:
     )
 
 
-def _may_be_replaced(master: Instance) -> bool:
+def _may_be_replaced(master: Instance, topology: Topology) -> bool:
     """Return whether a server with more data may yet become the master, so that no rebuild is advised."""
-    return not master.is_last_check_valid or (master.read_only and not master.durability.is_held)
+    if not master.is_last_check_valid:
+        return True
+    if not master.read_only or master.durability.is_held:
+        return False
+    return not awaits_reopening(master) or not gate_of(Claim.RESTARTED, master, topology).is_granted
 
 
 def broken_replicas(facts: Facts, topology: Topology) -> str:
@@ -152,6 +158,9 @@ def _has_applier_failed(replica: Instance) -> bool:
 
 def replicas_first(server: Instance, master: Instance, topology: Topology) -> str:
     """Return a clause with the command that must precede the rebuild of a server that has replicas."""
+    if master.master_key == server.key:
+        command = f"`orchestray -c reset-replica -i {master.key}`"
+        return f", but first stop {master.key} from replicating from it with {command}"
     seen, source = {server.key, master.key}, server
     while below := [one for one in topology.replicas_of(source.key) if one.key not in seen]:
         replica = max(below, key=lambda one: one.is_last_check_valid)
@@ -164,4 +173,6 @@ def replicas_first(server: Instance, master: Instance, topology: Topology) -> st
         source = replica
     if source is server:
         return ""
+    if source.cluster_id != master.cluster_id:  # a rebuild would copy from its own, separate cluster
+        return f", but first detach {source.key} below it: `orchestray -c reset-replica -i {source.key}`"
     return f", but first rebuild {source.key} below it: {rebuild_command(source)}"

@@ -18,6 +18,7 @@ from services.planning.lost_data import (
     left_ahead,
     lost_data,
     parsed_for,
+    shares_history,
     shown,
     written_by,
 )
@@ -161,8 +162,10 @@ def _identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> list[O
         f"promote a replica, run {_command('force-master-failover', key, '--accept-loss')}"
     )
     if loss := lost_data(master, known.values()):
-        if not any(held_by(one, master) - parsed_for(master, master.executed) for one in known.values()):
+        fuller = [one for one in known.values() if held_by(one, master) - parsed_for(master, master.executed)]
+        if not any(one.master_key == key for one in fuller):
             fix = f"no replica has more; if it was restored on purpose, run {_command('set-writeable', key)}"
+            fix += _other_root(master, fuller)
         return [Objection(Condition.IDENTITY, f"{key} has lost data: {loss}", fix)]
     if are_all:
         return [Objection(Condition.IDENTITY, f"{key} has lost data that {ahead[0].key} still has", fix)]
@@ -184,6 +187,16 @@ def _identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> list[O
         for replica in master.durability.replicas
         if replica in known and not known[replica].is_last_check_valid and replica not in released
     ]
+
+
+def _other_root(master: Instance, fuller: Iterable[Instance]) -> str:
+    """Return a clause about a detached or deposed member that has data which the master has lost."""
+    roots = [one for one in fuller if one.is_last_check_valid and not one.is_replica]
+    root = next((one for one in roots if shares_history(one, master.membership)), None)
+    if root is None:
+        return ""
+    command = _command("follow-promotion", master.key, f"-d {root.key}")
+    return f"; to continue with the data of {root.key} instead, run {command}"
 
 
 def _exclusivity(

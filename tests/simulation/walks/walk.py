@@ -22,6 +22,7 @@ _HEAL_SECONDS = 5  # between events
 _COPY_BEGINS_SECONDS = 4
 _PATIENCE_SECONDS = 7  # before each command: the node may heal the cluster by itself
 _SILENCE_SECONDS = 30  # with no command to run
+_END_SECONDS = 180
 _MOST_ROUNDS = 6
 _IN_A_GROUP = {Kind.FAULT, Kind.POWER_LOSS, Kind.NODE_DOWN, Kind.ROLLING_RESTART, Kind.REPLICAS_LOST}
 
@@ -101,7 +102,10 @@ class SimulatedWalk(World):
         await self.dba.boot(*self.site)
         self.commands.refused.clear()
         rounds, quiet_since = 0, self.loop.time()
+        deadline = quiet_since + _END_SECONDS
         while not await self._is_steady():
+            if self.node.is_busy and self.loop.time() < deadline:
+                quiet_since = self.loop.time()
             if rounds < _MOST_ROUNDS and await self._intervene():
                 rounds, quiet_since = rounds + 1, self.loop.time()
             elif self.loop.time() - quiet_since > _SILENCE_SECONDS:
