@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from services.analysis.facts import Facts
-from services.analysis.restored_masters import gate_of
+from services.analysis.restored_masters import gate_of, is_above_recorded_master
 from services.analysis.stranded_servers import broken_replicas
 from services.planning.write_gate import Claim
 from services.topology.aliases import REBUILDING
@@ -21,6 +21,7 @@ def way_out(facts: Facts, topology: Topology) -> str:
     if master.is_downtimed and master.downtime_reason == REBUILDING:
         return ""  # its data is incomplete
     is_lost = master.is_downtimed and master.downtime_reason == LOST_IN_RECOVERY
+    is_lost = is_lost and not is_above_recorded_master(master, topology)
     if facts.is_valid and facts.is_read_only_master and not is_lost and not master.master_key.is_detached:
         return _for_read_only(master, topology)
     if facts.is_valid:

@@ -15,7 +15,7 @@ from services.topology.membership import Role
 from services.topology.rejoining import rebuild_command
 from services.topology.tree import Topology
 
-__all__ = ["gate_of", "lost_data_gap", "with_write_gate"]
+__all__ = ["gate_of", "is_above_recorded_master", "lost_data_gap", "with_write_gate"]
 
 _LOST_DATA = Problem(
     AnalysisCode.DEAD_MASTER,
@@ -36,12 +36,21 @@ def with_write_gate(problem: Problem, facts: Facts, topology: Topology) -> Probl
     """Treat a master that has lost data as dead, and do not offer a repair that the write gate refuses."""
     master = facts.instance
     own = master.membership.member(master.key)
-    if own is None or not facts.is_seen_master or not master.read_only:
+    if not facts.is_seen_master or not master.read_only:
         return problem
-    if own.role is Role.MASTER and (loss := _loss(facts)):
+    if own is None and not is_above_recorded_master(master, topology):
+        return problem
+    if own is not None and own.role is Role.MASTER and (loss := _loss(facts)):
         return replace(_LOST_DATA, facts=(f"{master.key} has lost data: {loss}",))
     is_repair = problem.recovery is RecoveryKind.SET_WRITEABLE
     return NO_PROBLEM if is_repair and gate_of(Claim.READ_ONLY_ROOT, master, topology).refusal else problem
+
+
+def is_above_recorded_master(root: Instance, topology: Topology) -> bool:
+    """Return whether the recorded master replicates from this root, as after a restore of an old backup."""
+    cluster = topology.cluster_of(root.key)
+    below = topology.instances_of(cluster) if cluster is not None else ()
+    return any(one.key == one.membership.master != root.key for one in below)
 
 
 def _loss(facts: Facts) -> str:

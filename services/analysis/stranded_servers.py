@@ -94,7 +94,7 @@ def broken_replicas(facts: Facts, topology: Topology) -> str:
 def detached_members(facts: Facts, topology: Topology, policy: DurabilityPolicy) -> str:
     """Describe how former replicas can return to a master that has no working replica."""
     master = facts.instance
-    if facts.count_replicating or (master.read_only and lost_data(master, ())):
+    if facts.count_replicating or (master.read_only and _may_be_replaced(master, topology)):
         return ""
     needs_replica = policy.is_managed or has_lossless_settings(master)
     takes_writes = facts.is_valid and not master.read_only

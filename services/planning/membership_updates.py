@@ -62,9 +62,9 @@ def updated(
 
 
 def with_restored(record: Membership, key: InstanceKey) -> Membership:
-    """Return the record after a replica has come back with fewer transactions."""
+    """Return the record after a member has come back with fewer transactions."""
     member = record.member(key)
-    if member is None or member.role is not Role.REPLICA:
+    if member is None or member.role is Role.GROUP_MEMBER:
         return record
     return _with_member(record, replace(member, was_restored=True))
 

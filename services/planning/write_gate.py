@@ -106,8 +106,7 @@ def write_gate(
     if not claim.is_succession:
         objections += _identity(master, known)
     objections += _exclusivity(claim, server, master, known)
-    if not claim.is_succession:
-        objections += _role(claim, master)
+    objections += _role_of_predecessor(master, known) if claim.is_succession else _role(claim, master)
     return Verdict(server.key, tuple(objections), override)
 
 
@@ -153,6 +152,17 @@ def _role(claim: Claim, master: Instance) -> Iterator[Objection]:
     elif claim is Claim.RESTARTED and record.writes is not Writes.WRITABLE and not master.durability.is_held:
         state = "has never been seen writable" if record.writes is Writes.NEVER else "was set read-only"
         yield Objection(Condition.ROLE, f"{key} {state}", fix)
+
+
+def _role_of_predecessor(master: Instance, known: Mapping[InstanceKey, Instance]) -> Iterator[Objection]:
+    """Find a recorded master that is below ``master`` only because a restore brought back an old channel."""
+    if master.membership.master == master.key:
+        return
+    for recorded in known.values():
+        if recorded.key != master.key and (loss := lost_data(recorded, ())):
+            text = f"the recorded master is {recorded.key}, not {master.key}, and it has lost data: {loss}"
+            force = _command("force-master-failover", master.key, "--accept-loss")
+            yield Objection(Condition.ROLE, text, f"start {master.key}, or run {force}")
 
 
 def _identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> list[Objection]:

@@ -138,6 +138,8 @@ def way_back(deposed: Instance, master: Instance) -> str:
         return f"{key} needs binary logs that {new} has purged: {rebuild_advice(deposed)}"
     if not own and master.executed and not deposed.executed:
         return f"{key} has no transactions, so it may have been reinstalled: {rebuild_advice(deposed)}"
+    if not own and (member := master.membership.member(key)) is not None and member.was_restored:
+        return f"{key} was restored or reset, so its GTIDs may not match its data: {rebuild_advice(deposed)}"
     if not own:
         command = f"`orchestray -c rejoin -i {key}`"
         return f"{key} has no transaction that {new} lacks: {command} makes it a replica of {new}"

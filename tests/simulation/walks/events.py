@@ -340,6 +340,8 @@ class Events:
     async def _change_setting(self, step: Step) -> None:
         if step.variant == "replica writable":
             host = self._replicas(step)[0]
+            is_co_master = self._judge.master.source is host
+            require(not is_co_master, f"{host.name} is a co-master, so that is a promotion")
             self._say(f"{host.name} is left writable")
             host.read_only, host.is_avoided = False, True
         elif step.variant == "master read-only":

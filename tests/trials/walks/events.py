@@ -385,6 +385,8 @@ class Events:
         site = self._site
         if step.variant == "replica writable":
             name = self._replicas(step)[0]
+            state = site.observer.read_states().get(site.observer.master)
+            require(state is None or state.source != name, f"{name} is a co-master, so that is a promotion")
             site.clients.avoided.add(name)
             run_sql(site, name, "SET GLOBAL read_only = 0")
         elif step.variant == "master read-only":

@@ -244,3 +244,28 @@ def test_a_replica_that_a_promotion_may_have_re_pointed_counts_in_the_next_failo
     strays = strays_of(cluster, site.topology)
     refusal = rehearse("m", site["a"], below, PromotionPolicy(), below, strays=strays).decided
     assert refusal.cause.code is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES and str(key("b")) in refusal.reason
+
+
+def test_the_old_source_of_a_restored_master_is_not_failed_over():
+    site = Site()
+    site.set("a", "m:1-5 a:1-9", **DETACHED, read_only=False)
+    site.identify("a", "m")
+    site.set("m", read_only=True)
+    site.set("a", "m:1-5", **BOOTED, master_key=key("m"), master_server_id=7, using_oracle_gtid=True)
+    site.kill("m")
+    assert "the recorded master is" in site.failover().reason
+
+
+def test_a_master_that_has_lost_data_names_the_detached_member_that_has_it():
+    site = Site("a")
+    site.set("a", **DETACHED)
+    site.set("m", "m:1-2", **BOOTED)
+    reasons = " ".join(site.finding().reasons)
+    assert f"follow-promotion -i {key('m')} -d {key('a')}" in reasons and "-c rebuild" not in reasons
+
+
+def test_a_co_master_is_rebuilt_only_after_the_master_has_stopped_replicating_from_it():
+    site = Site("a")
+    site.set("m", master_key=key("a"), receiver_state=ThreadState.RUNNING)
+    site.set("a", "m:1-5 a:1", receiver_state=ThreadState.STOPPED, last_io_errno=1236)
+    assert f"reset-replica -i {key('m')}" in " ".join(site.finding("a").reasons)
