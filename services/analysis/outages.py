@@ -49,11 +49,17 @@ def _for_read_only(master: Instance, topology: Topology) -> str:
 
 
 def unfinished_promotion(server: Instance, topology: Topology) -> str:
-    """Describe a recorded master that still has its stopped channel to the server that it replaced."""
+    """Describe a recorded master that still, or again, has a channel to the server that it replaced."""
     record = server.membership
     if record.master != server.key or not server.is_replica or not server.is_last_check_valid:
         return ""
+    cluster, reset = topology.cluster_of(server.key), f"`orchestray -c reset-replica -i {server.key}`"
     old = topology.instances.get(server.master_key)
+    if cluster is not None and cluster.is_fragment and server.receiver_state is not ThreadState.STOPPED:
+        return (
+            f"{server.key} is the master of its cluster, but replicates from the side of the deposed master "
+            f"{cluster.master_key}; if it is to stay the master, run {reset}"
+        )
     if old is None or server.receiver_state is not ThreadState.STOPPED or old.is_replica:
         return ""
     member = record.member(old.key)
@@ -64,7 +70,7 @@ def unfinished_promotion(server: Instance, topology: Topology) -> str:
         return ""
     return (
         f"{server.key} has replaced {old.key} as the master, but still has its channel to it: remove that "
-        f"with `orchestray -c reset-replica -i {server.key}`"
+        f"with {reset}"
     )
 
 

@@ -193,6 +193,7 @@ class Site(Cluster):
 
     def partition(self, pairs: list[tuple[str, str]]) -> None:
         """Replace the partition. An empty list ends it."""
+        self.observer.intervene(*self.observer.cut_off)  # the links return at some point in between
         self.heal(self.cuts)
         self.observer.intervene(*self.observer.cut_off)
         self.cuts = pairs
