@@ -233,6 +233,9 @@ def _page(seen: Evidence) -> Iterator[str]:
     if shown.shown_lossless and any(one.acknowledged is not None for one in _missing(seen)):
         yield "the page shows no loss, but acknowledged writes are missing"
     before, after = _commits(seen, MASTER, -math.inf), _commits(seen, seen.master)
+    # An isolated master without semi-sync keeps confirming writes. They are lost, so they end no outage.
+    lost = {one.acknowledged for one in _missing(seen)}
+    before = [at for at in before if at not in lost]
     is_plain = seen.scenario.fault in DEATHS and not seen.scenario.idle and not seen.scenario.second
     if is_plain and before and after and shown.shown_outage is not None:
         # Clients may be held before the fault, and need a moment to find the new master.
