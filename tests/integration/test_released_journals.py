@@ -4,7 +4,6 @@ import pickle
 import signal
 import subprocess
 import sys
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -13,20 +12,14 @@ from tests.support.changes.operated import operating
 from tests.support.changes.recovery_world import follows
 from tests.support.mysql.replica_setup import dialect
 from tests.support.mysql.servers import wait_until
+from tests.support.nodes.releases import ROOT, check_out
 
 pytestmark = pytest.mark.long
-ROOT = Path(__file__).parents[2]
 
 
 @pytest.fixture(scope="module")
 def release(tmp_path_factory):
-    archive = subprocess.run(
-        ["git", "archive", "77a7177"], cwd=ROOT, capture_output=True, timeout=60, check=False
-    )
-    if archive.returncode:
-        pytest.skip("this checkout lacks the history of the repository")
-    folder = tmp_path_factory.mktemp("release")
-    subprocess.run(["tar", "-x"], input=archive.stdout, cwd=folder, timeout=60, check=True)
+    folder = check_out("77a7177", tmp_path_factory.mktemp("release"))
     (folder / "released_leader.py").write_bytes(
         (ROOT / "tests/support/changes/released_leader.py").read_bytes()
     )

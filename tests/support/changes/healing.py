@@ -134,12 +134,15 @@ class Healing:
         }
         return settings_of(topology.accounts.orchestray, topology.master, **(own | more))
 
-    def watch(self, **settings):
-        folder = short_directory()
+    def watch(self, *, folder=None, environment=None, **settings):
+        """Start a node. With the folder of an earlier one, it takes over that one's store."""
+        is_new, folder = folder is None, folder or short_directory()
         self._endings.callback(shutil.rmtree, folder, ignore_errors=True)
-        self.node = Node(folder, self.settings(**settings))
+        self.node = Node(folder, self.settings(**settings), environment=environment)
         self._endings.callback(self.node.destroy)
-        self.node.start().wait_instances(self.topology.servers)
+        self.node.start()
+        if is_new:
+            self.node.wait_instances(self.topology.servers)
         return self
 
     @contextlib.contextmanager

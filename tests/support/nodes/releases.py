@@ -1,0 +1,19 @@
+"""The code of earlier releases, from the repository's history."""
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[3]
+RELEASES = ("291b2ca", "77a7177", "baea723")
+
+
+def check_out(commit, folder):
+    archive = subprocess.run(
+        ["git", "archive", commit], cwd=ROOT, capture_output=True, timeout=60, check=False
+    )
+    if archive.returncode:
+        pytest.skip("this checkout lacks the history of the repository")
+    subprocess.run(["tar", "-x"], input=archive.stdout, cwd=folder, timeout=60, check=True)
+    return folder
