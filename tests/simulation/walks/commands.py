@@ -66,7 +66,7 @@ class Commands:
         if name in _CHOOSE_A_MASTER:
             return not is_committing and not (name == "set-writeable" and master.takes_writes)
         if name == "follow-promotion":
-            return self._hosts(command)[1] is master
+            return self._hosts(command)[1] is master or not any(one.takes_writes for one in site)
         if name == "disable-semi-sync-master":
             return self._hosts(command)[0].takes_writes and not is_committing
         return name not in _NOT_RUN

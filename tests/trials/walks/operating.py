@@ -178,7 +178,8 @@ class Operator:
                 and not (name == "set-writeable" and master and master.writable)
             )
         if name == "follow-promotion":
-            return f"-d {self._site.servers[self._site.observer.master].key}" in command
+            is_any_writable = any(one.writable for one in moment.states.values())
+            return not is_any_writable or f"-d {self._site[self._site.observer.master].key}" in command
         if name == "disable-semi-sync-master":
             target = moment.states.get(self._target(command))
             return target is not None and target.writable and not moment.committing
