@@ -104,6 +104,11 @@ class Commands:
                     is_automatic=False,
                     accepts_loss=accepts_loss,
                 )
+        self._change_setting(name, host)
+        return ""
+
+    def _change_setting(self, name: str, host: Host) -> None:
+        match name:
             case "set-writeable":
                 host.read_only = False
                 self._judge.made_master(host)
@@ -121,9 +126,8 @@ class Commands:
             case "disable-semi-sync-master":
                 host.semi_sync = None
             case _:
-                raise BrokenPromiseError(f"the simulation does not know the command {command}")
+                raise BrokenPromiseError(f"the simulation does not know the command {name}")
         self._judge.intervened(host)
-        return ""
 
     async def _fail_over(self, host: Host, designated: list[Host], *, accepts_loss: bool) -> str:
         leader, store = self._node.leader, self._node.store
