@@ -5,7 +5,7 @@ from __future__ import annotations
 from services.analysis.facts import Facts
 from services.analysis.restored_masters import gate_of
 from services.planning.holdings import numbered_by_others
-from services.planning.lost_data import held_by, is_recorded_server, lost_data, parsed_for, shown
+from services.planning.lost_data import held_by, is_recorded_server, parsed_for, shown
 from services.planning.write_gate import Claim
 from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.topology.durability import DurabilityPolicy, awaits_reopening

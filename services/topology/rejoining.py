@@ -134,17 +134,24 @@ def way_back(deposed: Instance, master: Instance) -> str:
         own, why = None, f"the transactions of {key} and {new} cannot be compared: {error}"
     if own is None:
         return f"{why}: compare their data, or clone {key} from {new}"
-    if not own and needs_purged_logs(deposed, master):
-        return f"{key} needs binary logs that {new} has purged: {rebuild_advice(deposed)}"
-    if not own and master.executed and not deposed.executed:
-        return f"{key} has no transactions, so it may have been reinstalled: {rebuild_advice(deposed)}"
-    if not own and (member := master.membership.member(key)) is not None and member.was_restored:
-        return f"{key} was restored or reset, so its GTIDs may not match its data: {rebuild_advice(deposed)}"
+    if not own and (why := _why_not_as_it_is(deposed, master)):
+        return f"{key} {why}: {rebuild_advice(deposed)}"
     if not own:
         command = f"`orchestray -c rejoin -i {key}`"
         return f"{key} has no transaction that {new} lacks: {command} makes it a replica of {new}"
     choices = _choices(key, new, deposed)
     return f"{key} has {many(own.count, 'transaction')} that {new} lacks: {_shown(own)}; {choices}"
+
+
+def _why_not_as_it_is(deposed: Instance, master: Instance) -> str:
+    """Explain why a server without extra transactions cannot simply replicate. Return "" if it can."""
+    if needs_purged_logs(deposed, master):
+        return f"needs binary logs that {master.key} has purged"
+    if master.executed and not deposed.executed:
+        return "has no transactions, so it may have been reinstalled"
+    member = master.membership.member(deposed.key)
+    was_restored = member is not None and member.was_restored
+    return "was restored or reset, so its GTIDs may not match its data" if was_restored else ""
 
 
 def _shown(own: TransactionSet) -> str:
