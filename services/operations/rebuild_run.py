@@ -36,7 +36,9 @@ from services.planning.rebuild import ACCEPTS_LOSS, BY_HOOK, REBUILD
 from services.recovery.downtimes import begin_downtime, end_downtime
 from services.store.times import utc_now
 from services.topology.aliases import REBUILDING
+from services.topology.instance import Instance
 from services.topology.records import AuditEntry, JournalEntry, JournalPhase
+from services.topology.rejoining import rebuild_command
 
 __all__ = ["REPEATABLE_KIND", "RebuildRun"]
 
@@ -95,10 +97,10 @@ class RebuildRun:
             if self._run.lock.stop_reason():
                 break
             await asyncio.sleep(_PAUSE_SECONDS)
-        flag = " --accept-loss" if self._planner.deletion.accepts_loss else ""
+        command = rebuild_command(Instance(key=key, needs_accept_loss=self._planner.deletion.accepts_loss))
         return OperationOutcome(
             error=f"{why}; {key} may have incomplete data and stays downtimed: remove the cause, then run "
-            f"`orchestray -c rebuild -i {key} --confirm{flag}`"
+            f"{command}"
         )
 
     async def resume(self, entries: Sequence[JournalEntry]) -> OperationOutcome:

@@ -92,8 +92,9 @@ def purged_advice(replica: Instance, source: Instance | None) -> str:
 
 
 def rebuild_command(server: Instance) -> str:
-    flag = " --accept-loss" if server.needs_accept_loss else ""
-    return f"`orchestray -c rebuild -i {server.key} --confirm{flag}`"
+    if server.needs_accept_loss:
+        return f"`orchestray -c rebuild -i {server.key} --confirm --accept-loss`"
+    return f"`orchestray -c rebuild -i {server.key} --confirm`"
 
 
 def rebuild_advice(server: Instance) -> str:

@@ -16,6 +16,7 @@ from tests.support.nodes.node import ask, watching
 pytestmark = pytest.mark.timeout(300)
 
 
+@pytest.mark.long
 def test_from_a_refusal_to_a_forced_failover_and_a_blocked_one(mysqld, open_page) -> None:
     spec = TopologySpec(replicas=3, semi_sync="lossless")
     with watching(mysqld, spec, RecoveryPeriodBlockSeconds=3600, RestartLeaderAfterSeconds=30) as shown:

@@ -15,7 +15,7 @@ from services.store.backend import Backend
 from tests.support.backends.seats import Seats
 from tests.support.backends.stores import ONE_MYSQL
 
-pytestmark = pytest.mark.parametrize("backend", ONE_MYSQL, indirect=True)
+pytestmark = [pytest.mark.long, pytest.mark.parametrize("backend", ONE_MYSQL, indirect=True)]
 
 LENGTH, RENEW = 0.6, 0.2
 LONG = 60.0  # a lease that no test sees the end of
@@ -61,7 +61,6 @@ def test_a_stopped_holder_leads_no_more_when_it_goes_on(seats: Seats) -> None:
     assert stopped.poll() is None, "it lives, and knows"
 
 
-@pytest.mark.long
 def test_a_holder_alone_that_was_stopped_does_not_act_on_its_old_deadline(seats: Seats) -> None:
     alone = seats.start("a")
     seats.await_act(lambda act: True)
@@ -74,7 +73,6 @@ def test_a_holder_alone_that_was_stopped_does_not_act_on_its_old_deadline(seats:
     assert all(act.at < act.deadline for act in seats.acts())
 
 
-@pytest.mark.long
 def test_a_restarted_node_that_holds_its_lock_leads_at_once(seats: Seats) -> None:
     first = seats.start("a", "holds-lock", LONG)
     held = seats.await_act(lambda act: True)
@@ -87,7 +85,6 @@ def test_a_restarted_node_that_holds_its_lock_leads_at_once(seats: Seats) -> Non
     seats.assert_one_at_a_time()
 
 
-@pytest.mark.long
 def test_a_clean_stop_lets_the_other_lead_at_once(seats: Seats) -> None:
     first = seats.start("a", length=LONG)
     held = seats.await_act(lambda act: True)

@@ -41,6 +41,7 @@ def _kill_leader_and_await_next(seats: Seats) -> None:
 
 
 @pytest.mark.parametrize("name", ["galera-multi-writer", "group-single-primary"])
+@pytest.mark.long
 def test_a_synchronous_cluster(name: str, tmp_path: Path) -> None:
     with started_setup(name) as setup, ExitStack() as endings:
         _kill_leader_and_await_next(_two_seats([setup.backend(0), setup.backend(1)], tmp_path, endings))

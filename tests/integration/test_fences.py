@@ -37,6 +37,8 @@ from tests.support.mysql.servers import (
     wait_until_async,
 )
 
+pytestmark = pytest.mark.long
+
 _CLOSED = ("SET GLOBAL super_read_only = 1",)
 _TABLE = ("CREATE DATABASE IF NOT EXISTS d", "CREATE TABLE IF NOT EXISTS d.t (id INT PRIMARY KEY)")
 

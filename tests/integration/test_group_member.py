@@ -33,6 +33,7 @@ class _Group:
         return _Accounts(self.master.account)
 
 
+@pytest.mark.long
 async def test_its_replicas_go_to_another_member(mysqld: Mysqld, tmp_path: Path) -> None:
     group = GroupReplication(mysqld, multi_primary=False)
     replica = StandaloneServer(mysqld, group.folder / "replica", {"log-bin": "binlog"})

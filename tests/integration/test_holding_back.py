@@ -34,6 +34,8 @@ from tests.support.changes.leader_process import CLUSTER, Order, _observed
 from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows, login_of, state_of
 from tests.support.mysql.servers import wait_until, wait_until_async
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def shared(mysqld: Mysqld) -> Iterator[Shared]:
@@ -348,7 +350,6 @@ async def test_the_lost_are_downtimed_and_the_promoted_is_not_any_more(world: Wo
         assert downtime.ends_at == shifted(downtime.begins_at, 365 * 86400)
 
 
-@pytest.mark.long
 async def test_the_lost_are_downtimed_as_long_as_configured(world: World, node: Holding) -> None:
     node.configure(MasterFailoverLostInstancesDowntimeMinutes=10)
     world.master.kill()

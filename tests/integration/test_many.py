@@ -23,7 +23,7 @@ _QUIET_SECONDS = 12.0
 @pytest.mark.parametrize(
     ("number", "limit_seconds"),
     [
-        pytest.param(4, 10.0, id="a few"),
+        pytest.param(4, 10.0, id="a few", marks=pytest.mark.long),
         pytest.param(20, 5.0, id="twenty", marks=[pytest.mark.long, pytest.mark.alone]),
     ],
 )

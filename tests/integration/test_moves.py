@@ -63,6 +63,7 @@ async def test_every_move_by_gtid(moves: Moves) -> None:
     assert all(moves.channel(name).get("Using_Gtid", "Slave_Pos") == "Slave_Pos" for name in "abcd")
 
 
+@pytest.mark.long
 async def test_every_move_by_file_and_position(by_position: Moves) -> None:
     moves = by_position
     for words, tree in (

@@ -28,7 +28,7 @@ EVERYTHING = {
 READS = re.compile(r"\s*(/\*.*?\*/\s*)?(SELECT|SHOW|SET (NAMES|SESSION|AUTOCOMMIT))\b", re.IGNORECASE)
 
 
-@pytest.fixture(params=["stage", pytest.param("mariadb_stage", marks=pytest.mark.long)])
+@pytest.fixture(params=["stage", "mariadb_stage"])
 def any_stage(request) -> Stage:
     return request.getfixturevalue(request.param)
 
@@ -45,6 +45,7 @@ def promote_by_hand(topology, new, other) -> None:
     replicate(topology, other, new)
 
 
+@pytest.mark.long
 def test_an_observer_changes_nothing_and_follows_a_failover_by_hand(any_stage, make_node, tmp_path) -> None:
     topology = any_stage.topology(TopologySpec(replicas=2, below_last=1, semi_sync="lossless"))
     master, (new, middle), (leaf,) = topology.master, topology.replicas, topology.below

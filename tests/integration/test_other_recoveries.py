@@ -14,6 +14,8 @@ from tests.support.changes.moving import Moves, ready_servers
 from tests.support.mysql.servers import wait_until_async
 from tests.support.nodes.live_node import live_node
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module", params=["mysql", "mariadb"])
 def topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:

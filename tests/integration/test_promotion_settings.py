@@ -22,6 +22,8 @@ from services.topology.records import JournalPhase
 from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows, side_by_side, state_of
 from tests.support.mysql.servers import connect, wait_until
 
+pytestmark = pytest.mark.long
+
 NOT_APPLIED = PromotionPolicy(apply_promotion=False)
 
 
@@ -272,7 +274,6 @@ def _point(server: MySQLServer, host: str) -> None:
     server.execute("STOP REPLICA", f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{host}'", "START REPLICA")
 
 
-@pytest.mark.long
 async def test_a_lost_replica_that_cannot_be_reached_is_said_not_to_be_detached(world: World) -> None:
     promoted, lost = world.replicas
     await world.look()

@@ -19,6 +19,7 @@ def setup(mysqld: Mysqld) -> Iterator[RaftNodes]:
         yield setup
 
 
+@pytest.mark.long
 def test_the_only_member_acts_alone_and_goes_on_from_its_log(setup: RaftNodes) -> None:
     (node,), topology = setup.nodes, setup.topology
     preferred, other = topology.replicas

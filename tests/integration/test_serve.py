@@ -335,14 +335,11 @@ def test_the_sandbox_fails_over(make_node: MakeNode) -> None:
     ("lack", "is_plain"),
     [
         ("del os.pidfd_open, signal.pidfd_send_signal", False),
-        pytest.param(
-            "if 'actors.processes.head' in sys.orig_argv: sys.modules['ray._private.parameter'] = None",
-            True,
-            marks=pytest.mark.long,
-        ),
+        ("if 'actors.processes.head' in sys.orig_argv: sys.modules['ray._private.parameter'] = None", True),
     ],
     ids=["pidfd", "private module of Ray"],
 )
+@pytest.mark.long
 def test_it_runs_without(
     make_node: MakeNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lack: str, is_plain: bool
 ) -> None:

@@ -339,7 +339,7 @@ class World:
         """One server is writable, all others that are not lost replicate from it, nothing is missing."""
         lost_keys = {server.key for server in lost}
         assert set(outcome.lost) == lost_keys, outcome
-        assert outcome.succeeded, outcome
+        assert outcome.succeeded, "; ".join(outcome.errors)
         promoted = self.server(outcome.successor)
         assert self.writable() == [promoted]
         assert promoted.query("SHOW REPLICA STATUS") == []
