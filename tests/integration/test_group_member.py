@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
+import pytest
+
 from services.sandbox.accounts import Account
 from services.sandbox.binaries import Mysqld
 from tests.integration.test_intermediate import SETTINGS, recovered
