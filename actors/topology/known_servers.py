@@ -341,6 +341,11 @@ class KnownServers:
         if cluster is None:
             raise UnknownClusterError(f"no cluster {name!r} is known")
         await self.forget([key for key in cluster.instance_keys if key in topology.instances])
+        if not cluster.is_fragment:
+            try:
+                await self.store_sync.clusters.end_deposals(cluster.id)
+            except StoreError as error:
+                raise RequestUnconfirmedError(f"its old masters are still deposed: {error}") from None
 
     async def learn(self, keys: list[InstanceKey]) -> None:
         """Other members of raft have found these."""

@@ -11,6 +11,7 @@ import secrets
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from operator import attrgetter
 
 import structlog
 
@@ -238,6 +239,8 @@ class ClusterIdentities:
                 await self._end_deposal(one, record.master_key)
             elif is_reinstated(topology, one.key, record.master_key):
                 await self._change_master(record, one.key)
+        for record in self._superseded():
+            await self._forget(record, "its master was promoted in another cluster")
         for record in list(self._records.values()):
             if self._has_merged(record, topology):
                 await self._forget(record, "its master has become a replica in another cluster")
@@ -286,6 +289,17 @@ class ClusterIdentities:
             if await self._store.clusters.follow_failover(one, master=new.key, expected=new.key):
                 self._deposed = (*self._deposed, one)
         self._publish()
+
+    def _superseded(self) -> list[ClusterRecord]:
+        """Return the records whose master another cluster has promoted since, as one of its replicas."""
+        latest = {
+            one.cluster_id: one.deposed_at for one in sorted(self._deposed, key=attrgetter("deposed_at"))
+        }
+        ordered = sorted(
+            self._records.values(), key=lambda one: (latest.get(one.id, one.promoted_at), one.id)
+        )
+        current = {one.master_key: one for one in ordered}
+        return [one for one in ordered if current[one.master_key] is not one]
 
     def _has_merged(self, record: ClusterRecord, topology: Topology) -> bool:
         """Such a record would claim the other cluster when its server is promoted or deposed there.
@@ -371,6 +385,14 @@ class ClusterIdentities:
         for record in self._empty.over(self._records.values(), topology, now, seconds):
             await self._forget(record, "none of its servers is known")
 
+    async def end_deposals(self, cluster_id: str) -> None:
+        """Stop fencing the old masters of a cluster that an operator has removed. Raises StoreError."""
+        for one in [one for one in self._deposed if one.cluster_id == cluster_id]:
+            await self._store.clusters.rejoined(cluster_id, one.key)
+            self._promotions += 1  # so that an earlier reading of the store does not bring it back
+            self._deposed = tuple(other for other in self._deposed if other != one)
+        self._publish()
+
     async def _forget(self, record: ClusterRecord, why: str) -> None:
         await self._store.clusters.forget(record.id)
         await self._aliases.forget(record.id)
@@ -387,6 +409,7 @@ class ClusterIdentities:
         deposed: defaultdict[str, set[InstanceKey]] = defaultdict(set)
         for one in self._deposed:
             deposed[one.cluster_id].add(one.key)
+        superseded = {record.id for record in self._superseded()}
         self._inventory.set_identities(
             ClusterIdentity(
                 id=record.id,
@@ -397,4 +420,5 @@ class ClusterIdentities:
                 deposed=frozenset(deposed.get(record.id, ())),
             )
             for record in self._records.values()
+            if record.id not in superseded
         )

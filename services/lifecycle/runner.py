@@ -38,6 +38,7 @@ from services.lifecycle.explanation import RECORD_KIND, record_to_json
 from services.lifecycle.hooks import RecoveryHooks
 from services.lifecycle.reasons import OBSERVING, WhyNot, blocked_by
 from services.mysql.session import Mandate, MandateOverError
+from services.planning.lost_data import as_recorded, lost_data
 from services.policies.recovery import hook_policy
 from services.publish.hook_context import HookContext
 from services.store.errors import ClusterBlockedError, ClusterBusyError, StoreError, StoreTimeoutError
@@ -161,7 +162,9 @@ class ChangeRunner:
     async def _run(self, active: ActiveChange, change: Change, mandate: Mandate) -> Recovery:
         def executed() -> str:
             subject = change.view.instance(change.subject)
-            return subject.executed if subject is not None else ""
+            if subject is None:
+                return ""
+            return (as_recorded(subject) if lost_data(subject, ()) else subject).executed
 
         async with change.scope():
             recovery = await self._register(change, await change.confirm(), mandate)

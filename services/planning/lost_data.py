@@ -11,6 +11,7 @@ from services.topology.gtid_text import parse_gtids
 from services.topology.instance import Instance
 from services.topology.instance_fields import with_fields
 from services.topology.membership import SEMI_SYNC_FIELDS, History, Member, Membership, Role, Writes
+from services.topology.rejoining import is_refused_by_source
 from services.topology.transactions import TransactionSet
 
 __all__ = [
@@ -63,8 +64,9 @@ def has_taken_over(replica: Instance, member: Member, master: Instance) -> bool:
 
 
 def has_lost_transactions(before: Instance, after: Instance) -> bool:
-    """Return whether a server has restarted between two polls, and came back with less."""
-    if abs(after.started_at - before.started_at) <= 1:
+    """Return whether a server has fewer transactions after a restart, or after its replication stopped."""
+    was_stopped = before.is_replica and not before.replication_running
+    if abs(after.started_at - before.started_at) <= 1 and not was_stopped:
         return False
     return bool(parsed_for(after, before.executed) - parsed_for(after, after.executed))
 
@@ -93,14 +95,14 @@ def is_recorded_server(server: Instance, member: Member, record: Membership) -> 
 
 
 def lost_data(master: Instance, servers: Iterable[Instance], record: Membership | None = None) -> str:
-    """Explain how a restarted master differs from the recorded one. Return "" if it does not."""
+    """Explain how a master differs from the recorded one. Return "" if it does not."""
     record = record or master.membership
     recorded = record.member(master.key)
     if recorded is None or record.master != master.key:
         return ""
     is_other = recorded.server_uuid not in ("", master.server_uuid)
     if not is_other and not record.is_other_run(master.started_at):
-        return ""
+        return _lost_while_running(master, servers)
     executed = parsed_for(master, master.executed)
     if missing := parsed_for(master, record.gtid_set) - executed:
         return f"it lacks {shown(missing)}, which it had before its restart"
@@ -111,6 +113,17 @@ def lost_data(master: Instance, servers: Iterable[Instance], record: Membership 
             extra = held_by(server, master) - executed
             if missing := extra - numbered_by_others(extra, master, ()):
                 return f"it lacks {shown(missing)}, which it had sent to {server.key} before its restart"
+    return ""
+
+
+def _lost_while_running(master: Instance, servers: Iterable[Instance]) -> str:
+    """Detect a logical restore: the master refuses a replica that has executed more of its transactions."""
+    for server in servers if not master.read_only else ():
+        is_refused = server.master_key == master.key and is_refused_by_source(server)
+        if is_refused and server.seen_at < master.seen_at and server.is_mariadb == master.is_mariadb:
+            extra = parsed_for(master, server.executed) - parsed_for(master, master.executed)
+            if missing := extra - numbered_by_others(extra, master, ()):
+                return f"it lacks {shown(missing)}, which it had sent to {server.key}"
     return ""
 
 

@@ -66,7 +66,7 @@ def with_restored(record: Membership, key: InstanceKey) -> Membership:
     member = record.member(key)
     if member is None or member.role is Role.GROUP_MEMBER:
         return record
-    return _with_member(record, replace(member, was_restored=True))
+    return _with_member(record, replace(member, was_restored=True, diverged_run=0))
 
 
 def _own(record: Membership) -> Member:
@@ -125,6 +125,7 @@ class _Update:
                     key=key,
                     server_uuid=server.server_uuid,
                     is_writable=self._takes_writes and not server.read_only,
+                    was_restored=not server.replication_running,
                 )
                 if key in inside:
                     member = self._compared(_attached(member, server), server, has_lost=has_lost)

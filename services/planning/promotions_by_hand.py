@@ -60,14 +60,16 @@ def _followed_root(master: Instance, topology: Topology) -> InstanceKey | None:
     if not is_out or not members or len({server.cluster_name for server in members}) > 1:
         return None
     top = _writable_top(members[0], topology)
-    if top is None or top.key == master.key:
+    # Below a master that is read-only on purpose, a replica that is merely down still follows it.
+    has_replica = record.writes is not Writes.WRITABLE and topology.replicas_of(master.key)
+    if top is None or top.key == master.key or (has_replica and master.is_last_check_valid):
         return None
     member = record.member(top.key)
     if member is None and not _is_new_copy(top, record):
         return None
     is_followed = any(one.key != top.key and one.receiver_state is ThreadState.RUNNING for one in members)
     is_new = member is not None and not member.is_writable and top in members
-    return top.key if is_followed or is_new else None
+    return top.key if is_followed or (is_new and record.kind is not ClusterKind.STANDBY) else None
 
 
 def _is_new_copy(top: Instance, record: Membership) -> bool:

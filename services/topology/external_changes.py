@@ -12,6 +12,7 @@ from enum import Enum, auto
 
 from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
+from services.topology.membership import ClusterKind
 from services.topology.tree import Cluster, Topology
 
 __all__ = ["Origin", "another_master", "has_rejoined", "is_reinstated", "is_replaced_by", "origin_of"]
@@ -36,7 +37,8 @@ def origin_of(topology: Topology, root: Instance) -> Origin:
     master = topology.instances.get(cluster.master_key)
     if master is None or (_takes_writes(master) and master.checked_at > root.detached_at):
         return Origin.OWN
-    if is_replaced_by(topology, master, root):
+    is_standby = master.membership.kind is ClusterKind.STANDBY and master.is_last_check_valid
+    if is_replaced_by(topology, master, root) and not is_standby:
         return Origin.FAILOVER
     is_recent = topology.now - root.detached_at < _UNDECIDED_SECONDS
     may_be_promoted = root.read_only and master.last_check_outcome.is_silence

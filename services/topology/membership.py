@@ -70,7 +70,7 @@ class Member:
     was_promoted: bool = False
     """It was made writable and has taken writes since the master last was writable."""
     was_restored: bool = False
-    """It lost transactions in a restart, and has not replicated since."""
+    """It has not replicated since it lost transactions or was discovered, so it may be a restored copy."""
     diverged_run: int = 0
     """Its start time when it diverged. Equal GTIDs prove nothing until it has restarted, as for a restore."""
     orphaned_gtids: str = ""

@@ -8,6 +8,7 @@ from services.topology.gtid_text import parse_gtids
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
 from services.topology.mariadb_gtid import MariadbGtidSet
+from services.topology.membership import Role
 from services.topology.plurals import many
 from services.topology.transactions import TransactionSet
 
@@ -15,6 +16,7 @@ __all__ = [
     "errant_or_extra",
     "forgotten",
     "is_refused_by_source",
+    "is_restored_master",
     "needs_purged_logs",
     "own_transactions",
     "purged_advice",
@@ -150,9 +152,14 @@ def _why_not_as_it_is(deposed: Instance, master: Instance) -> str:
         return f"needs binary logs that {master.key} has purged"
     if master.executed and not deposed.executed:
         return "has no transactions, so it may have been reinstalled"
-    member = master.membership.member(deposed.key)
-    was_restored = member is not None and member.was_restored
-    return "was restored or reset, so its GTIDs may not match its data" if was_restored else ""
+    is_restored = is_restored_master(deposed, master)
+    return "was restored or reset, and would skip the transactions that it wrote" if is_restored else ""
+
+
+def is_restored_master(server: Instance, master: Instance) -> bool:
+    """Return whether a former master has lost transactions, and has not replicated since."""
+    member = master.membership.member(server.key)
+    return member is not None and member.role is Role.MASTER and member.was_restored
 
 
 def _shown(own: TransactionSet) -> str:

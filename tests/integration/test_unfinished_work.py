@@ -135,12 +135,34 @@ def test_taking_back_the_replica_of_a_split_off_server_keeps_the_cluster(program
     with healing(program, 3) as cluster:
         master, _, split, below = cluster.servers
         follow(cluster, below, split)
-        cluster.watch().settled()
-        cluster_id = cluster.node.api(f"v2/clusters/{master.key}/tree")["Cluster"]["Id"]
+        cluster.watch().until(lambda: len(cluster.acknowledging()) == 2)
+        cluster.node.api(f"set-cluster-alias/{master.key}?alias=shop")
         detach(split)
         cluster.until(lambda: len(cluster.node.api("clusters")) == 2)
         time.sleep(WATCH_SECONDS)
         follow(cluster, below, master)
         time.sleep(WATCH_SECONDS)
-        assert cluster.node.api(f"v2/clusters/{master.key}/tree")["Cluster"]["Id"] == cluster_id
+        assert cluster.node.api("master/shop")["Key"]["Port"] == master.port
         assert "is deposed" not in cluster.node.said
+
+
+@pytest.mark.parametrize("keeps_uuid", [True, False], ids=["snapshot", "backup"])
+def test_a_restored_master_does_not_rejoin_without_its_own_transactions(program, keeps_uuid):
+    with healing(program) as cluster:
+        old, *replicas = cluster.servers
+        backed_up(cluster, [old])
+        cluster.watch(InstancePollSeconds=1).settled()
+        rows = commit(old)
+        cluster.synchronise()
+        run(cluster, "begin-downtime", "-i", old.key, "-r", "disk")
+        old.stop()
+        restore(old, keeps_uuid=keeps_uuid)
+        old.start()
+        cluster.until(lambda: "has lost data" in cluster.findings(old))
+        run(cluster, "end-downtime", "-i", old.key)
+        cluster.master(replicas)
+        cluster.until(lambda: f"{old.key} does not rejoin by itself" in cluster.node.said)
+        assert not cluster.source_of(old)
+        cluster.supervise(old)
+        run(cluster, "rebuild", "-i", old.key, "--confirm")
+        cluster.until(lambda: cluster.source_of(old) and rows <= rows_of(old), 90)

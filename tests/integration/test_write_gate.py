@@ -80,10 +80,10 @@ def test_the_old_master_stays_read_only_after_a_promotion_by_hand(program):
         cluster.until(lambda: cluster.source_of(other))
         cluster.node.start()
         cluster.until(
-            lambda: f"relocate-replicas -i {master.key} -d {promoted.key}" in cluster.findings(master)
+            lambda: f"follow-promotion -i {master.key} -d {promoted.key}" in cluster.findings(master)
         )
         assert stays_read_only(master)
-        run(cluster, "relocate-replicas", "-i", master.key, "-d", promoted.key)
+        run(cluster, "follow-promotion", "-i", master.key, "-d", promoted.key)
         assert cluster.settled(seconds=90) is promoted
         cluster.until(lambda: rows <= rows_of(master))
 

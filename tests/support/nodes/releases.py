@@ -16,4 +16,6 @@ def check_out(commit, folder):
     if archive.returncode:
         pytest.skip("this checkout lacks the history of the repository")
     subprocess.run(["tar", "-x"], input=archive.stdout, cwd=folder, timeout=60, check=True)
+    if not (folder / "orchestray").exists():  # the first release lacks what the installed command imports
+        (folder / "orchestray.py").write_text("from api.cli.main import main\n")
     return folder

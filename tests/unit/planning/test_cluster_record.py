@@ -17,6 +17,7 @@ from services.planning.succession import Succession
 from services.planning.write_gate import Claim, Condition
 from services.topology.durability import DurabilityPolicy
 from services.topology.durability_record import DurabilityRecord, Protection
+from services.topology.external_changes import Origin, origin_of
 from services.topology.instance import ThreadState
 from services.topology.membership import History, Membership, Writes
 from tests.unit.planning import stories
@@ -269,3 +270,36 @@ def test_a_co_master_is_rebuilt_only_after_the_master_has_stopped_replicating_fr
     site.set("m", master_key=key("a"), receiver_state=ThreadState.RUNNING)
     site.set("a", "m:1-5 a:1", receiver_state=ThreadState.STOPPED, last_io_errno=1236)
     assert f"reset-replica -i {key('m')}" in " ".join(site.finding("a").reasons)
+
+
+def test_a_logical_restore_is_noticed_by_the_replicas_that_the_master_refuses():
+    site = Site("a")
+    site.set("a", receiver_state=ThreadState.STOPPED, last_io_errno=1236)
+    unpolled = site.servers.pop("a")
+    site.set("m", "m:1-2")
+    site.servers["a"] = unpolled
+    site.set("m", "m:1-9")
+    site.set("a", receiver_state=ThreadState.RUNNING, last_io_errno=0)
+    assert site["m"].membership.member(key("a")).history is History.DIVERGED
+    site.set("a", receiver_state=ThreadState.STOPPED)
+    site.set("a", "m:1-2")  # it is reloaded too
+    site.set("a", "m:1-9", receiver_state=ThreadState.RUNNING)
+    assert site["m"].membership.member(key("a")).history is History.SAME
+
+
+@pytest.mark.parametrize("replicas", ["a", "ab"])
+def test_a_test_on_a_replica_of_a_standby_is_not_a_promotion(replicas):
+    site = Site(replicas, read_only=True)
+    site.set("a", "m:1-5 a:1", **DETACHED, read_only=False)
+    site.kill("b")
+    assert promoted_by_hand(site["m"], site.topology) is None
+    assert origin_of(site.topology, site["a"]) is not Origin.FAILOVER
+
+
+def test_a_server_that_was_never_seen_replicating_is_not_the_recorded_one():
+    site = Site("a")
+    site.servers["b"] = stories.replica("b", "m:1-2", receiver_state=ThreadState.STOPPED, last_io_errno=1236)
+    site.inventory.add(key("b"), site.now)
+    site.poll()
+    assert as_recorded_replica(site["b"], site["m"]) is None
+    assert as_recorded_replica(site["a"], site["m"]) is not None
