@@ -6,11 +6,12 @@ from services.analysis.facts import Facts
 from services.analysis.restored_masters import gate_of
 from services.planning.holdings import numbered_by_others
 from services.planning.lost_data import held_by, is_recorded_server, parsed_for, shown
+from services.planning.reused_gtids import lacks_own
 from services.planning.write_gate import Claim
 from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.topology.durability import DurabilityPolicy, awaits_reopening
 from services.topology.instance import Instance, ThreadState
-from services.topology.membership import Member, Role
+from services.topology.membership import History, Member, Role
 from services.topology.merging import has_lossless_settings
 from services.topology.rejoining import (
     is_refused_by_source,
@@ -146,8 +147,12 @@ def _why_not_rejoin(server: Instance, master: Instance) -> str:
         extra = numbered_by_others(extra, master, ())  # it may have been polled after the master
     if extra := extra | reused_gtids(server, master):
         return f"{server.key} has {shown(extra)}, which {master.key} lacks"
+    if (member := master.membership.member(server.key)) and member.history is History.DIVERGED:
+        return f"{server.key} has transactions that {master.key} lost in a restore"
     if needs_purged_logs(server, master):
         return f"{server.key} needs binary logs that {master.key} has purged"
+    if server.executed and (why := lacks_own(server, master)):
+        return f"{server.key} cannot catch up, because {why}"
     is_empty = master.executed and not server.executed and server.master_key != master.key
     return f"{server.key} has no transactions" if is_empty else ""
 

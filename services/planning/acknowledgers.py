@@ -124,7 +124,7 @@ def _departure(
     if before.master_key != master.key or not (
         acknowledges(before) or before.key in master.durability.replicas
     ):
-        is_doubtful = before.master_key != master.key and _booted_unseen(master, before, after)
+        is_doubtful = _booted_unseen(master, before, after)
         return replace(new, cause=DepartureCause.RELAY_LOG_LOST) if is_doubtful else None
     if after.master_key == master.key and _lost_relay_log(master, before, after):
         # If it has reconnected, the master was polled for that, so after all that the replica has lost.
@@ -139,7 +139,7 @@ def _departure(
 
 
 def _booted_unseen(master: Instance, before: Instance, after: Instance) -> bool:
-    """Return whether a server became a replica and restarted between two polls, and has not reconnected."""
+    """Return whether a server may have begun to acknowledge between two polls, and has restarted since."""
     is_waiting = after.master_key == master.key and not after.master_server_id
     may_have_acknowledged = acknowledges(after) or after.key in master.durability.replicas
     is_volatile = may_have_acknowledged and after.restart_may_lose_relay_log

@@ -120,7 +120,7 @@ def _lost_while_running(master: Instance, servers: Iterable[Instance]) -> str:
     """Detect a logical restore: the master refuses a replica that has executed more of its transactions."""
     for server in servers if not master.read_only else ():
         is_refused = server.master_key == master.key and is_refused_by_source(server)
-        if is_refused and server.seen_at < master.seen_at and server.is_mariadb == master.is_mariadb:
+        if is_refused and server.is_mariadb == master.is_mariadb:
             extra = parsed_for(master, server.executed) - parsed_for(master, master.executed)
             if missing := extra - numbered_by_others(extra, master, ()):
                 return f"it lacks {shown(missing)}, which it had sent to {server.key}"

@@ -13,7 +13,7 @@ from services.planning.lost_data import (
     lost_data,
     parsed_for,
 )
-from services.planning.reused_gtids import after_promotion, with_orphans
+from services.planning.reused_gtids import after_promotion, authored_by, with_orphans
 from services.topology.ancestry import is_unread
 from services.topology.instance import Instance
 from services.topology.keys import InstanceKey
@@ -26,6 +26,7 @@ from services.topology.membership import (
     Role,
     Writes,
 )
+from services.topology.rejoining import is_refused_by_source
 from services.topology.tree import Cluster, Topology
 
 __all__ = ["SETTLED_SECONDS", "Pending", "strays_of", "updated", "with_restored"]
@@ -112,9 +113,7 @@ class _Update:
 
     def record(self, cluster: Sequence[Instance]) -> Membership:
         before, master = self._before, self._master
-        # A replica that was polled later may have transactions that the master has written since.
-        earlier = [one for one in cluster if one.seen_at <= master.seen_at or not one.replication_running]
-        has_lost = bool(lost_data(master, earlier, before))
+        has_lost = bool(lost_data(master, list(filter(self._is_comparable, cluster)), before))
         inside = {one.key for one in cluster if not is_unread(one)}
         members = [self._master_entry()]
         keys = (inside | {one.key for one in before.members}) - {master.key}
@@ -142,6 +141,13 @@ class _Update:
         if len(inside) == 1 < len(members):  # its findings name the former members that could return
             self.pending.setdefault(master.key, ("alone", 0.0))
         return record
+
+    def _is_comparable(self, server: Instance) -> bool:
+        """A replica that was polled later may have transactions that the master has written since."""
+        master = self._master
+        if is_refused_by_source(server) and not self._before.is_other_run(master.started_at):
+            return self._lasted(server.key, "refused") > 0
+        return server.seen_at <= master.seen_at or not server.replication_running
 
     def _master_entry(self) -> Member:
         master, own = self._master, _own(self._before)
@@ -238,7 +244,8 @@ class _Update:
             history = member.history
         if history is not History.SAME:
             self._lasted(member.key, history)
-        is_new = history is History.DIVERGED and (member.history is not history or bool(extra))
+        # Only the author of a transaction can give its GTID to another one.
+        is_new = history is History.DIVERGED and bool(authored_by(master, extra))
         return replace(
             member, history=history, diverged_run=server.started_at if is_new else member.diverged_run
         )

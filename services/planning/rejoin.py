@@ -9,11 +9,10 @@ from services.planning.compatibility import uses_gtid, why_not_follow
 from services.planning.control_replication import threads_to_keep
 from services.planning.control_subject import step
 from services.planning.holdings import numbered_by_others
-from services.planning.lost_data import held_by, parsed_for, shown
 from services.planning.move_checks import RefusedError, Servers
 from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.plan import DISCARD_SURPLUS, Step, StepKind, in_sequence
-from services.planning.reused_gtids import authored_by
+from services.planning.reused_gtids import lacks_own
 from services.planning.scheduled_events import stopping_events
 from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.topology.cluster import Cluster
@@ -24,7 +23,6 @@ from services.topology.instance import Instance, ThreadState
 from services.topology.keys import InstanceKey
 from services.topology.rejoining import (
     forgotten,
-    is_restored_master,
     own_transactions,
     purged_advice,
     rebuild_advice,
@@ -181,13 +179,6 @@ def _model(old: Instance, new: Instance, servers: Servers, *, queries_account: b
     return max(by_gtid, key=lambda one: one.semi_sync_replica_enabled, default=new)
 
 
-def _lacks_own(old: Instance, new: Instance) -> str:
-    """A replica skips events that have its own server_id, so it can never get these back."""
-    if lacking := authored_by(old, parsed_for(new, new.executed) - held_by(old, new)):
-        return f"it lacks {shown(lacking)}, which it wrote itself and would skip as a replica"
-    return "it was restored or reset since it was the master" if is_restored_master(old, new) else ""
-
-
 def _check(old: Instance, new: Instance, servers: Servers, had: str) -> None:
     if old.downtime_reason == REBUILDING:
         raise RefusedError(way_back(old, new))
@@ -201,7 +192,7 @@ def _check(old: Instance, new: Instance, servers: Servers, had: str) -> None:
     before, ours, theirs = (
         parse_gtids(text, mariadb=old.is_mariadb) for text in (had, old.executed, new.executed)
     )
-    reason = forgotten(before, ours, theirs) or _lacks_own(old, new)
+    reason = forgotten(before, ours, theirs) or lacks_own(old, new)
     if reason:
         raise RefusedError(f"{old.key}: {reason}; correct its GTID state, or {rebuild_advice(old)}")
     if reason := why_not_follow(old, new, servers.policy):

@@ -10,17 +10,25 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from services.planning.holdings import numbered_by_others
-from services.planning.lost_data import held_by, parsed_for
+from services.planning.lost_data import held_by, parsed_for, shown
 from services.topology.aliases import REBUILDING
 from services.topology.instance import Instance
 from services.topology.membership import Member, Membership
+from services.topology.rejoining import is_restored_master
 from services.topology.transactions import TransactionSet
 
-__all__ = ["after_promotion", "authored_by", "orphaned_on", "purged_on", "with_orphans"]
+__all__ = ["after_promotion", "authored_by", "lacks_own", "orphaned_on", "purged_on", "with_orphans"]
 
 
 def authored_by(author: Instance, transactions: TransactionSet) -> TransactionSet:
     return transactions - numbered_by_others(transactions, author, ())
+
+
+def lacks_own(server: Instance, master: Instance) -> str:
+    """Explain why replication cannot complete the server's data: it skips events with its own server_id."""
+    if lacking := authored_by(server, parsed_for(master, master.executed) - held_by(server, master)):
+        return f"it lacks {shown(lacking)}, which it wrote itself and would skip as a replica"
+    return "it was restored or reset since it was the master" if is_restored_master(server, master) else ""
 
 
 def purged_on(server: Instance) -> TransactionSet:

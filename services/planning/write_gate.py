@@ -290,15 +290,20 @@ def _promoted_in_place(claim: Claim, member: Member, replica: Instance, master: 
 def _promoted_unseen(
     claim: Claim, replica: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
 ) -> Objection | None:
-    """Find an unreachable replica that has written since its last poll, as its own replicas show."""
-    if claim.is_succession or replica.is_last_check_valid:
+    """Find a replica that has written more than its last poll shows, as its own replicas reveal."""
+    if claim.is_succession or (replica.is_last_check_valid and not replica.read_only):
         return None
     for below in known.values():
         if below.master_key == replica.key and below.is_last_check_valid:
             extra = written_by(replica, below, master) - held_by(replica, master)
             if extra:
-                text = f"{replica.key} is unreachable and has written {shown(extra)}"
-                fix = f"start it, or, to do without its writes, run {_command('set-writeable', master.key)}"
+                state, way = (
+                    ("was restored", "")
+                    if replica.is_last_check_valid
+                    else ("is unreachable", "start it, or, ")
+                )
+                text = f"{replica.key} {state} and has written {shown(extra)}"
+                fix = f"{way}to do without its writes, run {_command('set-writeable', master.key)}"
                 return Objection(Condition.EXCLUSIVITY, f"{text}, so it may have been promoted by hand", fix)
     return None
 

@@ -213,3 +213,12 @@ def test_a_stored_bound_does_not_cover_what_a_replica_acknowledged_while_no_node
     polls.replica("a")
     polls.replica("b", **RESTARTED)
     assert not polls.fails_over()
+
+
+def test_a_replica_may_have_acknowledged_before_its_restart_although_its_last_poll_says_otherwise(polls):
+    silent = {"semi_sync_replica_enabled": False, "semi_sync_replica_status": False, "started_at": 1000}
+    polls.replica("b", **silent)
+    polls.master("a", after=1)
+    polls.down("m")
+    polls.replica("b", **RESTARTED | {"started_at": 6000, "master_server_id": 0})
+    assert not polls.fails_over()

@@ -275,9 +275,7 @@ def test_a_co_master_is_rebuilt_only_after_the_master_has_stopped_replicating_fr
 def test_a_logical_restore_is_noticed_by_the_replicas_that_the_master_refuses():
     site = Site("a")
     site.set("a", receiver_state=ThreadState.STOPPED, last_io_errno=1236)
-    unpolled = site.servers.pop("a")
     site.set("m", "m:1-2")
-    site.servers["a"] = unpolled
     site.set("m", "m:1-9")
     site.set("a", receiver_state=ThreadState.RUNNING, last_io_errno=0)
     assert site["m"].membership.member(key("a")).history is History.DIVERGED
@@ -303,3 +301,19 @@ def test_a_server_that_was_never_seen_replicating_is_not_the_recorded_one():
     site.poll()
     assert as_recorded_replica(site["b"], site["m"]) is None
     assert as_recorded_replica(site["a"], site["m"]) is not None
+
+
+def test_the_replica_of_a_restored_member_reveals_its_promotion():
+    site = Site()
+    site.set("b", "m:1-5 a:1-2", master_key=key("a"))
+    site.set("m", **BOOTED)
+    assert site.fails() == {Condition.EXCLUSIVITY}
+
+
+def test_a_stranger_that_briefly_had_the_masters_address_leaves_no_replica_diverged():
+    site = Site("a")
+    site.set("a", receiver_state=ThreadState.STOPPED)
+    site.set("m", "c:1", server_uuid=UUIDS["c"], started_at=3000)
+    site.set("m", "m:1-5", server_uuid=UUIDS["m"], started_at=5000)
+    site.set("a", receiver_state=ThreadState.RUNNING)
+    assert site.failover().candidate == key("a")
