@@ -20,7 +20,7 @@ from tests.support.nodes.live_routes import misfits_of_group
 from tests.support.nodes.node import Watched, key_of, orchestray, watching
 from tests.support.outside.orchestrator_routes import ROUTES
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 
 @pytest.fixture(scope="module")
@@ -107,7 +107,6 @@ def test_every_reading_command_of_the_client(watched: Watched) -> None:
     assert wrong_of_refused(watched) == []
 
 
-@pytest.mark.long
 def test_registrations(watched: Watched) -> None:
     what_is_registered(watched)
 

@@ -17,7 +17,7 @@ from tests.support.hosts.promises import Promise
 from tests.support.mysql.servers import Stage, short_directory, wait_until
 from tests.support.nodes.node import Node, key_of, orchestray, settings_of
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
 LEASE_SECONDS = 3.0
 TOLD_SECONDS = 20
@@ -189,7 +189,6 @@ def test_the_other_takes_over(pair: Pair) -> None:
     other.wait_settled(preferred, [topology.replicas[0]])
 
 
-@pytest.mark.long
 def test_both_nodes_serve_the_same_and_take_turns(pair: Pair) -> None:
     _exactly_one_acts(pair)
     _both_show_the_topology(pair)

@@ -29,7 +29,7 @@ from tests.support.outside.proxysql import (
     writing_through,
 )
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 
 @dataclass
@@ -68,7 +68,7 @@ class Behind:
         return 0
 
 
-@pytest.fixture(scope="module", params=["mysqld", pytest.param("mariadbd", marks=pytest.mark.long)])
+@pytest.fixture(scope="module", params=["mysqld", "mariadbd"])
 def behind(request: pytest.FixtureRequest) -> Iterator[Behind]:
     with _behind(request) as behind:
         yield behind
@@ -139,7 +139,6 @@ def test_clients_see_a_pause_and_no_error_in_takeovers(behind: Behind) -> None:
     wait_until(lambda: behind.proxies[0].servers(READERS, layer="disk_")[old.key] == "ONLINE", 20)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("statements", [0, 5])
 def test_auto_increment_inserts_are_held_only_without_sticky_connections(
     behind: Behind, statements: int
@@ -188,7 +187,6 @@ def test_the_client_shows_the_proxies(behind: Behind) -> None:
     assert any(row.items() >= {**writer, "max_connections": 1000}.items() for row in rows)
 
 
-@pytest.mark.long
 def test_a_proxy_that_hangs_is_a_warning(behind: Behind) -> None:
     first = behind.proxies[0]
     first.answers.clear()
@@ -214,7 +212,6 @@ def test_writers_that_a_dead_leader_held_are_released_by_the_next(behind: Behind
     behind.node.wait_settled(old, [new, other])
 
 
-@pytest.mark.long
 def test_a_failover_costs_only_the_transactions_that_ran(expendable: Behind) -> None:
     behind = expendable
     old, replicas = behind.settled()
