@@ -57,7 +57,7 @@ def unfinished_promotion(server: Instance, topology: Topology) -> str:
     old = topology.instances.get(server.master_key)
     if cluster is not None and cluster.is_fragment and server.receiver_state is not ThreadState.STOPPED:
         return (
-            f"{server.key} is the master of its cluster, but replicates from the side of the deposed master "
+            f"{server.key} is the master of its cluster, but is in the tree of the deposed master "
             f"{cluster.master_key}; if it is to stay the master, run {reset}"
         )
     if old is None or server.receiver_state is not ThreadState.STOPPED or old.is_replica:
@@ -82,5 +82,5 @@ def read_only_ring(master: Instance, topology: Topology) -> str:
         return ""
     return (
         f"{master.key} is read-only and replicates from {master.master_key}, which is below it; unless "
-        f"that ring is intended, open it with `orchestray -c reset-replica -i {master.key}`"
+        f"that ring is intended, break it with `orchestray -c reset-replica -i {master.key}`"
     )

@@ -271,7 +271,7 @@ class ClusterIdentities:
                 await self._replace_master(record, old, new)
                 if self._records[record.id].master_key == new.key:
                     return ""
-            return f"the cluster of {old.key} has just been changed: look at it again"
+            return f"the cluster of {old.key} has just changed: check its master, then try again"
 
     def _record_of(self, master: InstanceKey) -> ClusterRecord | None:
         return next((one for one in self._records.values() if one.master_key == master), None)

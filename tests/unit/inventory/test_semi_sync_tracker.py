@@ -60,6 +60,12 @@ def polls():
     return Polls()
 
 
+def restart_node(polls):
+    stored = [instance_to_json(one) for one in polls.inventory.instances.values()]
+    polls.inventory, polls.now = Inventory(polls.inventory.policy), 1.0
+    polls.inventory.restore(map(instance_from_json, stored), polls.now)
+
+
 def release_b(polls):
     polls.down("b")
     polls.master("a", after=5)
@@ -115,9 +121,7 @@ def test_any_sign_of_life_ends_a_release(polls, sign):
 
 def test_a_release_survives_a_restart_of_the_node(polls):
     release_b(polls)
-    stored = [instance_to_json(one) for one in polls.inventory.instances.values()]
-    polls.inventory, polls.now = Inventory(polls.inventory.policy), 1.0
-    polls.inventory.restore(map(instance_from_json, stored), polls.now)
+    restart_node(polls)
     polls.down("m")
     polls.down("b")
     polls.replica("a")
@@ -206,9 +210,7 @@ def test_a_second_failover_needs_what_only_the_first_successor_had_acknowledged(
 
 def test_a_stored_bound_does_not_cover_what_a_replica_acknowledged_while_no_node_ran(polls):
     release_b(polls)
-    stored = [instance_to_json(one) for one in polls.inventory.instances.values()]
-    polls.inventory, polls.now = Inventory(polls.inventory.policy), 1.0
-    polls.inventory.restore(map(instance_from_json, stored), polls.now)
+    restart_node(polls)
     polls.down("m")
     polls.replica("a")
     polls.replica("b", **RESTARTED)
