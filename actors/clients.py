@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING
 
 from actors.actor_names import GATEWAY, LEADER, TOPOLOGY
 from actors.handles import ActorClient, CallsOf
-from services.topology.keys import InstanceKey
+from services.model.keys import InstanceKey
 
 if TYPE_CHECKING:
     from actors.gateway.actor import Gateway
     from actors.leader.actor import LeaderActor
     from actors.probe import Probe
     from actors.topology.actor import TopologyActor
-    from services.lifecycle.cluster_view import ClusterView
+    from services.changes.cluster_view import ClusterView
 
 __all__ = ["GatewayClient", "LeaderClient", "ProbeClient", "TopologyClient"]
 

@@ -8,9 +8,9 @@ from collections import deque
 import structlog
 
 from actors.clients import TopologyClient
-from services.requests.errors import NodeError
-from services.store.times import utc_now
-from services.topology.keys import InstanceKey
+from services.host.times import utc_now
+from services.model.keys import InstanceKey
+from services.model.request_errors import NodeError
 
 __all__ = ["EVENTS_KEPT", "EventQueue", "EventRecord"]
 

@@ -28,7 +28,7 @@ from ray.exceptions import (
 
 from actors.actor_names import LEASE_GROUP, NAMESPACE
 from services.host.timeouts import wait_for
-from services.requests.errors import NodeError, RequestUnconfirmedError, UnavailableError
+from services.model.request_errors import NodeError, RequestUnconfirmedError, UnavailableError
 
 __all__ = [
     "ActorClient",

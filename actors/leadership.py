@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from services.election.election import Election, Holder, Leadership
-from services.election.node_heartbeat import NodeHeartbeat
 from services.host.clock import boot_id, boottime
-from services.raft.status import MemberStatus
+from services.leadership.election.election import Election, Holder, Leadership
+from services.leadership.election.node_heartbeat import NodeHeartbeat
+from services.leadership.raft.status import MemberStatus
+from services.model.keys import InstanceKey
 from services.store.nodes import NodeRow
-from services.topology.keys import InstanceKey
 
 __all__ = ["Clock", "ElectionMandate", "Lead", "LeaderClock", "clock_here", "lead_of"]
 

@@ -1,7 +1,7 @@
 """How the actors log: key=value on a terminal, JSON lines elsewhere, with UTC milliseconds.
 
 All lines of a recovery or an operation have its id as ``recovery``, which
-`services.execution.store_journal` sets.
+`services.changes.journal.store_journal` sets.
 """
 
 from __future__ import annotations

@@ -29,8 +29,8 @@ from actors.predecessor import await_predecessor
 from actors.spec import Configuration, NodeSpec
 from services.config import Settings, load
 from services.host.processor_time import LoadAwareDeadline
+from services.model.request_errors import NodeError, UnavailableError
 from services.node.startup_checks import refuse_unsupported
-from services.requests.errors import NodeError, UnavailableError
 
 __all__ = ["ActorState", "NodeNotReadyError", "connect", "down", "reload", "status", "up"]
 

@@ -22,13 +22,13 @@ from actors.logs import configure_logging
 from actors.probe_figures import PUBLISHED_SECONDS, ProbeFigures, are_collected
 from actors.ray_nodes import own_node_id
 from actors.tasks import Periodic, until_started
+from services.model.instance import Observation
+from services.model.keys import InstanceKey
+from services.model.poll_reports import News
+from services.model.request_errors import NodeError
+from services.monitoring.transport.report_exchange import ReportSender, encoded
 from services.mysql.connection import Login
 from services.mysql.watcher import DEAD_AT_ONCE, Watcher, WatchPolicy
-from services.requests.errors import NodeError
-from services.topology.instance import Observation
-from services.topology.keys import InstanceKey
-from services.topology.poll_reports import News
-from services.topology.report_exchange import ReportSender, encoded
 
 __all__ = ["Assignment", "Place", "Probe"]
 

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 
 import structlog
 
-from services.topology.instance import CheckOutcome, Observation
-from services.topology.keys import InstanceKey
+from services.model.instance import CheckOutcome, Observation
+from services.model.keys import InstanceKey
 
 if TYPE_CHECKING:
     from ray.util.metrics import Gauge

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from zlib import crc32
 
-from services.topology.keys import InstanceKey
+from services.model.keys import InstanceKey
 
 __all__ = ["ProbeRoom"]
 

@@ -20,9 +20,9 @@ from actors.handles import ActorClient, NoAnswerError
 from services.config import Settings
 from services.host.process_lock import end_holder, holder_of
 from services.host.processor_time import hangs
-from services.requests.errors import RequestUnconfirmedError, UnavailableError
-from services.topology.keys import NO_KEY
-from services.topology.records import ReportEvent
+from services.model.keys import NO_KEY
+from services.model.records.recoveries import ReportEvent
+from services.model.request_errors import RequestUnconfirmedError, UnavailableError
 
 __all__ = ["ORPHAN_SECONDS", "LifeSigns", "LockHolder", "Started", "watch_over"]
 

@@ -60,10 +60,10 @@ from api.routes.call import Api, BadRequestError, TooManyChangesError, Unauthori
 from api.routes.routing import reading_router, route
 from api.wire.codecs import key_to_wire
 from services.config import Settings
-from services.forwarding.client import CHALLENGE_PATH
+from services.leadership.forwarding.client import CHALLENGE_PATH
+from services.model.request_errors import NodeError
 from services.node.interface import Node
 from services.node.startup_checks import refuse_unsupported
-from services.requests.errors import NodeError
 from services.store.errors import StoreError
 
 __all__ = ["create_app"]

@@ -33,12 +33,12 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from api.access_tokens import COOKIE, token_in
 from services.config import Settings
-from services.forwarding.secrets import accepted_secrets
 from services.host.lookups import Lookups
 from services.host.timeouts import wait_for
+from services.leadership.forwarding.secrets import accepted_secrets
+from services.model.addresses import is_address, is_loopback
+from services.model.request_errors import NodeError
 from services.node.interface import Node
-from services.requests.errors import NodeError
-from services.topology.addresses import is_address, is_loopback
 
 __all__ = [
     "AuthenticationMiddleware",

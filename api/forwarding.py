@@ -1,7 +1,7 @@
 """Changes may be requested of any node: one that does not act forwards them to the acting node.
 
 The receiving node authenticates its caller and decides whether they may change anything. The acting node
-trusts that decision (``services.forwarding``) and adds only its own ``ReadOnly``. Three rules:
+trusts that decision (``services.leadership.forwarding``) and adds only its own ``ReadOnly``. Three rules:
 
 1. Only changes are forwarded, and ``routed-leader-check``. Reads are answered by the receiving node.
 2. A forwarded request is never forwarded again: if two nodes each take the other for the acting one, the
@@ -22,10 +22,18 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from api.auth import Caller
 from api.replies import bare, envelope
-from services.forwarding.challenges import Challenges
-from services.forwarding.client import CHALLENGE_PATH, Change, Reply, Target, forward, request_challenge
-from services.forwarding.secrets import accepted_secrets
-from services.forwarding.signing import (
+from services.host.clock import boottime
+from services.leadership.forwarding.challenges import Challenges
+from services.leadership.forwarding.client import (
+    CHALLENGE_PATH,
+    Change,
+    Reply,
+    Target,
+    forward,
+    request_challenge,
+)
+from services.leadership.forwarding.secrets import accepted_secrets
+from services.leadership.forwarding.signing import (
     HEADER,
     REFUSED_SECRET_HEADER,
     Claims,
@@ -35,11 +43,10 @@ from services.forwarding.signing import (
     name_digest,
     verify,
 )
-from services.forwarding.tls import tls_of_nodes
-from services.host.clock import boottime
+from services.leadership.forwarding.tls import tls_of_nodes
+from services.model.request_errors import NodeError, NotLeaderError, RefusedError, UnavailableError
 from services.node.interface import Node
 from services.node.status import ActingNode
-from services.requests.errors import NodeError, NotLeaderError, RefusedError, UnavailableError
 
 __all__ = [
     "ForwardedRequestMiddleware",

@@ -26,12 +26,12 @@ from api.wire.page.states import (
     standing_to_wire,
 )
 from services.host.timeouts import wait_for
+from services.host.times import utc_now
+from services.model.topology.tree import Cluster
 from services.node.events import Event
 from services.node.interface import Node
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
-from services.store.times import utc_now
-from services.topology.tree import Cluster
 from services.views.overview import Overview, Overviews
 from services.views.recoveries import timeline_from
 

@@ -32,7 +32,12 @@ hypothesis.settings.load_profile("no deadline")
 _STAGES = pytest.StashKey[list[Stage]]()
 
 
-_ON_ONE_NODE = ("test_client_live.py", "test_routes_errors_live.py", "test_routes_live.py", "test_watched.py")
+_ON_ONE_NODE = (
+    "test_client_live.py",
+    "test_routes_errors_live.py",
+    "test_routes_live.py",
+    "test_watched_cluster.py",
+)
 
 
 @pytest.hookimpl(optionalhook=True)

@@ -37,9 +37,9 @@ from services.host.ports import bind_unix
 from services.host.process_lock import ProcessLock
 from services.host.processor_time import hangs
 from services.host.timeouts import wait_for
+from services.model.request_errors import NodeError, UnavailableError
 from services.node.haproxy_agent import HAProxyAgent
 from services.node.interface import Node
-from services.requests.errors import NodeError, UnavailableError
 from services.store.backend import backend_of
 from services.store.store import Store
 

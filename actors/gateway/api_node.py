@@ -23,24 +23,24 @@ from services.analysis import ReplicationAnalysis
 from services.analysis.changelog import AnalysisChangelog
 from services.config import Secret, Settings
 from services.host.clock import boottime
-from services.measuring.past import Past
-from services.measuring.samples import Samples
+from services.host.times import utc_now
+from services.integrations.publish.masters import masters_of
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.request_errors import NodeError, NotLeaderError, RequestUnconfirmedError, UnavailableError
+from services.model.topology.tree import Cluster, Topology
+from services.monitoring.measuring.past import Past
+from services.monitoring.measuring.samples import Samples
+from services.monitoring.transport.topology_difference import TopologyDifference
 from services.node.events import EventLog
 from services.node.status import ActingNode, NodeStatus
 from services.node.store_reads import StoreReads
 from services.planning.operation import OperationResult
-from services.planning.request import OperationRequest
-from services.publish.masters import masters_of
+from services.planning.operations.request import OperationRequest
 from services.registrations import Request
-from services.requests.errors import NodeError, NotLeaderError, RequestUnconfirmedError, UnavailableError
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from services.store.times import utc_now
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.topology_difference import TopologyDifference
-from services.topology.tree import Cluster, Topology
 
 __all__ = ["ApiNode"]
 

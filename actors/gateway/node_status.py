@@ -9,12 +9,12 @@ from actors.leadership import Lead, LeaderClock
 from actors.spec import NodeSpec
 from services.config import LoadedConfiguration
 from services.host.clock import boottime
+from services.host.times import utc_now
+from services.leadership.raft.from_settings import raft_config
+from services.leadership.raft.status import CANDIDATE, Member, MemberStatus
 from services.node.status import ActingNode, NodeIdentity, NodeStatus
-from services.raft.from_settings import raft_config
-from services.raft.status import CANDIDATE, Member, MemberStatus
 from services.store.backend import backend_of
 from services.store.nodes import NodeRow
-from services.store.times import utc_now
 from services.version import VERSION
 
 __all__ = ["STALE_SECONDS", "StatusTracker"]

@@ -11,8 +11,8 @@ from actors.clients import GatewayClient, LeaderClient
 from actors.leadership import LeaderClock
 from services.config import Settings
 from services.host.clock import boottime
+from services.model.request_errors import NodeError
 from services.node.store_reads import StoreReads
-from services.requests.errors import NodeError
 from services.store.errors import StoreUnavailableError
 
 __all__ = ["follow_leader", "listen_endpoint", "reads_of_the_head"]

@@ -9,10 +9,10 @@ from actors.events import EventRecord
 from services.analysis import ReplicationAnalysis
 from services.analysis.report import in_order
 from services.config import LoadedConfiguration
-from services.measuring.samples import Samples
-from services.topology.keys import InstanceKey
-from services.topology.topology_difference import TopologyDifference, with_difference
-from services.topology.tree import Topology
+from services.model.keys import InstanceKey
+from services.model.topology.tree import Topology
+from services.monitoring.measuring.samples import Samples
+from services.monitoring.transport.topology_difference import TopologyDifference, with_difference
 
 __all__ = ["Push", "Shown", "shown_after"]
 

@@ -22,27 +22,32 @@ from actors.logs import configure_logging
 from actors.spec import Configuration, NodeSpec
 from actors.supervision import ORPHAN_SECONDS
 from actors.tasks import Periodic, until_started
-from services.election.raft_election import RaftElection
+from services.changes.cluster_view import ClusterView
+from services.changes.errors import ChangeRefusedError, TryAgainError
+from services.changes.reasons import OBSERVING
 from services.host.process_lock import ProcessLock
-from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.errors import ChangeRefusedError, TryAgainError
-from services.lifecycle.reasons import OBSERVING
+from services.host.times import utc_now
+from services.integrations.publish.key_values import KeyValueError
+from services.integrations.publish.masters import PublishedMaster
+from services.leadership.election.raft_election import RaftElection
+from services.leadership.raft.errors import RaftError
+from services.leadership.raft.from_settings import member_id
+from services.model.instance import Instance
+from services.model.keys import NO_KEY, InstanceKey, InvalidInstanceKeyError
+from services.model.records.recoveries import AuditEntry
+from services.model.request_errors import (
+    NotLeaderError,
+    RefusedError,
+    RequestUnconfirmedError,
+    UnavailableError,
+)
 from services.planning.operation import OperationResult
-from services.planning.rebuild import REBUILD
-from services.planning.request import OperationRequest
-from services.publish.key_values import KeyValueError
-from services.publish.masters import PublishedMaster
-from services.raft.errors import RaftError
-from services.raft.from_settings import member_id
+from services.planning.operations.request import OperationRequest
+from services.planning.rejoin.rebuild import REBUILD
 from services.recovery.reason_events import NotRecovered
 from services.registrations import Request, RequestContext
-from services.requests.errors import NotLeaderError, RefusedError, RequestUnconfirmedError, UnavailableError
 from services.store.errors import StoreError, StoreTimeoutError
 from services.store.recoveries import RecoveryFilter
-from services.store.times import utc_now
-from services.topology.instance import Instance
-from services.topology.keys import NO_KEY, InstanceKey, InvalidInstanceKeyError
-from services.topology.records import AuditEntry
 
 __all__ = ["LeaderActor", "stored"]
 

@@ -12,15 +12,15 @@ from actors.leader.election_events import ElectionEvents
 from actors.leader.links import LeaderLinks
 from actors.leadership import ElectionMandate, lead_of
 from services.config import Settings
-from services.election.election import Election, Leadership
-from services.election.lease_election import LeaseElection
-from services.election.node_heartbeat import NodeHeartbeat
-from services.election.raft_election import RaftElection
 from services.host.timeouts import wait_for
+from services.leadership.election.election import Election, Leadership
+from services.leadership.election.lease_election import LeaseElection
+from services.leadership.election.node_heartbeat import NodeHeartbeat
+from services.leadership.election.raft_election import RaftElection
+from services.model.keys import NO_KEY
+from services.model.request_errors import UnavailableError
 from services.mysql.session import Mandate
 from services.node.other_leaders import OtherLeaders
-from services.requests.errors import UnavailableError
-from services.topology.keys import NO_KEY
 
 __all__ = ["ElectionLoop"]
 

@@ -12,13 +12,13 @@ from collections.abc import Callable
 from actors.leader.raft_callbacks import RaftCallbacks
 from actors.spec import NodeSpec
 from services.config import Settings
-from services.election.election import Election
-from services.election.lease_election import LeaseElection
-from services.election.node_heartbeat import NodeHeartbeat
-from services.election.raft_election import RaftElection
-from services.raft.from_settings import http_uri, raft_config, shared_http_uri
-from services.recovery.member_views import Disputed, MemberViews
-from services.replicated_store.store import agreed_store
+from services.leadership.election.election import Election
+from services.leadership.election.lease_election import LeaseElection
+from services.leadership.election.node_heartbeat import NodeHeartbeat
+from services.leadership.election.raft_election import RaftElection
+from services.leadership.raft.from_settings import http_uri, raft_config, shared_http_uri
+from services.leadership.replicated_store.store import agreed_store
+from services.recovery.silent_master.member_views import Disputed, MemberViews
 from services.store.backend import backend_of
 from services.store.nodes import NodeRow
 from services.store.store import Store

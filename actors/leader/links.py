@@ -10,7 +10,7 @@ from actors.events import EventQueue
 from actors.leadership import Clock, clock_here
 from actors.tasks import Periodic
 from services.host.clock import boottime
-from services.requests.errors import NodeError
+from services.model.request_errors import NodeError
 
 __all__ = ["LeaderLinks"]
 

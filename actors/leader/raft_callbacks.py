@@ -1,5 +1,5 @@
 """What this node's raft member needs of the rest of the node: Topology follows what was agreed on, and the
-acting member learns which servers the others discovered (``services.inventory.discovered_servers``)."""
+acting member learns which servers the others discovered (``services.monitoring.discovered_servers``)."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from collections.abc import Callable
 from actors.handles import best_effort
 from actors.leader.links import LeaderLinks
 from services.config import Settings
-from services.inventory.discovered_servers import DISCOVERED_QUERY, decode_discovered, encode_discovered
+from services.leadership.raft.node import RaftNode
+from services.model.keys import InstanceKey
+from services.monitoring.discovered_servers import DISCOVERED_QUERY, decode_discovered, encode_discovered
 from services.policies.polling import login
-from services.raft.node import RaftNode
-from services.recovery.own_view import answer_with
-from services.topology.keys import InstanceKey
+from services.recovery.silent_master.own_view import answer_with
 
 __all__ = ["RaftCallbacks"]
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from actors.leader.links import LeaderLinks
+from services.changes.cluster_view import ClusterView
 from services.config import Settings
-from services.lifecycle.cluster_view import ClusterView
-from services.topology.keys import InstanceKey
+from services.model.keys import InstanceKey
 
 __all__ = ["RecoveryObserver"]
 

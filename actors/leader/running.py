@@ -17,38 +17,40 @@ from actors.processes.own_pages import own_pages_of
 from actors.spec import Configuration, NodeSpec
 from actors.supervision import LockHolder
 from actors.tasks import Periodic
+from services.changes.cluster_view import ClusterView
 from services.config import Settings
-from services.election.election import Election, Leadership
-from services.election.raft_election import RaftElection
+from services.healing.self_healing import SelfHealing
 from services.host.clock import boottime
-from services.lifecycle.cluster_view import ClusterView
+from services.host.times import utc_now
+from services.leadership.election.election import Election, Leadership
+from services.leadership.election.raft_election import RaftElection
+from services.leadership.raft.errors import RaftConfigurationError
+from services.leadership.raft.from_settings import raft_config
+from services.leadership.replicated_store.applied_index import leave_raft
+from services.model.instance import Instance
+from services.model.keys import NO_KEY
+from services.model.records.audit_messages import TermBegun
+from services.model.records.recoveries import AuditEntry
 from services.node.incidents import IncidentReporter
 from services.node.publishing import Publishing
-from services.operations.self_healing import SelfHealing
 from services.operations.service import OperationService
-from services.policies.key_values import publishes_masters
-from services.policies.webhooks import webhook_policy
-from services.raft.errors import RaftConfigurationError
-from services.raft.from_settings import raft_config
+from services.policies.integrations import publishes_masters, webhook_policy
 from services.recovery.coordinator import Coordinator
 from services.recovery.reason_events import NotRecovered
-from services.replicated_store.applied_index import leave_raft
 from services.store.backend import backend_of
 from services.store.errors import StoreError, StoreUnavailableError
 from services.store.store import Store
-from services.store.times import utc_now
 from services.store.warm_up import warm_up
-from services.topology.audit_messages import TermBegun
-from services.topology.instance import Instance
-from services.topology.keys import NO_KEY
-from services.topology.records import AuditEntry
 
 __all__ = ["RunningLeader"]
 
 _FAILOVER_PACKAGES = (
-    "services.execution", "services.lifecycle", "services.mysql", "services.planning", "services.recovery",
-    "services.topology",
-)  # fmt: skip
+    "services.changes",
+    "services.model",
+    "services.mysql",
+    "services.planning",
+    "services.recovery",
+)
 _OTHER_LEADERS_SECONDS = 1.5
 _CREDENTIALS_SECONDS = 10.0
 _EXPIRE_SECONDS = 5.0  # what is over does not count any more, whether it is removed or not

@@ -23,12 +23,12 @@ from actors.supervision import ORPHAN_SECONDS
 from actors.tasks import Periodic, until_started
 from actors.topology.findings import view_of
 from actors.topology.running import RunningTopology
+from services.changes.cluster_view import ClusterView
 from services.host.process_lock import ProcessLock
-from services.lifecycle.cluster_view import ClusterView
-from services.requests.errors import UnavailableError, UnknownInstanceError
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.report_exchange import decoded
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.request_errors import UnavailableError, UnknownInstanceError
+from services.monitoring.transport.report_exchange import decoded
 
 __all__ = ["TopologyActor"]
 

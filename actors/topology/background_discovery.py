@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from services.requests.errors import NodeError, UnavailableError
-from services.topology.keys import InstanceKey
+from services.model.keys import InstanceKey
+from services.model.request_errors import NodeError, UnavailableError
 
 __all__ = ["BackgroundDiscovery"]
 

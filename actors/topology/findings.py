@@ -11,21 +11,21 @@ from actors.clients import LeaderClient
 from actors.packed import packed
 from services.analysis import AnalysisCode, AnalysisPolicy, ReplicationAnalysis
 from services.analysis.excluded_clusters import uncovered
-from services.inventory.inventory import Inventory
-from services.lifecycle.cluster_view import ClusterView
-from services.planning.acknowledgers import still_connected
-from services.planning.durability import due_plans
-from services.planning.membership_updates import strays_of
-from services.planning.rebuild import is_master_again
-from services.planning.rejoin import stranded_replicas
-from services.requests.errors import NodeError
-from services.topology.durability import awaits_reopening
-from services.topology.durability_record import NO_RECORD
-from services.topology.earlier_failover import possible_successors
-from services.topology.instance import Instance
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import ReportEvent
-from services.topology.tree import Cluster, Topology
+from services.changes.cluster_view import ClusterView
+from services.model.durability_policy import awaits_reopening
+from services.model.instance import Instance
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.durability_record import NO_RECORD
+from services.model.records.recoveries import ReportEvent
+from services.model.request_errors import NodeError
+from services.model.topology.tree import Cluster, Topology
+from services.monitoring.earlier_failover import possible_successors
+from services.monitoring.inventory import Inventory
+from services.planning.cluster_record_updates import strays_of
+from services.planning.rejoin.rebuild import is_master_again
+from services.planning.rejoin.rejoin import stranded_replicas
+from services.planning.semi_sync.commit_holders import still_connected
+from services.planning.semi_sync.policy_changes import due_plans
 
 __all__ = ["Findings", "view_of"]
 
@@ -248,7 +248,7 @@ class Findings:
 def _to_heal(
     cluster: Cluster, topology: Topology, policy: AnalysisPolicy
 ) -> Iterator[tuple[InstanceKey, str]]:
-    """What `services.operations.self_healing` has to see."""
+    """What `services.healing.self_healing` has to see."""
     if policy.returns_replicas:
         yield from ((one.key, "lost") for one in stranded_replicas(cluster, topology.instances_of(cluster)))
     master, durability = (

@@ -26,8 +26,8 @@ from actors.spec import NodeSpec
 from actors.supervision import LifeSigns, LockHolder, Started, watch_over
 from actors.tasks import Periodic
 from actors.topology.pushes import Pushes, State
-from services.measuring.samples import Samples
-from services.requests.errors import NodeError
+from services.model.request_errors import NodeError
+from services.monitoring.measuring.samples import Samples
 
 __all__ = ["GatewaySet"]
 

@@ -19,27 +19,27 @@ from actors.topology.polling import Polling
 from actors.topology.single_checks import check_once, locate_errant
 from services.config import Settings
 from services.host.timeouts import wait_for
-from services.inventory.inventory import Inventory
-from services.inventory.poll_changes import Changes
-from services.inventory.store_sync import StoreSync
-from services.node.hostnames import keep_names, look_up
-from services.policies.polling import login
-from services.registrations import RegularSnapshots, SnapshotCluster
-from services.requests.errors import (
+from services.host.times import shifted, utc_now
+from services.model.instance import Instance, Observation
+from services.model.keys import NO_KEY, InstanceKey, InvalidInstanceKeyError
+from services.model.poll_reports import Report, WholeReport
+from services.model.records.recoveries import ReportEvent
+from services.model.rejoin_state import errant_or_extra
+from services.model.request_errors import (
     NodeError,
     RefusedError,
     RequestUnconfirmedError,
     UnknownClusterError,
     UnknownInstanceError,
 )
+from services.model.topology.tree import Topology
+from services.monitoring.inventory import Inventory
+from services.monitoring.poll_changes import Changes
+from services.monitoring.store_sync import StoreSync
+from services.node.hostnames import keep_names, look_up
+from services.policies.polling import login
+from services.registrations import RegularSnapshots, SnapshotCluster
 from services.store.errors import StoreError
-from services.store.times import shifted, utc_now
-from services.topology.instance import Instance, Observation
-from services.topology.keys import NO_KEY, InstanceKey, InvalidInstanceKeyError
-from services.topology.poll_reports import Report, WholeReport
-from services.topology.records import ReportEvent
-from services.topology.rejoining import errant_or_extra
-from services.topology.tree import Topology
 
 __all__ = ["KnownServers"]
 

@@ -7,11 +7,11 @@ import secrets
 
 from actors.clients import LeaderClient
 from services.config import Settings
-from services.policies.key_values import publishes_masters
-from services.proxies.proxysql_settings import uses_proxysql
-from services.publish.masters import PublishedMaster, masters_of
-from services.requests.errors import NodeError
-from services.topology.tree import Topology
+from services.integrations.proxies.proxysql_settings import uses_proxysql
+from services.integrations.publish.masters import PublishedMaster, masters_of
+from services.model.request_errors import NodeError
+from services.model.topology.tree import Topology
+from services.policies.integrations import publishes_masters
 
 __all__ = ["MasterReports"]
 

@@ -16,8 +16,8 @@ from actors.tasks import Periodic
 from actors.topology.gateway_set import GatewaySet
 from actors.topology.polling import Polling
 from services.config import Settings
-from services.topology.keys import NO_KEY
-from services.topology.records import ReportEvent
+from services.model.keys import NO_KEY
+from services.model.records.recoveries import ReportEvent
 
 __all__ = ["NodeSupervisor"]
 

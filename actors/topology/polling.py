@@ -12,15 +12,15 @@ from actors.probe_room import ProbeRoom
 from actors.ray_nodes import living, ray_nodes, room_of_host
 from actors.topology.probe_set import ProbeSet
 from services.config import Settings
-from services.inventory.inventory import Inventory
-from services.inventory.store_sync import StoreSync
+from services.host.times import utc_now
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import ReportEvent
+from services.model.request_errors import NodeError
+from services.monitoring.inventory import Inventory
+from services.monitoring.store_sync import StoreSync
 from services.mysql.watcher import WatchPolicy
 from services.node.unpolled import unpolled_keys, unpolled_servers
 from services.policies.polling import login, watch_policy
-from services.requests.errors import NodeError
-from services.store.times import utc_now
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import ReportEvent
 
 __all__ = ["Polling"]
 

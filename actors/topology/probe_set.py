@@ -28,8 +28,8 @@ from actors.probe_room import ProbeRoom
 from actors.ray_nodes import RayNode, choose, own_node_id, surplus
 from actors.supervision import Started, watch_over
 from services.host.processor_time import hangs
-from services.requests.errors import NodeError
-from services.topology.keys import InstanceKey
+from services.model.keys import InstanceKey
+from services.model.request_errors import NodeError
 
 __all__ = ["ProbeSet"]
 

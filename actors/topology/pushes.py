@@ -9,11 +9,11 @@ from actors.events import EventRecord
 from actors.gateway.push import Push
 from services.analysis.live_analysis import LiveAnalysis
 from services.config import LoadedConfiguration
-from services.measuring.samples import Samples
-from services.topology.change_log import ChangeLog
-from services.topology.keys import InstanceKey
-from services.topology.topology_difference import difference
-from services.topology.tree import Topology
+from services.model.keys import InstanceKey
+from services.model.topology.change_log import ChangeLog
+from services.model.topology.tree import Topology
+from services.monitoring.measuring.samples import Samples
+from services.monitoring.transport.topology_difference import difference
 
 __all__ = ["Pushes", "State"]
 

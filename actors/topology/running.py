@@ -21,22 +21,22 @@ from actors.topology.node_supervisor import NodeSupervisor
 from actors.topology.pushes import State
 from actors.topology.standby_replicas import StandbyReplicas
 from services.config import ConfigurationError, Settings, changed_keys
-from services.inventory.inventory import Inventory
-from services.inventory.store_sync import StoreSync
-from services.inventory.undecided import UndecidedServers
+from services.host.times import utc_now
+from services.leadership.replicated_store.store import Propose, agreed_store
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.request_errors import NodeError, RefusedError, RequestUnconfirmedError, UnavailableError
+from services.monitoring.fast_polling import UndecidedServers
+from services.monitoring.inventory import Inventory
+from services.monitoring.store_sync import StoreSync
 from services.node.health_warnings import warnings_of
 from services.node.log_copies import LogCopies
 from services.node.recovery_totals import RecoveryTotals
 from services.node.startup_checks import refuse_unusable_raft_files
 from services.policies.polling import inventory_policy
 from services.registrations import RegularSnapshots
-from services.replicated_store.store import Propose, agreed_store
-from services.requests.errors import NodeError, RefusedError, RequestUnconfirmedError, UnavailableError
 from services.store.backend import backend_of
 from services.store.errors import StoreError, StoreTimeoutError, StoreUnavailableError
 from services.store.store import Store
-from services.store.times import utc_now
-from services.topology.keys import NO_KEY, InstanceKey
 
 __all__ = ["RunningTopology"]
 

@@ -6,16 +6,16 @@ import asyncio
 import time
 
 from services.config import Settings
+from services.model.gtid_text import parse_gtids
+from services.model.instance import CheckOutcome, Instance, Observation
+from services.model.keys import InstanceKey
+from services.model.request_errors import RefusedError
 from services.mysql.binlog_gtids import LocateError, locate_in_binary_logs
 from services.mysql.classification import Classifier
 from services.mysql.errors import MySQLError
 from services.mysql.poll import PartialPollError, PolledServer
 from services.mysql.server_identity import OwnName
 from services.policies.polling import login, watch_policy
-from services.requests.errors import RefusedError
-from services.topology.gtid_text import parse_gtids
-from services.topology.instance import CheckOutcome, Instance, Observation
-from services.topology.keys import InstanceKey
 
 __all__ = ["check_once", "locate_errant"]
 

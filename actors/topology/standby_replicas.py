@@ -6,8 +6,8 @@ import contextlib
 
 from actors.clients import LeaderClient
 from services.config import Settings, cluster_matches
-from services.requests.errors import NodeError
-from services.topology.tree import Topology
+from services.model.request_errors import NodeError
+from services.model.topology.tree import Topology
 
 __all__ = ["StandbyReplicas"]
 

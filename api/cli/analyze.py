@@ -26,9 +26,9 @@ from api.wire.analyses import analysis_to_wire
 from api.wire.codecs import dumps
 from api.wire.instance_reading import WireError, instance_from_wire
 from services.analysis import AnalysisPolicy, ReplicationAnalysis, analyze
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.tree import Cluster, Topology, TreePolicy, derive, suggested_alias
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.topology.tree import Cluster, Topology, TreePolicy, derive, suggested_alias
 
 __all__ = ["AnalyzeError", "analyze_text", "run"]
 

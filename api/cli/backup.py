@@ -17,11 +17,11 @@ from actors.predecessor import await_predecessor
 from api.cli.own_node import OwnNode
 from api.cli.preflight import NodeLock, PreflightError
 from services.config import ConfigurationError, Settings, load
+from services.leadership.raft.errors import RaftError
+from services.leadership.replicated_store.backup import BackupError, read_backup
+from services.model.plurals import many
 from services.node.disaster_recovery import back_up, recover_raft, restore
-from services.raft.errors import RaftError
-from services.replicated_store.backup import BackupError, read_backup
 from services.store.errors import StoreError
-from services.topology.plurals import many
 
 __all__ = ["run"]
 

@@ -14,17 +14,17 @@ from typing import Any
 
 from api.wire.rehearsals import cluster_outlook_to_wire
 from services.config import ConfigurationError, Settings, load, settings_for
-from services.inventory.inventory import Inventory
+from services.model.cluster import Cluster
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.monitoring.inventory import Inventory
 from services.mysql.catalog import read_catalog
 from services.mysql.errors import MySQLError
 from services.node.startup_checks import refuse_unsupported
 from services.node.survey import survey
-from services.planning.copy_checks import SHOW_TABLES_GRANT
+from services.planning.rejoin.copy_checks import SHOW_TABLES_GRANT
 from services.policies.polling import login
-from services.recovery.outlook import Holding, hindrances, suppose_death
-from services.topology.cluster import Cluster
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
+from services.recovery.failover.outlook import Holding, hindrances, suppose_death
 from services.views.readiness import gaps_in, notes_on
 from services.views.words import many
 

@@ -11,7 +11,7 @@ import time
 from collections.abc import Sequence
 
 from services.config import ConfigurationError
-from services.requests.errors import NodeError
+from services.model.request_errors import NodeError
 
 __all__ = ["run"]
 

@@ -15,12 +15,12 @@ from api.cli.client.http import Api, choose_api
 from api.cli.client.options import ClientError, parse
 from api.cli.client.profile import environment_with_profile
 from services.config import ConfigurationError, Settings, load
+from services.host.times import utc_now
 from services.store.backend import Backend, SQLiteBackend, backend_of
 from services.store.errors import StoreError
 from services.store.orchestrator_import import report_of
 from services.store.orchestrator_rows import Tables, converted
 from services.store.orchestrator_tables import Found, read_backend
-from services.store.times import utc_now
 
 __all__ = ["run"]
 

@@ -9,12 +9,12 @@ from prometheus_client.metrics_core import Metric
 from api.exposition.families import gauge, gauges
 from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.config import Settings
-from services.inventory.policy import MISSED_POLLS
+from services.model.instance import CheckOutcome, Instance
+from services.model.topology.tree import Cluster, Topology
+from services.monitoring.policy import MISSED_POLLS
 from services.node.interface import Node
-from services.planning.survival import Outcome
-from services.recovery.outlook import Outlook
-from services.topology.instance import CheckOutcome, Instance
-from services.topology.tree import Cluster, Topology
+from services.planning.failover.survival import Outcome
+from services.recovery.failover.outlook import Outlook
 
 __all__ = ["CLUSTERS_MAX", "OTHERS", "REPLICAS_MAX", "cluster_families"]
 

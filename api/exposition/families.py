@@ -16,7 +16,7 @@ from prometheus_client.metrics_core import (
 )
 from prometheus_client.registry import Collector
 
-from services.measuring.totals import Histogram
+from services.monitoring.measuring.totals import Histogram
 
 __all__ = ["CONTENT_TYPE", "counter", "gauge", "gauges", "histogram", "summary", "text_of"]
 

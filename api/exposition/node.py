@@ -10,11 +10,11 @@ from prometheus_client.metrics_core import Metric
 from api.exposition.families import counter, gauge, gauges, histogram, summary
 from services.analysis import RecoveryKind
 from services.analysis.problems import PROBLEMS
-from services.measuring.totals import FAILED, SUCCEEDED, Totals
+from services.model.instance import CheckOutcome
+from services.monitoring.measuring.totals import FAILED, SUCCEEDED, Totals
 from services.node.certificates import expiry_times
 from services.node.interface import Node
-from services.planning.request import TAKEOVERS
-from services.topology.instance import CheckOutcome
+from services.planning.operations.request import TAKEOVERS
 
 __all__ = ["node_families"]
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from services.measuring.totals import Histogram
+from services.monitoring.measuring.totals import Histogram
 
 if TYPE_CHECKING:
     from prometheus_client.metrics_core import Metric

@@ -19,10 +19,10 @@ from api.wire.json_types import (
     TopologyRecoveryStep,
 )
 from api.wire.recoveries import blocked_to_wire, detection_to_wire, recovery_to_wire, step_to_wire
+from services.host.times import shifted, utc_now
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import Recovery
 from services.store.recoveries import RecoveryFilter
-from services.store.times import shifted, utc_now
-from services.topology.keys import InstanceKey
-from services.topology.records import Recovery
 
 __all__ = ["reads"]
 

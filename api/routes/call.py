@@ -25,17 +25,17 @@ from api.web_files import WebFiles
 from api.wire.instance_cache import InstanceJsonCache
 from api.wire.instances import instance_to_wire
 from services.config import Settings
-from services.node.interface import Node
-from services.recovery.outlooks import Outlooks
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.lookup import (
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.topology.lookup import (
     cluster_by_alias,
     find_cluster,
     partial_name_key,
     short_name_key,
 )
-from services.topology.tree import Cluster, Topology
+from services.model.topology.tree import Cluster, Topology
+from services.node.interface import Node
+from services.recovery.failover.outlooks import Outlooks
 from services.views.overview import Overviews
 from services.views.recoveries import RecoveryLines
 

@@ -17,12 +17,12 @@ from api.wire.clusters import cluster_to_wire
 from api.wire.instances import INSTANCE_TYPE
 from api.wire.json_types import ClusterInfo
 from services.config import endpoint_matches
+from services.model.instance import Instance
+from services.model.topology.control_replicas import control_replicas
+from services.model.topology.render import RenderPolicy, topology_tabulated, topology_text
+from services.model.topology.tree import Cluster
 from services.policies.analysis import render_policy
 from services.registrations import snapshots_of
-from services.topology.control_replicas import control_replicas
-from services.topology.instance import Instance
-from services.topology.render import RenderPolicy, topology_tabulated, topology_text
-from services.topology.tree import Cluster
 
 __all__ = ["changes", "reads"]
 

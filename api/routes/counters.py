@@ -9,11 +9,11 @@ from starlette.responses import Response
 from api.replies import bare
 from api.routes.call import ToCall
 from api.routes.routing import reading_router, route
-from services.measuring.totals import FAILED, SUCCEEDED, Totals
+from services.host.times import utc_now
+from services.model.instance import CheckOutcome
+from services.model.records.recoveries import OPERATION
+from services.monitoring.measuring.totals import FAILED, SUCCEEDED, Totals
 from services.store.errors import StoreError
-from services.store.times import utc_now
-from services.topology.instance import CheckOutcome
-from services.topology.records import OPERATION
 
 __all__ = ["reads"]
 

@@ -19,14 +19,14 @@ from api.wire.json_types import Key
 from services.config import Settings, endpoint_matches
 from services.host.lookups import Lookups
 from services.host.timeouts import wait_for
-from services.requests.errors import UnknownInstanceError
-from services.topology.coordinates import (
+from services.model.coordinates import (
     BinlogCoordinates,
     IncomparableCoordinatesError,
     InvalidCoordinatesError,
 )
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.request_errors import UnknownInstanceError
 
 __all__ = ["changes", "here", "reads"]
 

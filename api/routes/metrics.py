@@ -25,8 +25,8 @@ from api.wire.metrics import (
     query_to_wire,
     queue_to_wire,
 )
-from services.measuring.distribution import concurrent_checks
-from services.measuring.samples import CheckSample
+from services.monitoring.measuring.distribution import concurrent_checks
+from services.monitoring.measuring.samples import CheckSample
 
 __all__ = ["reads"]
 

@@ -19,17 +19,17 @@ from api.wire.instances import INSTANCE_TYPE
 from api.wire.json_types import InstanceCoordinates, Key, TopologyRecovery
 from api.wire.operations import Plan, plan_to_wire
 from api.wire.recoveries import recovery_to_wire
-from services.planning.control import CONTROLS
+from services.model.coordinates import BinlogCoordinates
+from services.model.gtid import GtidSet
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.topology.equivalent_places import equivalent_places
+from services.model.topology.tree import Cluster
 from services.planning.operation import OperationResult
+from services.planning.operations.control import CONTROLS
+from services.planning.operations.request import FORCED_TAKEOVERS, FORCIBLE, TAKEOVERS, OperationRequest
+from services.planning.operations.takeover import ACCEPT_LOSS, END_TRANSACTIONS
 from services.planning.plan import MOVING
-from services.planning.rebuild import ACCEPTS_LOSS, REBUILD
-from services.planning.request import FORCED_TAKEOVERS, FORCIBLE, TAKEOVERS, OperationRequest
-from services.planning.takeover import ACCEPT_LOSS, END_TRANSACTIONS
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.equivalent_places import equivalent_places
-from services.topology.gtid import GtidSet
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.tree import Cluster
+from services.planning.rejoin.rebuild import ACCEPTS_LOSS, REBUILD
 from services.views.overview import names_of
 from services.views.plans import in_words
 

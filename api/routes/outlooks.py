@@ -15,12 +15,12 @@ from api.routes.descriptions import Bare, Parameter
 from api.routes.routing import reading_router, route
 from api.wire.explanations import RecoveryExplanation, explanation_to_wire
 from api.wire.rehearsals import ClusterOutlook, Rehearsal, cluster_outlook_to_wire, rehearsal_to_wire
-from services.lifecycle.explanation import record_from
-from services.recovery.outlook import hindrances, suppose_death
-from services.recovery.outlooks import MANY_SERVERS
+from services.changes.journal.explanation import record_from
+from services.host.times import utc_now
+from services.model.keys import InstanceKey, host_and_port
+from services.recovery.failover.outlook import hindrances, suppose_death
+from services.recovery.failover.outlooks import MANY_SERVERS
 from services.store.recoveries import RecoveryFilter
-from services.store.times import utc_now
-from services.topology.keys import InstanceKey, host_and_port
 from services.views.outcomes import sequel_of
 from services.views.overview import holding_of
 from services.views.rehearsal import without

@@ -16,7 +16,7 @@ from api.wire.page.states import (
     server_states_to_wire,
     standing_to_wire,
 )
-from services.store.times import utc_now
+from services.host.times import utc_now
 from services.version import VERSION
 from services.views.nodes import shown_names
 

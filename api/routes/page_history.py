@@ -10,10 +10,10 @@ from api.routes.descriptions import Bare, Parameter
 from api.routes.routing import reading_router, route
 from api.wire.page import history, nodes, timelines, trees
 from api.wire.page.named import named
+from services.host.times import checked, shifted, utc_now
 from services.store.history import HistoryFilter
 from services.store.recoveries import RecoveryFilter
 from services.store.rows import PAGE_SIZE
-from services.store.times import checked, shifted, utc_now
 from services.views.history import KINDS, filter_of, history_of
 from services.views.nodes import nodes_of, terms_of
 from services.views.targets import targets_of

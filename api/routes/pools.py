@@ -11,13 +11,13 @@ from api.routes.routing import changing_router, reading_router, route
 from api.wire.codecs import key_to_wire
 from api.wire.instances import INSTANCE_TYPE
 from api.wire.json_types import Key
+from services.host.times import utc_now
+from services.model.instance import Instance
+from services.model.keys import InstanceKey, InvalidInstanceKeyError
+from services.model.records.registrations import PoolMember
+from services.model.topology.lookup import exact_key, short_name_key
+from services.model.topology.tree import Cluster
 from services.registrations import SubmitPool
-from services.store.times import utc_now
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey, InvalidInstanceKeyError
-from services.topology.lookup import exact_key, short_name_key
-from services.topology.registration_records import PoolMember
-from services.topology.tree import Cluster
 
 __all__ = ["changes", "here", "reads"]
 

@@ -9,8 +9,8 @@ from api.routes.call import BadRequestError, ToCall
 from api.routes.descriptions import Bare, Enveloped, Parameter
 from api.routes.routing import changing_router, reading_router, route
 from api.wire.operations import Operation, operation_to_wire
+from services.host.times import utc_now
 from services.operations.progress import progress_of
-from services.store.times import utc_now
 
 __all__ = ["changes", "reads"]
 

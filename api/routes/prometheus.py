@@ -10,7 +10,7 @@ from api.replies import not_found
 from api.routes.call import Call, ToCall
 from api.routes.routing import reading_router, route
 from services.host.timeouts import wait_for
-from services.recovery.outlook import Outlook, hindrances
+from services.recovery.failover.outlook import Outlook, hindrances
 from services.views.overview import holding_of
 
 __all__ = ["PATHS", "reads"]

@@ -12,9 +12,9 @@ from api.replies import bare
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare, Enveloped
 from api.routes.routing import reading_router, route
-from services.proxies.proxysql_admin import ProxySQLAdmin, ProxySQLError
-from services.proxies.proxysql_settings import all_proxies
-from services.topology.keys import InstanceKey
+from services.integrations.proxies.proxysql_admin import ProxySQLAdmin, ProxySQLError
+from services.integrations.proxies.proxysql_settings import all_proxies
+from services.model.keys import InstanceKey
 
 __all__ = ["reads"]
 

@@ -11,7 +11,7 @@ from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare, Enveloped
 from api.routes.routing import changing_router, reading_router, route
 from api.wire.json_types import RaftMembers, RaftStatus
-from services.raft.status import FOLLOWER, LEADER, MemberStatus
+from services.leadership.raft.status import FOLLOWER, LEADER, MemberStatus
 
 __all__ = ["changes", "here", "reads"]
 

@@ -17,14 +17,14 @@ from api.wire.codecs import key_to_wire
 from api.wire.instances import INSTANCE_TYPE
 from api.wire.json_types import Filters, Key
 from services.analysis import ReplicationAnalysis
+from services.host.times import shifted, utc_now
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import Recovery
+from services.model.request_errors import RefusedError, UnknownInstanceError
+from services.model.topology.tree import Cluster
 from services.registrations import SwitchRecoveriesOff, SwitchRecoveriesOn
 from services.registrations.durations import InvalidDurationError, seconds_of
-from services.requests.errors import RefusedError, UnknownInstanceError
 from services.store.recoveries import RecoveryFilter
-from services.store.times import shifted, utc_now
-from services.topology.keys import InstanceKey
-from services.topology.records import Recovery
-from services.topology.tree import Cluster
 
 __all__ = ["changes", "reads"]
 

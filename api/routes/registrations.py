@@ -17,7 +17,9 @@ from api.routes.routing import changing_router, reading_router, route
 from api.wire.codecs import key_to_wire
 from api.wire.json_types import CandidateDatabaseInstance, HostAttributes, Key, Maintenance
 from api.wire.registrations import attribute_to_wire, candidate_to_wire, maintenance_to_wire
-from services.inventory.current_registrations import detected_rules
+from services.host.times import utc_now
+from services.model.keys import InstanceKey
+from services.monitoring.current_registrations import detected_rules
 from services.mysql.server_identity import why_not_same_server
 from services.policies.polling import login
 from services.registrations import (
@@ -33,8 +35,6 @@ from services.registrations import (
     SetClusterAlias,
 )
 from services.registrations.durations import InvalidDurationError, seconds_of
-from services.store.times import utc_now
-from services.topology.keys import InstanceKey
 
 __all__ = ["changes", "here", "reads"]
 

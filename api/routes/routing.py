@@ -21,10 +21,10 @@ from api.forwarding import forward_change, wins_election
 from api.routes.call import Call, ToCall, TooManyChangesError, UnauthorizedError
 from api.routes.descriptions import DESCRIPTIONS, Description, Parameter, Reply
 from services.host.timeouts import wait_for
+from services.host.times import utc_now
+from services.model.request_errors import NodeError
 from services.registrations.callers import AuditRequest
-from services.requests.errors import NodeError
 from services.store.errors import StoreError
-from services.store.times import utc_now
 
 __all__ = ["changing_router", "reading_router", "route"]
 

@@ -9,10 +9,10 @@ from api.routes.descriptions import Enveloped, Parameter
 from api.routes.routing import changing_router, reading_router, route
 from api.wire.codecs import key_to_wire
 from api.wire.json_types import Key
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
 from services.mysql.dialect import dialect_for
 from services.planning.compatibility import ReplicationPolicy, why_not_replicate, why_not_replicate_by_gtid
-from services.topology.instance import Instance, ThreadState
-from services.topology.keys import InstanceKey
 
 __all__ = ["changes", "here", "reads"]
 

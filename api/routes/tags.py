@@ -15,11 +15,11 @@ from api.routes.routing import changing_router, reading_router, route
 from api.wire.codecs import key_to_wire
 from api.wire.json_types import Key
 from api.wire.registrations import tag_to_wire
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.tags import InvalidTagError, TagTerm, matching, parse_expression, parse_term
+from services.model.topology.render import RenderPolicy, topology_tags
+from services.model.topology.tree import Cluster
 from services.registrations import PutTag, RemoveTag
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.render import RenderPolicy, topology_tags
-from services.topology.tags import InvalidTagError, TagTerm, matching, parse_expression, parse_term
-from services.topology.tree import Cluster
 
 __all__ = ["changes", "reads"]
 

@@ -8,9 +8,9 @@ from api.former_addresses import RECOVERY_BY_ID, present_address
 from api.replies import not_found, plain
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.routing import reading_router, route
+from services.host.times import utc_now
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
-from services.store.times import utc_now
 
 __all__ = ["home", "reads"]
 

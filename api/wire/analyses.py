@@ -23,7 +23,7 @@ from api.wire.codecs import (
 )
 from api.wire.fields import AgeField, DerivedField, Field
 from services.analysis.report import ReplicationAnalysis, seconds_after_downtime
-from services.topology.instance import Instance
+from services.model.instance import Instance
 
 __all__ = ["ANALYSIS_TYPE", "analysis_to_wire"]
 

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 
 from api.wire.codecs import COMPUTED_TIME, key_to_wire
 from api.wire.json_types import Audit, Changelog
-from services.topology.keys import InstanceKey
-from services.topology.records import AuditEntry
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AuditEntry
 
 __all__ = ["audit_to_wire", "changelog_to_wire"]
 

@@ -21,7 +21,7 @@ from api.wire.codecs import (
     not_decoded,
 )
 from api.wire.json_types import ReplicationChannel
-from services.topology.channel import Channel, ThreadState
+from services.model.channel import Channel, ThreadState
 
 __all__ = ["CHANNELS", "THREAD_STATE"]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from api.wire.json_types import ClusterInfo
 from services.analysis.report import ClusterDetails
 from services.config import Settings, cluster_matches
-from services.topology.tree import Cluster
+from services.model.topology.tree import Cluster
 
 __all__ = ["cluster_details_to_wire", "cluster_to_wire"]
 

@@ -19,8 +19,8 @@ from typing import Any
 
 from api.wire import json_types
 from api.wire.go_quoting import quote, unquote
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.keys import InstanceKey
+from services.model.coordinates import BinlogCoordinates
+from services.model.keys import InstanceKey
 
 __all__ = [
     "COMPUTED_TIME",

@@ -12,12 +12,12 @@ from api.wire.json_types import Key
 from api.wire.page.named import named
 from api.wire.page.timelines import RecoveryTimeline
 from api.wire.rehearsals import CandidateRank, LostReplica, lost_to_wire, ranking_to_wire
-from services.execution.recovery_record import StepRun
-from services.lifecycle.explanation import Explained, RecordedDecision, replay
-from services.planning.frozen import Frozen
-from services.planning.loss import loss_of
-from services.topology.instance import Instance
-from services.topology.records import Recovery, RecoveryStep
+from services.changes.journal.explanation import Explained, RecordedDecision, replay
+from services.changes.journal.recovery_record import StepRun
+from services.model.instance import Instance
+from services.model.records.recoveries import Recovery, RecoveryStep
+from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.loss import loss_of
 from services.views.timeline import Timeline
 
 __all__ = ["RecoveryExplanation", "explanation_to_wire"]

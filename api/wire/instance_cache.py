@@ -10,10 +10,10 @@ from dataclasses import fields
 from operator import attrgetter
 
 from api.wire.instances import INSTANCE_JSON
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.poll_reports import MOVING_FIELDS
-from services.topology.tree import Topology
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.poll_reports import MOVING_FIELDS
+from services.model.topology.tree import Topology
 
 __all__ = ["InstanceJsonCache"]
 

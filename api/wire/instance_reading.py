@@ -15,7 +15,7 @@ from api.wire.channels import THREAD_STATE
 from api.wire.codecs import FLAG, KEY, Codec, MismatchError
 from api.wire.fields import Field
 from api.wire.instances import INSTANCE_FIELDS
-from services.topology.instance import Instance, ThreadState
+from services.model.instance import Instance, ThreadState
 
 __all__ = ["WireError", "instance_from_wire"]
 

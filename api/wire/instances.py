@@ -38,7 +38,7 @@ from api.wire.codecs import (
 )
 from api.wire.fields import AgeField, Constant, DerivedField, Field
 from api.wire.json_writer import JsonWriter
-from services.topology.instance import Instance, ThreadState
+from services.model.instance import Instance, ThreadState
 
 __all__ = ["INSTANCE_FIELDS", "INSTANCE_JSON", "INSTANCE_TYPE", "instance_text", "instance_to_wire"]
 

@@ -9,8 +9,8 @@ from typing import Any, cast
 from api.wire import json_types
 from api.wire.codecs import ZERO_TIME
 from services.config import Settings
-from services.measuring.distribution import Spread, spread_of
-from services.measuring.samples import CheckSample, FlushSample, QuerySample
+from services.monitoring.measuring.distribution import Spread, spread_of
+from services.monitoring.measuring.samples import CheckSample, FlushSample, QuerySample
 
 __all__ = [
     "check_to_wire",

@@ -10,9 +10,15 @@ from api.wire.analyses import analysis_to_wire
 from api.wire.codecs import COMPUTED_TIME, key_to_wire
 from services.analysis import AnalysisCode, ClusterDetails, Emergency, RecoveryKind, ReplicationAnalysis
 from services.analysis.severity import Severity
-from services.topology.coordinates import NO_COORDINATES
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import AnalysisEntry, BlockedRecovery, FailureDetection, Recovery, RecoveryStep
+from services.model.coordinates import NO_COORDINATES
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import (
+    AnalysisEntry,
+    BlockedRecovery,
+    FailureDetection,
+    Recovery,
+    RecoveryStep,
+)
 
 __all__ = ["blocked_to_wire", "detection_to_wire", "recovery_to_wire", "step_to_wire"]
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from api.wire import json_types
 from api.wire.codecs import key_to_wire
-from services.store.times import seconds_until
-from services.topology.registration_records import CandidateRule, HostAttribute, InstanceTag, Maintenance
+from services.host.times import seconds_until
+from services.model.records.registrations import CandidateRule, HostAttribute, InstanceTag, Maintenance
 
 __all__ = ["attribute_to_wire", "candidate_to_wire", "maintenance_to_wire", "tag_to_wire"]
 

@@ -14,14 +14,14 @@ from api.wire.operations import PlanStep, plan_step_to_wire
 from api.wire.page.clusters import Successor
 from api.wire.page.named import named
 from api.wire.page.states import succession_to_wire
-from services.planning.loss import Loss
+from services.host.times import seconds_until, utc_now
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.records.durability_record import NO_RECORD
+from services.model.topology.tree import Topology
+from services.planning.failover.loss import Loss
 from services.planning.plan import Plan, Ranked, Refusal
-from services.recovery.outlook import Hindrance, Outlook
-from services.store.times import seconds_until, utc_now
-from services.topology.durability_record import NO_RECORD
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.tree import Topology
+from services.recovery.failover.outlook import Hindrance, Outlook
 from services.views.expected_times import expected_ms
 from services.views.rehearsal import improvements, losing, verdict
 from services.views.steps import in_brief

@@ -35,9 +35,9 @@ from actors.gateway.push import Push
 from actors.leadership import LeaderClock
 from actors.spec import NodeSpec
 from api.app import create_app
+from services.host.times import utc_now
 from services.store.schema import AUDIT_LOG, FAILURE_DETECTIONS, RECOVERIES
 from services.store.store import Store
-from services.store.times import utc_now
 from tests.support.mysql.many_servers import PER_CLUSTER, POLL_SECONDS, ManyServers, cluster_keys
 
 _ROUND_SECONDS = 0.1

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Iterable
 
 from services.analysis.report import ReplicationAnalysis
-from services.topology.keys import InstanceKey
+from services.model.keys import InstanceKey
 
 __all__ = ["AnalysisChangelog"]
 

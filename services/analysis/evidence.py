@@ -6,7 +6,7 @@ server seems dead, there must be evidence of it:
 1. A fresh connection to the server itself was refused or went unanswered. Any answer means alive.
 2. A replica that was seen after the server last was, has its receiver in a network error; or a witness
    failed: a replica whose receiver was restarted could not connect.
-3. No reachable replica is connected to it, unless the witnesses failed (`services.recovery.silence`): the
+3. No reachable replica is connected to it, unless the witnesses failed (`services.recovery.silent_master.silence`): the
    receivers of a server that hangs do not notice it.
 
 What a replica showed before its source last answered is no evidence of what happened since.
@@ -20,8 +20,8 @@ from dataclasses import dataclass
 from services.analysis.codes import Evidence, RecoveryKind
 from services.analysis.facts import Facts, receiver_in_network_error
 from services.analysis.problems import Problem
-from services.topology.instance import Instance, ThreadState
-from services.topology.keys import InstanceKey
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
 
 __all__ = ["Verdict", "as_reason", "weigh"]
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from services.analysis.policy import AnalysisPolicy
-from services.topology.tree import Topology
+from services.model.topology.tree import Topology
 
 __all__ = ["uncovered"]
 

@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from services.analysis.policy import AnalysisPolicy
-from services.topology.commit_wait import CommitWait
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.network_errors import NETWORK_ERRNOS
-from services.topology.versions import Version
+from services.model.commit_wait import CommitWait
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.network_errors import NETWORK_ERRNOS
+from services.model.versions import Version
 
 __all__ = ["Facts", "has_just_started", "observe", "receiver_in_network_error"]
 

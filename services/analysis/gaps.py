@@ -3,23 +3,22 @@
 from __future__ import annotations
 
 from services.analysis.codes import AnalysisCode
-from services.analysis.durability import policy_gap, unprotected
+from services.analysis.durability_warnings import policy_gap, unprotected
 from services.analysis.facts import Facts
 from services.analysis.outages import read_only_ring, unfinished_promotion
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.restored_masters import lost_data_gap
-from services.analysis.second_writers import second_writers
 from services.analysis.semi_sync import blocked_applier, blocked_commits, semi_sync_gap
 from services.analysis.stranded_servers import detached_members, lost_replica, master_of, replicas_first
 from services.analysis.structure import lacks_gtid
-from services.planning.lost_data import lost_data
-from services.topology.aliases import REBUILDING
-from services.topology.durability import UNMANAGED, awaits_reopening
-from services.topology.instance import Instance
-from services.topology.rejoining import rebuild_advice, way_back
-from services.topology.tree import Topology
+from services.model.durability_policy import UNMANAGED, awaits_reopening
+from services.model.instance import Instance
+from services.model.rejoin_state import rebuild_advice, way_back
+from services.model.topology.aliases import REBUILDING
+from services.model.topology.tree import Topology
+from services.planning.lost_data import is_second_writer, lost_data
 
-__all__ = ["gaps_of"]
+__all__ = ["gaps_of", "second_writers"]
 
 
 def gaps_of(facts: Facts, topology: Topology, policy: AnalysisPolicy) -> dict[AnalysisCode, str]:
@@ -135,3 +134,17 @@ def _deposed_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy)
         return f"{instance.key} is deposed, and can return once its cluster has a writable master"
     rebuild = rebuild_advice(instance)
     return way_back(instance, master).replace(rebuild, rebuild + replicas_first(instance, master, topology))
+
+
+def second_writers(master: Instance, topology: Topology) -> str:
+    """Describe the members that take writes beside a master that was reopened without them."""
+    if master.read_only:
+        return ""
+    doubtful = ((one, topology.instances.get(one.key)) for one in master.membership.members)
+    return "; ".join(
+        f"{server.key} was promoted while {master.key} was down, and both take writes: stop one of them with "
+        f"`orchestray -c set-read-only -i {server.key}`, and compare their data; if it is a separate "
+        "cluster, forget it and discover it again"
+        for member, server in doubtful
+        if server is not None and server.is_last_check_valid and is_second_writer(server, member, master)
+    )

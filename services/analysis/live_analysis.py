@@ -15,12 +15,12 @@ from services.analysis.codes import RecoveryKind
 from services.analysis.facts import has_just_started, receiver_in_network_error
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.report import ReplicationAnalysis, analyze_instances, in_order
-from services.topology.change_log import ChangeLog
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.live_topology import LiveTopology
-from services.topology.poll_reports import MOVING_FIELDS
-from services.topology.tree import Topology
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.poll_reports import MOVING_FIELDS
+from services.model.topology.change_log import ChangeLog
+from services.model.topology.live_topology import LiveTopology
+from services.model.topology.tree import Topology
 
 __all__ = ["LiveAnalysis"]
 

@@ -12,10 +12,10 @@ from dataclasses import dataclass, replace
 from services.analysis.codes import AnalysisCode, Emergency, RecoveryKind
 from services.analysis.facts import Facts
 from services.analysis.problems import Problem
-from services.topology.commit_wait import WaitCause
-from services.topology.instance import ThreadState
-from services.topology.network_errors import NETWORK_ERRNOS
-from services.topology.plurals import many
+from services.model.commit_wait import WaitCause
+from services.model.instance import ThreadState
+from services.model.network_errors import NETWORK_ERRNOS
+from services.model.plurals import many
 
 __all__ = ["LIVING_MASTER_PROBLEMS", "more_exact"]
 

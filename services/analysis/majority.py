@@ -16,7 +16,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from enum import Enum
 
-from services.topology.instance import CheckOutcome
+from services.model.instance import CheckOutcome
 
 __all__ = ["Agreement", "MemberView", "Opinion", "judge"]
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from services.analysis.facts import Facts
 from services.analysis.restored_masters import gate_of, is_above_recorded_master
 from services.analysis.stranded_servers import broken_replicas
+from services.model.durability_policy import awaits_reopening
+from services.model.instance import Instance, ThreadState
+from services.model.records.cluster_record import Role
+from services.model.topology.aliases import REBUILDING
+from services.model.topology.tree import LOST_IN_RECOVERY, Topology
 from services.planning.write_gate import Claim
-from services.topology.aliases import REBUILDING
-from services.topology.durability import awaits_reopening
-from services.topology.instance import Instance, ThreadState
-from services.topology.membership import Role
-from services.topology.tree import LOST_IN_RECOVERY, Topology
 
 __all__ = ["read_only_ring", "unfinished_promotion", "way_out"]
 

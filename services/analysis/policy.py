@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from services.topology.durability import UNMANAGED, DurabilityPolicy
+from services.model.durability_policy import UNMANAGED, DurabilityPolicy
 
 __all__ = ["AnalysisPolicy"]
 

@@ -16,16 +16,15 @@ from services.analysis.policy import AnalysisPolicy
 from services.analysis.problems import NO_PROBLEM, Problem, as_disputed, problem_of
 from services.analysis.restored_masters import with_write_gate
 from services.analysis.severity import Severity, severity_of
-from services.analysis.structure import structure_problems_of
-from services.analysis.structure_advice import advice_for
-from services.topology.aliases import REBUILDING
-from services.topology.ancestry import is_unread
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.fast_pickle import fast_pickle
-from services.topology.instance import CheckOutcome, Instance
-from services.topology.keys import InstanceKey
-from services.topology.membership import Writes
-from services.topology.tree import Topology
+from services.analysis.structure import advice_for, structure_problems_of
+from services.model.coordinates import BinlogCoordinates
+from services.model.fast_pickle import fast_pickle
+from services.model.instance import CheckOutcome, Instance
+from services.model.keys import InstanceKey
+from services.model.records.cluster_record import Writes
+from services.model.topology.aliases import REBUILDING
+from services.model.topology.ancestry import is_unread
+from services.model.topology.tree import Topology
 
 __all__ = [
     "ClusterDetails",

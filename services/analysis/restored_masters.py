@@ -7,13 +7,13 @@ from dataclasses import replace
 from services.analysis.codes import AnalysisCode, RecoveryKind
 from services.analysis.facts import Facts
 from services.analysis.problems import NO_PROBLEM, Problem
+from services.model.instance import Instance
+from services.model.records.cluster_record import Role
+from services.model.rejoin_state import rebuild_command
+from services.model.topology.tree import Topology
+from services.planning.cluster_record_updates import strays_of
 from services.planning.lost_data import held_by, left_ahead, lost_data, parsed_for
-from services.planning.membership_updates import strays_of
 from services.planning.write_gate import Claim, Verdict, write_gate
-from services.topology.instance import Instance
-from services.topology.membership import Role
-from services.topology.rejoining import rebuild_command
-from services.topology.tree import Topology
 
 __all__ = ["gate_of", "is_above_recorded_master", "lost_data_gap", "with_write_gate"]
 

@@ -6,10 +6,10 @@ A cluster without any semi-sync is taken to be asynchronous on purpose.
 from __future__ import annotations
 
 from services.analysis.facts import Facts
-from services.topology.instance import CheckOutcome
-from services.topology.lossless import shortcomings, too_few_acknowledge
-from services.topology.merging import has_lossless_settings
-from services.topology.plurals import many
+from services.model.instance import CheckOutcome
+from services.model.lossless import shortcomings, too_few_acknowledge
+from services.model.plurals import many
+from services.model.topology.merging import has_lossless_settings
 
 __all__ = ["blocked_applier", "blocked_commits", "semi_sync_gap"]
 

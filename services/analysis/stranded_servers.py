@@ -4,16 +4,10 @@ from __future__ import annotations
 
 from services.analysis.facts import Facts
 from services.analysis.restored_masters import gate_of
-from services.planning.holdings import numbered_by_others
-from services.planning.lost_data import held_by, is_recorded_server, parsed_for, shown
-from services.planning.reused_gtids import lacks_own
-from services.planning.write_gate import Claim
-from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
-from services.topology.durability import DurabilityPolicy, awaits_reopening
-from services.topology.instance import Instance, ThreadState
-from services.topology.membership import History, Member, Role
-from services.topology.merging import has_lossless_settings
-from services.topology.rejoining import (
+from services.model.durability_policy import DurabilityPolicy, awaits_reopening
+from services.model.instance import Instance, ThreadState
+from services.model.records.cluster_record import History, Member, Role
+from services.model.rejoin_state import (
     is_refused_by_source,
     needs_purged_logs,
     purged_advice,
@@ -23,8 +17,14 @@ from services.topology.rejoining import (
     unfinished_rebuild,
     why_not_comparable,
 )
-from services.topology.tags import INCOMPLETE_COPY
-from services.topology.tree import Topology
+from services.model.tags import INCOMPLETE_COPY
+from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
+from services.model.topology.merging import has_lossless_settings
+from services.model.topology.tree import Topology
+from services.planning.holdings import numbered_by_others
+from services.planning.lost_data import held_by, is_recorded_server, parsed_for, shown
+from services.planning.reused_gtids import lacks_own
+from services.planning.write_gate import Claim
 
 __all__ = ["broken_replicas", "detached_members", "lost_replica", "master_of", "replicas_first"]
 

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.report import ReplicationAnalysis, analyze_instances
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.keys import InstanceKey
-from services.topology.tree import Topology
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.topology.tree import Topology
 
 __all__ = ["finding_if_dead"]
 

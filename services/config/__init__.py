@@ -18,7 +18,6 @@ Ray, MySQL, stores or logging; the caller of ``load`` logs the warnings.
 from __future__ import annotations
 
 from services.config.addresses import parse_listen_address
-from services.config.cluster_settings import settings_for
 from services.config.errors import ConfigurationError
 from services.config.filters import (
     cluster_matches,
@@ -37,7 +36,7 @@ from services.config.loading import (
     reload,
     settings_for_demo,
 )
-from services.config.settings import KEYS, OWN_KEYS, EffectiveSettings, Settings
+from services.config.settings import KEYS, OWN_KEYS, EffectiveSettings, Settings, settings_for
 from services.config.values import FrozenMap, Secret
 
 __all__ = [

@@ -6,7 +6,7 @@ import ipaddress
 import re
 
 from services.config.errors import UnfitValueError
-from services.topology.keys import InstanceKey, InvalidInstanceKeyError
+from services.model.keys import InstanceKey, InvalidInstanceKeyError
 
 __all__ = [
     "check_advertised_url",

@@ -16,9 +16,9 @@ from services.config.credentials import read_credentials
 from services.config.environment_file import read_environment
 from services.config.errors import DEFAULT, ConfigurationError, DoubtfulValueError, UnfitValueError
 from services.config.files import read_json_object
+from services.config.integration_keys import OF_THE_FORK
 from services.config.key_names import canonical_name, is_ignored, nearest_key
 from services.config.kinds import Map, Texts, shown
-from services.config.proxy_keys import OF_THE_FORK
 from services.config.raft_defaults import raft_default_remarks, raft_defaults
 from services.config.rules import RULES, adjusted, remarks
 from services.config.settings import KEYS, OWN_KEYS, Settings

@@ -18,8 +18,8 @@ import warnings
 from collections.abc import Iterable, Mapping
 
 from services.config.errors import PassedOverError
-from services.topology.addresses import is_address
-from services.topology.keys import InstanceKey
+from services.model.addresses import is_address
+from services.model.keys import InstanceKey
 
 __all__ = [
     "check_cluster_filter",

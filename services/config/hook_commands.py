@@ -1,6 +1,6 @@
 """The words of hook commands: which keys hold them, which placeholders they may have, what cannot work.
 
-Every placeholder has an environment variable with the same value; ``services.publish`` fills both in.
+Every placeholder has an environment variable with the same value; ``services.integrations.publish`` fills both in.
 """
 
 from __future__ import annotations

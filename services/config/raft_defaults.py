@@ -21,8 +21,8 @@ from typing import TYPE_CHECKING
 
 from services.config.kinds import shown
 from services.config.raft_rules import is_unprotected, raft_members, raft_self
-from services.topology.addresses import is_address
-from services.topology.keys import InstanceKey
+from services.model.addresses import is_address
+from services.model.keys import InstanceKey
 
 if TYPE_CHECKING:
     from services.config.settings import Settings

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from services.config.addresses import parse_listen_address
 from services.config.kinds import shown
-from services.topology.addresses import is_loopback
-from services.topology.keys import InstanceKey
+from services.model.addresses import is_loopback
+from services.model.keys import InstanceKey
 
 if TYPE_CHECKING:
     from services.config.settings import Settings

@@ -5,9 +5,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
-from services.config.cluster_settings import ClusterValues
 from services.config.errors import UnfitValueError
 from services.config.filters import check_cluster_filter
 from services.config.keys import key
@@ -35,7 +33,6 @@ _POSTPONED = "no replica is waited for: all are re-pointed after the promotion"
 
 _CLUSTER_FILTERS = Texts(check_cluster_filter)
 _NO_ENTRIES: FrozenMap[int] = FrozenMap()
-_NO_SETTINGS: FrozenMap[FrozenMap[Any]] = FrozenMap()
 
 LIVING_MASTER_FAILURES = (
     "MasterWithStuckCommits",
@@ -70,12 +67,6 @@ class RecoveryKeys(TopologyKeys):
         _NO_ENTRIES,
         "the same for single clusters: cluster filter to time; the most exact filter decides",
         unit="ms",
-        own=True,
-    )
-    ClusterSettings: FrozenMap[FrozenMap[Any]] = key(
-        Map(ClusterValues(), check_cluster_filter),
-        _NO_SETTINGS,
-        "other values for single clusters: cluster filter to keys with their values",
         own=True,
     )
     UnresponsiveMasterSeconds: int = key(

@@ -13,8 +13,7 @@ from typing import Any
 from services.config.hook_commands import HOOK_KEYS, hook_complaints
 from services.config.kinds import shown
 from services.config.raft_rules import RAFT_RULES, raft_remarks
-from services.config.settings import Settings
-from services.config.without_effect import ineffective_remarks
+from services.config.settings import KEYS, Settings
 
 __all__ = ["RULES", "Rule", "adjusted", "multi_without_user", "remarks"]
 
@@ -25,6 +24,14 @@ _BACKEND_PARTS = {
     "MySQLOrchestratorDatabase": "name of a database for orchestray alone",
     "MySQLOrchestratorUser": "account that may do everything in that database",
 }
+_MISSED = (
+    "ServeAgentsHttp",
+    "AutoPseudoGTID",
+    "PseudoGTIDPattern",
+    "GraphiteAddr",
+    "SkipMaxScaleCheck",
+)
+"""Keys whose effect users would miss. The default asks for nothing."""
 
 
 class Rule:
@@ -272,3 +279,11 @@ def _hook_remarks(s: Settings) -> Iterator[tuple[str, str]]:
         for number, command in enumerate(getattr(s, key), 1):
             for complaint in hook_complaints(command):
                 yield key, f"entry {number}, {shown(command)}: {complaint}"
+
+
+def ineffective_remarks(s: Settings) -> Iterator[tuple[str, str]]:
+    """(key, text) for each that is set."""
+    for name in _MISSED:
+        entry = KEYS[name]
+        if getattr(s, name) != entry.default:
+            yield name, f"has no effect: {entry.never}; remove it"

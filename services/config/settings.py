@@ -5,20 +5,28 @@
 keys and fills in what one key takes from another. ``Settings()`` alone is the bare table of defaults.
 """
 
+# ruff: noqa: RUF009 - key() declares a field, as dataclasses.field() does
+
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import lru_cache
 from pathlib import Path
 from types import MappingProxyType
-from typing import NewType
+from typing import Any, NewType, cast
 from urllib.parse import quote
 
 from services.config.addresses import parse_listen_address
-from services.config.keys import Key, declared_keys
-from services.config.kinds import state_directory
+from services.config.cluster_settings import ClusterValues
+from services.config.filters import check_cluster_filter, matching_filters
+from services.config.keys import Key, declared_keys, key
+from services.config.kinds import Map, state_directory
 from services.config.unsupported_keys import UnsupportedKeys
+from services.config.values import FrozenMap
 
-__all__ = ["KEYS", "OWN_KEYS", "EffectiveSettings", "Settings"]
+__all__ = ["KEYS", "OWN_KEYS", "EffectiveSettings", "Settings", "settings_for", "values_in_use"]
+
+_NO_SETTINGS: FrozenMap[FrozenMap[Any]] = FrozenMap()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
@@ -28,6 +36,17 @@ class Settings(UnsupportedKeys):
     The keys are declared in the classes from which it descends: ``ServiceKeys``, ``TopologyKeys``,
     ``RecoveryKeys``, ``UnsupportedKeys``.
     """
+
+    ClusterSettings: FrozenMap[FrozenMap[Any]] = key(
+        Map(
+            ClusterValues({entry.name: entry.kind for entry in declared_keys(UnsupportedKeys)}),
+            check_cluster_filter,
+        ),
+        _NO_SETTINGS,
+        "other values for single clusters: cluster filter to keys with their values",
+        group="Settings of single clusters",
+        own=True,
+    )
 
     def __repr__(self) -> str:
         """Only what differs from the defaults; secrets are masked by their type."""
@@ -81,3 +100,23 @@ OWN_KEYS: tuple[Key, ...] = tuple(entry for entry in KEYS.values() if entry.own)
 
 EffectiveSettings = NewType("EffectiveSettings", Settings)
 """The settings of one cluster, with its ``ClusterSettings`` applied. Only ``settings_for`` makes them."""
+
+
+def settings_for(settings: Settings, name: str, alias: str) -> EffectiveSettings:
+    """Those of the cluster with this name and alias. Of several filters that match the most exact decides."""
+    if not settings.ClusterSettings:
+        return cast("EffectiveSettings", settings)
+    values: dict[str, Any] = {}
+    for entry in matching_filters(settings.ClusterSettings, name, alias):
+        values.update(settings.ClusterSettings[entry])
+    return cast("EffectiveSettings", _with(settings, FrozenMap(values)) if values else settings)
+
+
+def values_in_use(settings: Settings, key: str) -> set[Any]:
+    """The global value of a key, and those of all clusters."""
+    return {getattr(settings, key), *(one[key] for one in settings.ClusterSettings.values() if key in one)}
+
+
+@lru_cache(maxsize=256)
+def _with(settings: Settings, values: FrozenMap[Any]) -> Settings:
+    return replace(settings, **values)

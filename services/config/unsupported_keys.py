@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from services.config.addresses import check_listen_address
+from services.config.integration_keys import ProxyKeys
 from services.config.keys import UNSUPPORTED, key
 from services.config.kinds import (
     FLAG,
@@ -16,7 +17,6 @@ from services.config.kinds import (
     CheckedText,
     Whole,
 )
-from services.config.proxy_keys import ProxyKeys
 
 __all__ = ["UnsupportedKeys"]
 

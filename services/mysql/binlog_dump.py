@@ -7,12 +7,12 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from services.model.gtid import GtidSet
+from services.model.mariadb_gtid import MariadbGtidSet
+from services.model.transactions import TransactionSet
 from services.mysql.binlog_events import TooLargeError, TransactionCopier, encode_gtids
 from services.mysql.binlog_gtids import log_starts
 from services.mysql.connection import Connection
-from services.topology.gtid import GtidSet
-from services.topology.mariadb_gtid import MariadbGtidSet
-from services.topology.transactions import TransactionSet
 
 __all__ = ["DumpError", "DumpRequest", "Dumped", "dump_transactions", "prepare_dump"]
 

@@ -6,9 +6,9 @@ import struct
 import uuid
 from collections.abc import Callable
 
-from services.topology.gtid import GtidSet
-from services.topology.mariadb_gtid import MariadbGtidSet
-from services.topology.transactions import TransactionSet
+from services.model.gtid import GtidSet
+from services.model.mariadb_gtid import MariadbGtidSet
+from services.model.transactions import TransactionSet
 
 __all__ = ["TooLargeError", "TransactionCopier", "encode_gtids"]
 

@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 
 from services.host.timeouts import wait_for
+from services.model.gtid import GtidSet, GtidSyntaxError
+from services.model.gtid_text import parse_gtids
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.mariadb_gtid import MariadbGtidSet
+from services.model.transactions import TransactionSet
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.literals import quoted_file
 from services.mysql.poll import PolledServer
-from services.topology.binlog_files import files_with
-from services.topology.gtid import GtidSet, GtidSyntaxError
-from services.topology.gtid_text import parse_gtids
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.mariadb_gtid import MariadbGtidSet
-from services.topology.transactions import TransactionSet
 
-__all__ = ["LocateError", "locate_in_binary_logs", "log_starts", "read_log_starts"]
+__all__ = ["LocateError", "files_with", "locate_in_binary_logs", "log_starts", "read_log_starts"]
 
 _STATEMENT_SECONDS = 10.0
 _WHOLE_SECONDS = 60.0
@@ -83,3 +83,19 @@ async def log_starts(connection: Connection, *, mariadb: bool) -> list[tuple[str
         states = (event["Info"] for event in events if event["Event_type"] in ("Previous_gtids", "Gtid_list"))
         starts.append((name, parse_gtids(str(next(states, "")).strip("[]"), mariadb=mariadb)))
     return starts
+
+
+def files_with(
+    wanted: TransactionSet, previous: Sequence[tuple[str, TransactionSet]], executed: TransactionSet
+) -> tuple[str, ...]:
+    """Names of the files that hold a part of ``wanted``, in order.
+
+    ``previous`` has each file with its ``Previous_gtids``, oldest first. The last file ends with what is
+    ``executed`` now.
+    """
+    ends = [*(before for _, before in previous), executed][1:]
+    return tuple(
+        name
+        for (name, before), end in zip(previous, ends, strict=True)
+        if not ((end - before) & wanted).is_empty
+    )

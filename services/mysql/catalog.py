@@ -10,12 +10,12 @@ import re
 from dataclasses import replace
 from pathlib import PurePosixPath
 
+from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login, Row
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_file
 from services.mysql.privileges import SHOW_GRANTS, is_granted, sees_all_tables
-from services.planning.copy_checks import Catalog
-from services.topology.keys import InstanceKey
+from services.planning.rejoin.copy_checks import Catalog
 
 __all__ = ["read_catalog", "read_emptied_tables"]
 

@@ -7,14 +7,14 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import Any
 
+from services.model.channel import GROUP_CHANNELS, Channel, ChannelTls, ThreadState, channel_fields
+from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
+from services.model.instance import Instance
+from services.model.instance_fields import with_fields
+from services.model.keys import NO_KEY, InstanceKey
 from services.mysql.column_values import flag, in_one_line, text
 from services.mysql.connection import Row
 from services.mysql.dialect import modern_columns
-from services.topology.channel import GROUP_CHANNELS, Channel, ChannelTls, ThreadState, channel_fields
-from services.topology.coordinates import NO_COORDINATES, BinlogCoordinates
-from services.topology.instance import Instance
-from services.topology.instance_fields import with_fields
-from services.topology.keys import NO_KEY, InstanceKey
 
 __all__ = [
     "apply_ciphersuites",

@@ -18,12 +18,12 @@ from typing import Any
 import structlog
 
 from services.host.timeouts import wait_for
+from services.model.classification import RULES_BY_QUERY
+from services.model.instance import Instance
+from services.model.instance_fields import with_fields
+from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError, StatementError
-from services.topology.classification import RULES_BY_QUERY
-from services.topology.instance import Instance
-from services.topology.instance_fields import with_fields
-from services.topology.keys import InstanceKey
 
 __all__ = ["Classifier", "ClassifyingQueries"]
 

@@ -10,11 +10,11 @@ from __future__ import annotations
 import contextlib
 import time
 
+from services.model.commit_wait import WAITING_STATES, CommitWait, CommitWatch, Waiting
+from services.model.instance import Instance
 from services.mysql.connection import Connection
 from services.mysql.dialect import Dialect
 from services.mysql.errors import MySQLError
-from services.topology.commit_wait import WAITING_STATES, CommitWait, CommitWatch, Waiting
-from services.topology.instance import Instance
 
 __all__ = ["CommitLook", "takes_writes"]
 

@@ -27,6 +27,8 @@ from pymysql.cursors import DictCursor
 
 from services.host import round_trips
 from services.host.tls_files import current_context
+from services.model.instance import CheckOutcome
+from services.model.keys import InstanceKey
 from services.mysql.errors import ConnectError, LostError, StatementError, connect_outcome
 from services.mysql.exchange import Exchange, NoReplyError
 from services.mysql.server_socket import (
@@ -38,8 +40,6 @@ from services.mysql.server_socket import (
     os_error_text,
 )
 from services.mysql.text_protocol import PING, MalformedError, Refusal, Result, query_packet
-from services.topology.instance import CheckOutcome
-from services.topology.keys import InstanceKey
 
 __all__ = ["Connection", "Login", "Row", "TlsFiles", "tls_context"]
 

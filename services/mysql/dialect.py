@@ -11,9 +11,9 @@ from dataclasses import dataclass, replace
 from functools import cache
 from typing import Any
 
+from services.model.versions import Version
 from services.mysql.channel_options import CHANNEL_OPTIONS
 from services.mysql.literals import is_quotable
-from services.topology.versions import Version
 
 __all__ = ["DIALECTS", "Dialect", "dialect_for", "modern_columns"]
 

@@ -12,9 +12,9 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from services.model.instance import CheckOutcome
+from services.model.keys import InstanceKey
 from services.mysql.privileges import MYSQL_READS, required_privilege
-from services.topology.instance import CheckOutcome
-from services.topology.keys import InstanceKey
 
 __all__ = [
     "ConnectError",

@@ -7,6 +7,11 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
+from services.model.instance import Instance
+from services.model.instance_fields import with_fields
+from services.model.keys import InstanceKey
+from services.model.scheduled_event import ScheduledEvent
 from services.mysql.channels_from_rows import (
     apply_ciphersuites,
     apply_gtid_assignment,
@@ -19,11 +24,6 @@ from services.mysql.instance_from_rows import apply_group, apply_semi_sync, appl
 from services.mysql.poll_queries import STRICT_MODE, Topic
 from services.mysql.privileges import is_granted, missing_privileges
 from services.mysql.replica_discovery import discovered_replicas, registered_replicas
-from services.topology.coordinates import NO_COORDINATES, BinlogCoordinates
-from services.topology.instance import Instance
-from services.topology.instance_fields import with_fields
-from services.topology.keys import InstanceKey
-from services.topology.scheduled_event import ScheduledEvent
 
 __all__ = ["Answers", "DiscoveryPolicy", "binlog_start_of", "instance_of", "with_log"]
 

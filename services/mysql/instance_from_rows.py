@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from services.model.instance import Instance
+from services.model.instance_fields import with_fields
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
+from services.model.versions import flavor
 from services.mysql.column_values import flag, in_one_line, named_values, text
 from services.mysql.connection import Row
 from services.mysql.poll_queries import GALERA_PROVIDER, REFUSED_CONNECTIONS
-from services.topology.instance import Instance
-from services.topology.instance_fields import with_fields
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.semi_sync_names import NEW_NAMES, OLD_NAMES
-from services.topology.versions import flavor
 
 __all__ = ["apply_group", "apply_semi_sync", "apply_settings", "apply_variables"]
 

@@ -6,6 +6,9 @@ import contextlib
 import time
 from collections.abc import Sequence
 
+from services.model.channel import GROUP_CHANNELS
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
 from services.mysql.channels_from_rows import apply_gtid_assignment, apply_replica_status
 from services.mysql.column_values import named_values
 from services.mysql.connection import Connection, Login, Row
@@ -17,9 +20,6 @@ from services.mysql.poll_queries import READER_COUNTS, PollQuery, Topic, poll_qu
 from services.mysql.semi_sync_heartbeat import AcknowledgementWatch, heartbeat_query, shows_change
 from services.mysql.text_protocol import Result
 from services.mysql.worker_errors import WorkerErrors
-from services.topology.channel import GROUP_CHANNELS
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
 
 __all__ = ["HELLO", "PartialPollError", "PolledServer"]
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Final
 
-from services.topology.versions import Version
+from services.model.versions import Version
 
 __all__ = [
     "MARIADB_PRIVILEGES",
@@ -98,7 +98,7 @@ MARIADB_PRIVILEGES: tuple[Privilege, ...] = (
 )
 """Of MariaDB 10.5 or newer."""
 # Both: reading and setting variables of its own session, GET_LOCK, IS_USED_LOCK and KILL of its own sessions
-# need no privilege. Nothing here is superfluous: tests/integration/test_sandbox_grants.py takes each away.
+# need no privilege. Nothing here is superfluous: tests/integration/sandbox/test_sandbox_grants.py takes each away.
 
 _ALL = "ALL PRIVILEGES"
 _GLOBAL = re.compile(r"^GRANT (.+) ON \*\.\* TO ", re.DOTALL)

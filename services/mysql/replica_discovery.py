@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
+from services.model.keys import InstanceKey
+from services.model.reported_replica import ReportedReplica
 from services.mysql.connection import Row
-from services.topology.keys import InstanceKey
-from services.topology.reported_replica import ReportedReplica
 
 __all__ = ["discovered_replicas", "registered_replicas"]
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from services.model.instance import Instance
+from services.model.topology.merging import has_lossless_settings
 from services.mysql.connection import Row
-from services.topology.instance import Instance
-from services.topology.merging import has_lossless_settings
 
 __all__ = ["AcknowledgementWatch", "heartbeat_query", "shows_change"]
 

@@ -13,11 +13,11 @@ import structlog
 
 from services.host.lookups import Lookups
 from services.host.timeouts import wait_for
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.topology.name_table import NamePolicy, own_name
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError, StatementError
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.name_table import NamePolicy, own_name
 
 __all__ = ["OwnName", "is_other_server", "is_same_server", "resolved_name", "why_not_same_server"]
 

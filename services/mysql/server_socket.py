@@ -13,9 +13,9 @@ from typing import Any
 from services.host import round_trips
 from services.host.lookups import Lookups
 from services.host.timeouts import wait_for
+from services.model.instance import CheckOutcome
+from services.model.keys import InstanceKey
 from services.mysql.errors import ConnectError
-from services.topology.instance import CheckOutcome
-from services.topology.keys import InstanceKey
 
 __all__ = [
     "SERVER_THREADS",

@@ -28,14 +28,14 @@ from datetime import datetime, timedelta
 from typing import Protocol
 
 from services.host import round_trips
+from services.model.instance import CheckOutcome, Instance
+from services.model.keys import InstanceKey
+from services.model.semi_sync_names import NEW_NAMES
 from services.mysql.column_values import flag
 from services.mysql.connection import Connection, Login, Row
 from services.mysql.dialect import Dialect
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.poll import HELLO, PolledServer
-from services.topology.instance import CheckOutcome, Instance
-from services.topology.keys import InstanceKey
-from services.topology.semi_sync_names import NEW_NAMES
 
 __all__ = ["ActingSession", "Mandate", "MandateOverError", "NewerTermError"]
 

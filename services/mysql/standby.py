@@ -10,9 +10,9 @@ import contextlib
 from collections.abc import Collection
 from functools import partial
 
+from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError
-from services.topology.keys import InstanceKey
 
 __all__ = ["StandbyConnections"]
 

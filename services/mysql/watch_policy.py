@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, field
 
+from services.model.topology.name_table import NamePolicy
 from services.mysql.classification import ClassifyingQueries
 from services.mysql.instance_from_answers import DiscoveryPolicy
-from services.topology.name_table import NamePolicy
 
 __all__ = ["DEAD_AT_ONCE", "WatchPolicy"]
 

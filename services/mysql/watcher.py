@@ -20,6 +20,10 @@ from dataclasses import replace
 import structlog
 
 from services.host import round_trips
+from services.model.commit_wait import lacks_acknowledgement
+from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
+from services.model.instance_fields import with_fields
+from services.model.keys import InstanceKey
 from services.mysql.alarm import Alarm, ReplyTimeout
 from services.mysql.classification import Classifier
 from services.mysql.commit_look import CommitLook, takes_writes
@@ -29,10 +33,6 @@ from services.mysql.poll import PartialPollError, PolledServer
 from services.mysql.server_identity import OwnName
 from services.mysql.server_socket import speaks_http
 from services.mysql.watch_policy import DEAD_AT_ONCE, WatchPolicy
-from services.topology.commit_wait import lacks_acknowledgement
-from services.topology.instance import CheckOutcome, Instance, Observation, ThreadState
-from services.topology.instance_fields import with_fields
-from services.topology.keys import InstanceKey
 
 __all__ = ["DEAD_AT_ONCE", "WatchPolicy", "Watcher"]
 

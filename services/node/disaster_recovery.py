@@ -10,10 +10,10 @@ from pathlib import Path
 from sqlalchemy import Connection, select
 
 from services.config import Settings
-from services.raft.admission import founding_id
-from services.raft.errors import StorageError
-from services.raft.from_settings import raft_config
-from services.raft.recovery import (
+from services.leadership.raft.admission import founding_id
+from services.leadership.raft.errors import StorageError
+from services.leadership.raft.from_settings import raft_config
+from services.leadership.raft.recovery import (
     TERMS_SKIPPED,
     Survivor,
     found_cluster,
@@ -21,8 +21,8 @@ from services.raft.recovery import (
     recover,
     survivor_of,
 )
-from services.raft.running_members import refuse_working_cluster
-from services.replicated_store.backup import (
+from services.leadership.raft.running_members import refuse_working_cluster
+from services.leadership.replicated_store.backup import (
     Backup,
     BackupError,
     backup_in,
@@ -31,8 +31,8 @@ from services.replicated_store.backup import (
     restore_in,
     write_backup,
 )
-from services.replicated_store.raft_state import RaftStateStore
-from services.replicated_store.snapshot import dump, pack
+from services.leadership.replicated_store.raft_state import RaftStateStore
+from services.leadership.replicated_store.snapshot import dump, pack
 from services.store.backend import backend_of
 from services.store.database import Database
 from services.store.schema import NODES

@@ -7,7 +7,7 @@ from collections import deque
 from dataclasses import dataclass
 
 from services.host.timeouts import wait_for
-from services.topology.keys import NO_KEY, InstanceKey
+from services.model.keys import NO_KEY, InstanceKey
 
 __all__ = ["Event", "EventLog"]
 

@@ -7,9 +7,9 @@ import contextlib
 import socket
 
 from services.host.timeouts import wait_for
+from services.host.times import utc_now
+from services.integrations.proxies.haproxy import AgentRequestError, answer
 from services.node.interface import Node
-from services.proxies.haproxy import AgentRequestError, answer
-from services.store.times import utc_now
 
 __all__ = ["HAProxyAgent"]
 

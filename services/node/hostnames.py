@@ -6,12 +6,12 @@ import asyncio
 import time
 from collections.abc import Callable, Iterator
 
-from services.inventory.inventory import Inventory
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.topology.name_table import own_name
+from services.monitoring.inventory import Inventory
 from services.mysql.connection import Login
 from services.mysql.server_identity import is_other_server, is_same_server, resolved_name
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.name_table import own_name
 
 __all__ = ["keep_names", "look_up"]
 

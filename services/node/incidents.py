@@ -10,12 +10,15 @@ import time
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import replace
 
-from services.lifecycle.cluster_view import ClusterView
-from services.planning.durability import DURABILITY_OPERATIONS, Transition
-from services.planning.request import TAKEOVERS
-from services.publish.webhook_messages import Incident, Stage
-from services.publish.webhooks import WebhookPolicy, Webhooks
-from services.requests.errors import NodeError, UnknownInstanceError
+from services.changes.cluster_view import ClusterView
+from services.host.times import shifted, utc_now
+from services.integrations.publish.webhook_messages import Incident, Stage
+from services.integrations.publish.webhooks import WebhookPolicy, Webhooks
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AnalysisEntry, AuditEntry, Recovery
+from services.model.request_errors import NodeError, UnknownInstanceError
+from services.planning.operations.request import TAKEOVERS
+from services.planning.semi_sync.policy_changes import DURABILITY_OPERATIONS, Transition
 from services.store.errors import StoreError
 from services.store.incidents import (
     FAILURE_ENDED,
@@ -25,9 +28,6 @@ from services.store.incidents import (
     unrecovered_failures,
 )
 from services.store.store import Store
-from services.store.times import shifted, utc_now
-from services.topology.keys import InstanceKey
-from services.topology.records import AnalysisEntry, AuditEntry, Recovery
 
 __all__ = ["IncidentReporter", "incidents_of"]
 

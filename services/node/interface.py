@@ -16,18 +16,18 @@ from typing import Protocol, TypeVar
 from services.analysis import ReplicationAnalysis
 from services.analysis.changelog import AnalysisChangelog
 from services.config import Secret, Settings
-from services.measuring.past import Past
-from services.measuring.samples import Samples
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.topology.tree import Cluster, Topology
+from services.monitoring.measuring.past import Past
+from services.monitoring.measuring.samples import Samples
 from services.node.events import EventLog
 from services.node.status import ActingNode, NodeStatus
 from services.node.store_reads import StoreReads
 from services.planning.operation import OperationResult
-from services.planning.request import OperationRequest
+from services.planning.operations.request import OperationRequest
 from services.registrations import Request
 from services.store.recoveries import RecoveryFilter
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.tree import Cluster, Topology
 
 __all__ = ["Node"]
 

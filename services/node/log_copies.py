@@ -10,9 +10,9 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from services.config import Settings
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AuditEntry
 from services.store.audit import AuditStore
-from services.topology.keys import InstanceKey
-from services.topology.records import AuditEntry
 
 __all__ = ["LogCopies"]
 

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Sequence
 
 from services.config import Settings
-from services.forwarding.client import Target, request_challenge
-from services.forwarding.tls import tls_of_nodes
-from services.requests.errors import NodeError
+from services.leadership.forwarding.client import Target, request_challenge
+from services.leadership.forwarding.tls import tls_of_nodes
+from services.model.request_errors import NodeError
 from services.store.nodes import NodeRow
 
 __all__ = ["OtherLeaders"]

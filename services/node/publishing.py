@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from services.config import Settings
+from services.integrations.proxies.proxysql import ProxySQL
+from services.integrations.publish.current_masters import CurrentMasters
+from services.integrations.publish.master_publisher import MasterPublisher
+from services.integrations.publish.masters import PublishedMaster
+from services.model.keys import InstanceKey
 from services.mysql.column_values import flag
 from services.mysql.connection import Connection
 from services.mysql.errors import MySQLError
-from services.policies.key_values import key_value_stores
+from services.policies.integrations import key_value_stores
 from services.policies.polling import login
-from services.proxies.proxysql import ProxySQL
-from services.publish.current_masters import CurrentMasters
-from services.publish.master_publisher import MasterPublisher
-from services.publish.masters import PublishedMaster
 from services.store.errors import StoreError
 from services.store.store import Store
-from services.topology.keys import InstanceKey
 
 __all__ = ["Publishing"]
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from services.execution.recovery_record import StepRun
-from services.lifecycle.explanation import Explained, record_from
-from services.lifecycle.facts import noted_facts
-from services.lifecycle.outage import outage_seconds
-from services.measuring.totals import FAILED, SUCCEEDED, Totals
+from services.changes.journal.explanation import Explained, record_from
+from services.changes.journal.facts import noted_facts
+from services.changes.journal.recovery_record import StepRun
+from services.changes.outage import outage_seconds
+from services.host.times import seconds_between, utc_now
+from services.monitoring.measuring.totals import FAILED, SUCCEEDED, Totals
 from services.store.ended_recoveries import EndedRecovery, ended_recoveries
 from services.store.errors import StoreError
 from services.store.store import Store
-from services.store.times import seconds_between, utc_now
 
 __all__ = ["RecoveryTotals", "stages_of"]
 

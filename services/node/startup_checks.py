@@ -55,9 +55,9 @@ def refuse_unusable_raft_files(settings: Settings) -> None:
     """Raises ConfigurationError for TLS files with which this member would lose its connections."""
     if not settings.RaftEnabled:
         return
-    from services.raft.errors import RaftConfigurationError
-    from services.raft.from_settings import raft_config
-    from services.raft.own_end import verified_tls_contexts
+    from services.leadership.raft.errors import RaftConfigurationError
+    from services.leadership.raft.from_settings import raft_config
+    from services.leadership.raft.own_end import verified_tls_contexts
 
     try:
         verified_tls_contexts(raft_config(settings))
@@ -73,7 +73,7 @@ def refuse_moved_member(settings: Settings) -> None:
     """
     if not settings.RaftEnabled:
         return
-    from services.raft.from_settings import raft_config  # only raft setups need it
+    from services.leadership.raft.from_settings import raft_config  # only raft setups need it
 
     raft = raft_config(settings)
     owners = {f"{raft.file} (RaftDataDir)": _owner(raft.file, "SELECT node_id FROM member")}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from services.raft.status import MemberStatus
+from services.leadership.raft.status import MemberStatus
 
 __all__ = ["ActingNode", "NodeIdentity", "NodeStatus"]
 

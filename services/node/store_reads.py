@@ -4,13 +4,8 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from services.store.history import HistoryFilter, HistoryRow
-from services.store.journal import OpenRecovery
-from services.store.recoveries import RecoveryFilter
-from services.store.registrations import RegistrationStore
-from services.store.tags_and_pools import AttributeStore, PoolStore, TagStore
-from services.topology.keys import InstanceKey
-from services.topology.records import (
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import (
     AuditEntry,
     BlockedRecovery,
     FailureDetection,
@@ -18,6 +13,11 @@ from services.topology.records import (
     Recovery,
     RecoveryStep,
 )
+from services.store.history import HistoryFilter, HistoryRow
+from services.store.journal import OpenRecovery
+from services.store.recoveries import RecoveryFilter
+from services.store.registrations import RegistrationStore
+from services.store.tags_and_pools import AttributeStore, PoolStore, TagStore
 
 __all__ = ["StoreReads"]
 

@@ -9,13 +9,13 @@ from collections.abc import Collection
 
 from services.config import Settings
 from services.host.timeouts import wait_for
-from services.inventory.inventory import Inventory
+from services.host.times import utc_now
+from services.model.instance import CheckOutcome, Observation
+from services.model.keys import InstanceKey
+from services.monitoring.inventory import Inventory
 from services.mysql.watcher import Watcher
 from services.node.hostnames import keep_names
 from services.policies.polling import inventory_policy, login, watch_policy
-from services.store.times import utc_now
-from services.topology.instance import CheckOutcome, Observation
-from services.topology.keys import InstanceKey
 
 __all__ = ["survey"]
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from services.config import Settings
-from services.inventory.inventory import Inventory
+from services.model.keys import InstanceKey
+from services.monitoring.inventory import Inventory
 from services.policies.polling import watch_policy
-from services.topology.keys import InstanceKey
 
 __all__ = ["unpolled_keys", "unpolled_servers"]
 

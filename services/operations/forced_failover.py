@@ -6,18 +6,18 @@ from contextlib import suppress
 from dataclasses import replace
 
 from services.analysis import AnalysisCode, ReplicationAnalysis
-from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.errors import ChangeRefusedError, TryAgainError
+from services.changes.cluster_view import ClusterView
+from services.changes.errors import ChangeRefusedError, TryAgainError
+from services.model.instance import Instance
+from services.model.records.recoveries import Recovery
 from services.planning.eligibility import PromotionPolicy
+from services.planning.failover.rehearsal import rehearse
 from services.planning.lost_data import left_ahead
 from services.planning.operation import OperationPlan, OperationResult
+from services.planning.operations.request import FORCED_TAKEOVERS, OperationRequest
 from services.planning.plan import Refusal
-from services.planning.rehearsal import rehearse
-from services.planning.request import FORCED_TAKEOVERS, OperationRequest
 from services.recovery.coordinator import Coordinator
 from services.recovery.recovery_change import RecoveryRequest
-from services.topology.instance import Instance
-from services.topology.records import Recovery
 
 __all__ = ["is_failover", "rehearsed", "replace_dead_master"]
 

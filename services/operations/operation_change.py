@@ -6,34 +6,34 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 
-from services.execution.environment import Environment
-from services.execution.journalled_plan import channels_in
-from services.execution.operation_run import OperationRun
-from services.execution.preflight import preflight
-from services.execution.results import OperationOutcome
-from services.lifecycle.change import Change, ChangeRun, Conclusion, Registration
-from services.lifecycle.cluster_states import State, name_of
-from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.errors import ChangeRefusedError
-from services.lifecycle.hooks import TAKE_MASTER
-from services.lifecycle.runner import ChangeRunner
+from services.changes.change import Change, ChangeRun, Conclusion, Registration
+from services.changes.cluster_states import State, name_of
+from services.changes.cluster_view import ClusterView
+from services.changes.environment import Environment
+from services.changes.errors import ChangeRefusedError
+from services.changes.hooks import TAKE_MASTER
+from services.changes.journal.plans import channels_in
+from services.changes.operation_run import OperationRun
+from services.changes.preflight import preflight
+from services.changes.results import OperationOutcome
+from services.changes.runner import ChangeRunner
+from services.host.times import utc_now
+from services.integrations.publish.hook_context import HookContext
+from services.integrations.publish.hooks import HookKind
+from services.model.instance import Instance
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEntry, JournalEntry, Recovery
+from services.model.request_errors import NodeError
 from services.operations.progress import request_entry
 from services.operations.takeover_hooks import context_of, result_of
-from services.planning.durability import DURABILITY_OPERATIONS
 from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.operations.request import FORCED_TAKEOVERS, TAKEOVERS, OperationRequest, plan_operation
 from services.planning.plan import StepKind
-from services.planning.rejoin import REJOIN
-from services.planning.request import FORCED_TAKEOVERS, TAKEOVERS, OperationRequest, plan_operation
+from services.planning.rejoin.rejoin import REJOIN
+from services.planning.semi_sync.policy_changes import DURABILITY_OPERATIONS
 from services.policies.operations import operation_policy
-from services.publish.hook_context import HookContext
-from services.publish.hooks import HookKind
-from services.requests.errors import NodeError
 from services.store.recoveries import RecoveryOutcome
 from services.store.store import Store
-from services.store.times import utc_now
-from services.topology.instance import Instance
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import OPERATION, AnalysisEntry, AuditEntry, JournalEntry, Recovery
 
 __all__ = [
     "AlreadyDoneError",

@@ -11,11 +11,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
 
-from services.execution.journalled_plan import OPERATION_KIND, steps_from_json, steps_to_json
+from services.changes.journal.plans import OPERATION_KIND, steps_from_json, steps_to_json
+from services.model.records.recoveries import JournalEntry, JournalPhase, Recovery
 from services.planning.operation import OperationPlan
 from services.planning.plan import Step, StepKind
 from services.store.journal import OpenRecovery
-from services.topology.records import JournalEntry, JournalPhase, Recovery
 
 __all__ = [
     "REQUEST_KIND",

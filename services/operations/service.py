@@ -7,15 +7,15 @@ import time
 from contextlib import suppress
 from functools import partial
 
-from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.environments import dry_run_environment
-from services.lifecycle.errors import ChangeRefusedError, ClusterHeldError
-from services.lifecycle.runner import ActiveChange
+from services.changes.cluster_view import ClusterView
+from services.changes.environments import dry_run_environment
+from services.changes.errors import ChangeRefusedError, ClusterHeldError
+from services.changes.runner import ActiveChange
 from services.mysql.session import Mandate
 from services.operations.forced_failover import is_failover, rehearsed, replace_dead_master
 from services.operations.operation_change import AlreadyDoneError, OperationChange, ViewOf, resume_operation
 from services.planning.operation import PLAN_CHANGED, OperationPlan, OperationResult
-from services.planning.request import OPERATION_NAMES, OperationRequest
+from services.planning.operations.request import OPERATION_NAMES, OperationRequest
 from services.policies.recovery import promotion_policy
 from services.recovery.coordinator import Coordinator
 

@@ -6,12 +6,12 @@ after it are the ones of a failover, and ``PostGracefulTakeoverProcesses``. Befo
 
 from __future__ import annotations
 
-from services.execution.results import OperationOutcome, RecoveryResult
-from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.hooks import TAKE_MASTER
+from services.changes.cluster_view import ClusterView
+from services.changes.hooks import TAKE_MASTER
+from services.changes.results import OperationOutcome, RecoveryResult
+from services.integrations.publish.hook_context import HookContext
+from services.model.keys import NO_KEY, InstanceKey
 from services.planning.operation import OperationPlan
-from services.publish.hook_context import HookContext
-from services.topology.keys import NO_KEY, InstanceKey
 
 __all__ = ["context_of", "result_of"]
 

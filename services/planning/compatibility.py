@@ -1,6 +1,6 @@
 """Whether one server can replicate from another. Every plan asks ``why_not_follow``.
 
-``services.execution.preflight`` checks credentials. Not checked: whether the replica reaches the source,
+``services.changes.preflight`` checks credentials. Not checked: whether the replica reaches the source,
 ``binlog_row_image``, and purged logs where no GTID is used.
 """
 
@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from services.topology.gtid import GtidSet, GtidSyntaxError
-from services.topology.instance import Instance, ThreadState
-from services.topology.mariadb_gtid import MariadbGtidSet
-from services.topology.transactions import TransactionSet
-from services.topology.versions import Version
+from services.model.gtid import GtidSet, GtidSyntaxError
+from services.model.instance import Instance, ThreadState
+from services.model.mariadb_gtid import MariadbGtidSet
+from services.model.transactions import TransactionSet
+from services.model.versions import Version
 
 __all__ = [
     "GtidGap",

@@ -6,13 +6,13 @@ import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from services.model.durability_policy import UNMANAGED, DurabilityPolicy
+from services.model.instance import Instance
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.rejoin_state import rebuild_advice
+from services.model.tags import INCOMPLETE_COPY
+from services.model.topology.aliases import REBUILDING
 from services.planning.compatibility import ReplicationPolicy
-from services.topology.aliases import REBUILDING
-from services.topology.durability import UNMANAGED, DurabilityPolicy
-from services.topology.instance import Instance
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.rejoining import rebuild_advice
-from services.topology.tags import INCOMPLETE_COPY
 
 __all__ = ["PromotionPolicy", "bans_of", "for_co_master", "replicates_by_gtid", "rule_order"]
 

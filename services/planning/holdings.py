@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from services.topology.coordinates import IncomparableCoordinatesError
-from services.topology.gtid import GtidSet, GtidSyntaxError
-from services.topology.gtid_text import parse_gtids
-from services.topology.instance import Instance, ThreadState
-from services.topology.log_prefix import LogPrefix
-from services.topology.mariadb_gtid import MariadbGtidSet
-from services.topology.transactions import TransactionSet
+from services.model.coordinates import IncomparableCoordinatesError
+from services.model.gtid import GtidSet, GtidSyntaxError
+from services.model.gtid_text import parse_gtids
+from services.model.instance import Instance, ThreadState
+from services.model.log_prefix import LogPrefix
+from services.model.mariadb_gtid import MariadbGtidSet
+from services.model.transactions import TransactionSet
 
 __all__ = ["Holdings", "executed_by", "holdings_of", "is_trapped", "none_of", "numbered_by_others"]
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
+from services.model.gtid import GtidSyntaxError
+from services.model.gtid_text import parse_gtids
+from services.model.instance import Instance
+from services.model.instance_fields import with_fields
+from services.model.records.cluster_record import SEMI_SYNC_FIELDS, History, Member, Membership, Role, Writes
+from services.model.rejoin_state import is_refused_by_source
+from services.model.transactions import TransactionSet
 from services.planning.holdings import holdings_of, numbered_by_others
-from services.topology.gtid import GtidSyntaxError
-from services.topology.gtid_text import parse_gtids
-from services.topology.instance import Instance
-from services.topology.instance_fields import with_fields
-from services.topology.membership import SEMI_SYNC_FIELDS, History, Member, Membership, Role, Writes
-from services.topology.rejoining import is_refused_by_source
-from services.topology.transactions import TransactionSet
 
 __all__ = [
     "as_recorded",

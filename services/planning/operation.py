@@ -5,10 +5,10 @@ from __future__ import annotations
 import hashlib
 from dataclasses import dataclass
 
+from services.model.instance import Instance
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import Recovery
 from services.planning.plan import Step, StepKind
-from services.topology.instance import Instance
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import Recovery
 
 __all__ = ["PLAN_CHANGED", "OperationPlan", "OperationRefusal", "OperationResult"]
 

@@ -8,8 +8,8 @@ from enum import Enum
 from itertools import count, groupby
 from typing import Any
 
-from services.topology.instance import Instance
-from services.topology.keys import NO_KEY, InstanceKey
+from services.model.instance import Instance
+from services.model.keys import NO_KEY, InstanceKey
 
 __all__ = [
     "COMMITS_WAIT",

@@ -12,15 +12,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from services.planning.candidates import Candidate, Stall
+from services.model.instance import Instance
+from services.model.plurals import many
+from services.model.transactions import TransactionSet
+from services.model.versions import Version
 from services.planning.compatibility import GtidGap, is_older, why_not_follow
 from services.planning.eligibility import PromotionPolicy, rule_order
+from services.planning.failover.candidates import Candidate, Stall
 from services.planning.holdings import none_of
 from services.planning.plan import Ranked
-from services.topology.instance import Instance
-from services.topology.plurals import many
-from services.topology.transactions import TransactionSet
-from services.topology.versions import Version
 
 __all__ = ["Option", "may_apply", "rank"]
 

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
+from services.model.instance import Instance
+from services.model.records.cluster_record import Member, Membership
+from services.model.rejoin_state import is_restored_master
+from services.model.topology.aliases import REBUILDING
+from services.model.transactions import TransactionSet
 from services.planning.holdings import numbered_by_others
 from services.planning.lost_data import held_by, parsed_for, shown
-from services.topology.aliases import REBUILDING
-from services.topology.instance import Instance
-from services.topology.membership import Member, Membership
-from services.topology.rejoining import is_restored_master
-from services.topology.transactions import TransactionSet
 
 __all__ = ["after_promotion", "authored_by", "lacks_own", "orphaned_on", "purged_on", "with_orphans"]
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
 from services.planning.plan import FOLLOWING, MOVING, START_APPLIER, Step, StepKind, stages_of
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
 
 __all__ = ["plan_rollback"]
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import json
 
-from services.planning.control_subject import step
+from services.model.durability_policy import DurabilityPolicy, awaits_reopening
+from services.model.instance import Instance
+from services.model.scheduled_event import ScheduledEvent
+from services.planning.operations.control_subject import step
 from services.planning.plan import Step, StepKind
-from services.topology.durability import DurabilityPolicy, awaits_reopening
-from services.topology.instance import Instance
-from services.topology.scheduled_event import ScheduledEvent
 
 __all__ = ["events_warning", "moving_events", "restarting_events", "stopping_events"]
 

@@ -11,6 +11,9 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any
 
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.cluster_record import ClusterKind, Member, Role, Writes
 from services.planning.lost_data import (
     has_taken_over,
     held_by,
@@ -23,9 +26,6 @@ from services.planning.lost_data import (
     written_by,
 )
 from services.planning.plan import Step, StepKind
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.membership import ClusterKind, Member, Role, Writes
 
 __all__ = ["Claim", "Condition", "Objection", "Verdict", "write_gate"]
 

@@ -11,15 +11,14 @@ from typing import Any, cast
 
 from services.analysis.policy import AnalysisPolicy
 from services.config import EffectiveSettings, Settings, cluster_matches, hostname_matches
-from services.config.cluster_settings import values_in_use
 from services.config.filters import matching_filters
+from services.config.settings import values_in_use
 from services.config.values import FrozenMap
-from services.policies.durability import durability_policy
-from services.topology.durability import DurabilityPolicy
-from services.topology.render import RenderPolicy
-from services.topology.tree import TreePolicy
+from services.model.durability_policy import DurabilityPolicy
+from services.model.topology.render import RenderPolicy
+from services.model.topology.tree import TreePolicy
 
-__all__ = ["analysis_policy", "render_policy", "tree_policy"]
+__all__ = ["analysis_policy", "durability_policy", "render_policy", "tree_policy"]
 
 
 def render_policy(settings: Settings) -> RenderPolicy:
@@ -86,4 +85,15 @@ def _durability(default: DurabilityPolicy, by_cluster: _ByCluster, name: str, al
         if "OnLastReplicaLost" in own
         else default.may_continue,
         moves_events=own.get("MoveScheduledEvents", default.moves_events),
+    )
+
+
+def durability_policy(settings: EffectiveSettings) -> DurabilityPolicy:
+    return DurabilityPolicy(
+        name=settings.DurabilityPolicy,
+        may_continue=settings.OnLastReplicaLost == "continue",
+        uses_priorities=bool(settings.DetectSemiSyncEnforcedQuery),
+        is_exact=settings.EnforceExactSemiSyncReplicas,
+        lag_seconds=settings.ReasonableReplicationLagSeconds,
+        moves_events=settings.MoveScheduledEvents,
     )

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from services.config import EffectiveSettings
+from services.model.keys import InstanceKey
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.control_subject import ControlPolicy
-from services.planning.request import FORCED_TAKEOVERS, OperationPolicy
-from services.planning.takeover import TakeoverPolicy
+from services.planning.operations.control_subject import ControlPolicy
+from services.planning.operations.request import FORCED_TAKEOVERS, OperationPolicy
+from services.planning.operations.takeover import TakeoverPolicy
 from services.policies.recovery import promotion_policy
-from services.topology.keys import InstanceKey
 
 __all__ = ["operation_policy", "replication_policy"]
 

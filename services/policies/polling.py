@@ -5,15 +5,15 @@ from __future__ import annotations
 from functools import partial
 
 from services.config import Settings, endpoint_matches, settings_for
-from services.config.cluster_settings import values_in_use
-from services.inventory.policy import InventoryPolicy
+from services.config.settings import values_in_use
+from services.model.classification import ClassificationPolicy
+from services.model.topology.name_table import NamePolicy
+from services.monitoring.policy import InventoryPolicy
 from services.mysql.classification import ClassifyingQueries
 from services.mysql.connection import Login, TlsFiles
 from services.mysql.instance_from_answers import DiscoveryPolicy
 from services.mysql.watcher import WatchPolicy
 from services.policies.analysis import analysis_policy, tree_policy
-from services.topology.classification import ClassificationPolicy
-from services.topology.name_table import NamePolicy
 
 __all__ = ["inventory_policy", "login", "watch_policy"]
 

@@ -6,11 +6,11 @@ import math
 from functools import partial
 
 from services.config import KEYS, EffectiveSettings, endpoint_matches
-from services.execution.environment import Timing
 from services.host import round_trips
+from services.integrations.publish.hooks import HookKind, HookPolicy
 from services.planning.eligibility import PromotionPolicy
-from services.policies.durability import durability_policy
-from services.publish.hooks import HookKind, HookPolicy
+from services.planning.timing import Timing
+from services.policies.analysis import durability_policy
 
 __all__ = ["hook_policy", "promotion_policy", "timing"]
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from services.lifecycle.cluster_states import State
+from services.changes.cluster_states import State
+from services.host.times import shifted, utc_now
+from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEntry
+from services.model.records.registrations import RecoveriesOff
 from services.recovery.recovery_change import RecoveryContext
-from services.store.times import shifted, utc_now
-from services.topology.records import OPERATION, AnalysisEntry, AuditEntry
-from services.topology.registration_records import RecoveriesOff
 
 __all__ = ["cancel"]
 

@@ -14,17 +14,17 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 
+from services.changes.cluster_states import ClusterStates, State, name_of
+from services.changes.cluster_view import ClusterView
+from services.changes.reasons import WhyNot
 from services.config import Settings
-from services.lifecycle.cluster_states import ClusterStates, State, name_of
-from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.reasons import WhyNot
+from services.host.times import utc_now
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AuditEntry
+from services.model.topology.tree import Cluster
 from services.store.clusters import ClusterRecord
 from services.store.errors import StoreError
 from services.store.store import Store
-from services.store.times import utc_now
-from services.topology.keys import InstanceKey
-from services.topology.records import AuditEntry
-from services.topology.tree import Cluster
 
 __all__ = ["ClusterIds", "NoClusterIdError"]
 

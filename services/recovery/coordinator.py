@@ -1,6 +1,6 @@
 """The Leader's entry point for failures: hands each finding to ``failovers`` or ``repairs``.
 
-Clusters are independent and recovered side by side; ``services.lifecycle`` runs one change at a time in each.
+Clusters are independent and recovered side by side; ``services.changes`` runs one change at a time in each.
 """
 
 from __future__ import annotations
@@ -11,38 +11,38 @@ from functools import partial
 from typing import Protocol
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
+from services.changes.change import ChangeObserver
+from services.changes.clients import WITHOUT_PROXY, Clients
+from services.changes.cluster_view import ClusterView
+from services.changes.errors import ChangeRefusedError
+from services.changes.reasons import WhyNot, only_observed
+from services.changes.runner import ChangeRunner
 from services.config import Settings
-from services.execution.clients import WITHOUT_PROXY, Clients
-from services.lifecycle.change import ChangeObserver
-from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.errors import ChangeRefusedError
-from services.lifecycle.reasons import WhyNot, only_observed
-from services.lifecycle.runner import ChangeRunner
+from services.host.times import utc_now
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import MASTER_RECOVERY, Recovery
+from services.model.watched_backend import backend_warning
 from services.mysql.session import Mandate
 from services.recovery.cancellation import cancel
 from services.recovery.cluster_ids import ClusterIds
 from services.recovery.detections import Detections
-from services.recovery.failover_change import FailoverContext, resume_failover
-from services.recovery.failovers import Failovers
-from services.recovery.member_views import MemberViews
+from services.recovery.failover.change import FailoverContext, resume_failover
+from services.recovery.failover.failovers import Failovers
+from services.recovery.failover.ready_sessions import ReadySessions
 from services.recovery.preconditions import RECOVERED_CODES, Preconditions
-from services.recovery.ready_sessions import ReadySessions
 from services.recovery.reason_events import NotRecovered, ReasonEvents
 from services.recovery.recovery_change import RecoveryContext, RecoveryRequest
-from services.recovery.repair_change import resume_repair
-from services.recovery.repair_kinds import REPAIR_TYPES, replaces_master
-from services.recovery.repairs import Repairs
+from services.recovery.repairs.change import resume_repair
+from services.recovery.repairs.kinds import REPAIR_TYPES, replaces_master
+from services.recovery.repairs.repairs import Repairs
 from services.recovery.resumption import Resumption
 from services.recovery.scheduled_polls import ScheduledPolls
-from services.recovery.silence import SilenceContext, SilenceObserver
-from services.recovery.silent_masters import SilentMasters
+from services.recovery.silent_master.member_views import MemberViews
+from services.recovery.silent_master.silence import SilenceContext, SilenceObserver
+from services.recovery.silent_master.silent_masters import SilentMasters
+from services.recovery.silent_master.witnesses import Witnesses
 from services.recovery.stale_dump_threads import StaleDumpThreads
-from services.recovery.witnesses import Witnesses
 from services.store.store import Store
-from services.store.times import utc_now
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import MASTER_RECOVERY, Recovery
-from services.topology.watched_backend import backend_warning
 
 __all__ = ["Coordinator", "Observer"]
 

@@ -13,16 +13,16 @@ import time
 from collections.abc import Callable
 
 from services.analysis import ReplicationAnalysis
+from services.changes.cluster_view import ClusterView
+from services.changes.hooks import RecoveryHooks, facts_of
+from services.changes.reasons import downtimed
 from services.config import Settings, settings_for
-from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.hooks import RecoveryHooks, facts_of
-from services.lifecycle.reasons import downtimed
+from services.host.times import utc_now
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AnalysisEntry, FailureDetection
 from services.recovery.preconditions import RECOVERED_CODES
 from services.store.errors import StoreError
 from services.store.store import Store
-from services.store.times import utc_now
-from services.topology.keys import InstanceKey
-from services.topology.records import AnalysisEntry, FailureDetection
 
 __all__ = ["Detections", "entry_of"]
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from services.inventory.lost_server_downtimes import LOST_SECONDS
+from services.host.times import shifted, utc_now
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AuditEntry
+from services.model.records.registrations import Downtime
+from services.model.topology.tree import LOST_IN_RECOVERY
+from services.monitoring.lost_server_downtimes import LOST_SECONDS
 from services.store.registrations import RegistrationStore
-from services.store.times import shifted, utc_now
-from services.topology.keys import InstanceKey
-from services.topology.records import AuditEntry
-from services.topology.registration_records import Downtime
-from services.topology.tree import LOST_IN_RECOVERY
 
 __all__ = ["begin_downtime", "end_downtime", "register_downtimes"]
 

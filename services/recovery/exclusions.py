@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
+from services.changes.reasons import DISABLED, WhyNot, downtimed, switched_off, unmatched
 from services.config import Settings, cluster_matches
-from services.lifecycle.reasons import DISABLED, WhyNot, downtimed, switched_off, unmatched
-from services.topology.instance import Instance
-from services.topology.registration_records import RecoveriesOff
-from services.topology.tree import Cluster
-from services.topology.watched_backend import backend_warning
+from services.model.instance import Instance
+from services.model.records.registrations import RecoveriesOff
+from services.model.topology.tree import Cluster
+from services.model.watched_backend import backend_warning
 
 __all__ = ["exclusions"]
 

@@ -13,21 +13,21 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
+from services.changes.cluster_view import ClusterView
+from services.changes.reasons import NOT_READ, WhyNot
 from services.config import EffectiveSettings, Settings, cluster_matches, hold_down_milliseconds, settings_for
-from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.reasons import NOT_READ, WhyNot
-from services.planning.ahead_replicas import seen_ahead
+from services.host.times import utc_now
+from services.model.instance import CheckOutcome
+from services.model.keys import InstanceKey
+from services.model.records.registrations import RecoveriesOff
+from services.model.topology.tree import Cluster
+from services.planning.failover.ahead_replicas import seen_ahead
+from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import Refusal
-from services.planning.rehearsal import rehearse
 from services.policies.recovery import promotion_policy
 from services.recovery.exclusions import exclusions
-from services.recovery.living_masters import why_not_replace
+from services.recovery.failover.living_masters import why_not_replace
 from services.store.registrations import RegistrationStore
-from services.store.times import utc_now
-from services.topology.instance import CheckOutcome
-from services.topology.keys import InstanceKey
-from services.topology.registration_records import RecoveriesOff
-from services.topology.tree import Cluster
 
 __all__ = ["AWAITS_POLL", "RECOVERED_CODES", "Preconditions", "repair_name"]
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from services.analysis import ReplicationAnalysis
-from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.reasons import WhyNot
-from services.topology.keys import InstanceKey
-from services.topology.records import ReportEvent
+from services.changes.cluster_view import ClusterView
+from services.changes.reasons import WhyNot
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import ReportEvent
 
 __all__ = ["NotRecovered", "ReasonEvents"]
 

@@ -11,24 +11,24 @@ from dataclasses import dataclass, field
 import structlog
 
 from services.analysis import ReplicationAnalysis
-from services.execution.results import RecoveryResult
-from services.lifecycle.change import Change, ChangeRun
-from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.errors import ChangeRefusedError
-from services.lifecycle.hooks import facts_of
-from services.lifecycle.runner import ActiveChange, ChangeRunner
+from services.changes.change import Change, ChangeRun
+from services.changes.cluster_view import ClusterView
+from services.changes.errors import ChangeRefusedError
+from services.changes.hooks import facts_of
+from services.changes.results import RecoveryResult
+from services.changes.runner import ActiveChange, ChangeRunner
+from services.integrations.publish.hook_context import HookContext
+from services.integrations.publish.hooks import HookKind
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.notes import Note, NoteCode
+from services.model.records.recoveries import Recovery
 from services.mysql.errors import ConnectError, MySQLError
 from services.mysql.session import Mandate
-from services.publish.hook_context import HookContext
-from services.publish.hooks import HookKind
 from services.recovery.detections import Detections
 from services.recovery.preconditions import Preconditions
 from services.recovery.reason_events import ReasonEvents
 from services.recovery.start_queue import StartQueue, Urgency
 from services.store.recoveries import RecoveryOutcome
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.notes import Note, NoteCode
-from services.topology.records import Recovery
 
 __all__ = ["RecoveryChange", "RecoveryContext", "RecoveryRequest", "outcome_of"]
 

@@ -9,12 +9,12 @@ from functools import partial
 
 import structlog
 
-from services.lifecycle.change import ChangeRun, Conclusion, Resume
-from services.lifecycle.errors import ChangeRefusedError, ClusterHeldError
+from services.changes.change import ChangeRun, Conclusion, Resume
+from services.changes.errors import ChangeRefusedError, ClusterHeldError
+from services.model.records.recoveries import MASTER_RECOVERY, JournalEntry, Recovery
 from services.mysql.session import Mandate
 from services.recovery.recovery_change import RecoveryContext
 from services.store.errors import StoreError
-from services.topology.records import MASTER_RECOVERY, JournalEntry, Recovery
 
 __all__ = ["Resumption"]
 

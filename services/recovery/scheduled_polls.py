@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 
 from services.analysis import ReplicationAnalysis
-from services.lifecycle.cluster_states import Hold, State, name_of
-from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.reasons import WhyNot
+from services.changes.cluster_states import Hold, State, name_of
+from services.changes.cluster_view import ClusterView
+from services.changes.reasons import WhyNot
 from services.recovery.preconditions import AWAITS_POLL
 from services.recovery.recovery_change import RecoveryContext
 

@@ -9,19 +9,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Sequence
 
+from services.changes.cluster_locks import ClusterLocks
+from services.changes.cluster_view import ClusterView
+from services.changes.errors import ClusterHeldError
 from services.config import Settings
-from services.lifecycle.cluster_locks import ClusterLocks
-from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.errors import ClusterHeldError
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import ReportEvent
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError
 from services.mysql.server_identity import resolved_name
 from services.mysql.session import ActingSession, Mandate, MandateOverError
-from services.planning.acknowledgers import still_connected
+from services.planning.semi_sync.commit_holders import still_connected
 from services.policies.polling import login
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.records import ReportEvent
 
 __all__ = ["StaleDumpThreads", "threads_of"]
 

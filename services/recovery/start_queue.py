@@ -16,10 +16,10 @@ from enum import IntEnum
 from itertools import count
 
 from services.analysis import ReplicationAnalysis
+from services.changes.cluster_view import ClusterView
 from services.config import EffectiveSettings
-from services.lifecycle.cluster_view import ClusterView
+from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import Plan
-from services.planning.rehearsal import rehearse
 from services.policies.recovery import promotion_policy
 
 __all__ = ["StartQueue", "Urgency", "urgency_of"]

@@ -8,6 +8,7 @@ clusters.
 from __future__ import annotations
 
 from services.registrations.recovery_switches import SwitchRecoveriesOff, SwitchRecoveriesOn
+from services.registrations.request import Request, RequestContext
 from services.registrations.servers import (
     BeginDowntime,
     BeginMaintenance,
@@ -26,7 +27,6 @@ from services.registrations.tags_and_pools import (
     SubmitPool,
 )
 from services.registrations.topology_snapshots import RegularSnapshots, SnapshotCluster, snapshots_of
-from services.requests.request import Request, RequestContext
 
 __all__ = [
     "BeginDowntime",

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
-from services.requests.request import Request, RequestContext
-from services.store.times import shifted
+from services.host.times import shifted
+from services.registrations.request import Request, RequestContext
 
 __all__ = ["AuditRequest", "UseToken"]
 

@@ -6,8 +6,8 @@ import json
 from dataclasses import dataclass
 from typing import ClassVar
 
-from services.requests.errors import RefusedError
-from services.requests.request import AGREED_CHARACTERS_MAX, Request, RequestContext
+from services.model.request_errors import RefusedError
+from services.registrations.request import AGREED_CHARACTERS_MAX, Request, RequestContext
 from services.store.orchestrator_rows import Tables, converted
 
 __all__ = ["Import"]

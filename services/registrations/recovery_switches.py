@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
-from services.requests.request import Request, RequestContext, checked_name, checked_text
-from services.store.times import shifted
-from services.topology.registration_records import RecoveriesOff
+from services.host.times import shifted
+from services.model.records.registrations import RecoveriesOff
+from services.registrations.request import Request, RequestContext, checked_name, checked_text
 
 __all__ = ["SwitchRecoveriesOff", "SwitchRecoveriesOn"]
 

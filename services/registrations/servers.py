@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from services.requests.request import (
+from services.host.times import shifted
+from services.model.keys import InstanceKey
+from services.model.records.registrations import CandidateRule, Downtime, HostnameUnresolve, Maintenance
+from services.registrations.request import (
     Request,
     RequestContext,
     checked_host,
@@ -12,9 +15,6 @@ from services.requests.request import (
     checked_name,
     checked_text,
 )
-from services.store.times import shifted
-from services.topology.keys import InstanceKey
-from services.topology.registration_records import CandidateRule, Downtime, HostnameUnresolve, Maintenance
 
 __all__ = [
     "DEFAULT_SECONDS",

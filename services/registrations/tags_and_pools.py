@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from services.requests.errors import RefusedError
-from services.requests.request import (
+from services.host.times import shifted
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.registrations import HostAttribute, InstanceTag
+from services.model.request_errors import RefusedError
+from services.model.tags import TagTerm
+from services.registrations.request import (
     AGREED_CHARACTERS_MAX,
     Request,
     RequestContext,
@@ -15,10 +19,6 @@ from services.requests.request import (
     checked_text,
     checked_word,
 )
-from services.store.times import shifted
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.registration_records import HostAttribute, InstanceTag
-from services.topology.tags import TagTerm
 
 __all__ = ["PutAttribute", "PutTag", "RemoveTag", "SetClusterAlias", "SubmitPool"]
 

@@ -6,12 +6,12 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
 from services.config import Settings
+from services.model.keys import InstanceKey
+from services.model.request_errors import RefusedError
+from services.model.topology.render import topology_text
+from services.model.topology.tree import Topology
 from services.policies.analysis import render_policy
-from services.requests.errors import RefusedError
-from services.requests.request import AGREED_CHARACTERS_MAX, Request, RequestContext, checked_key
-from services.topology.keys import InstanceKey
-from services.topology.render import topology_text
-from services.topology.tree import Topology
+from services.registrations.request import AGREED_CHARACTERS_MAX, Request, RequestContext, checked_key
 
 __all__ = ["RegularSnapshots", "SnapshotCluster", "snapshots_of"]
 

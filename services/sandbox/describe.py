@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from services.model.keys import InstanceKey
 from services.sandbox.binaries import cache_directory
-from services.topology.keys import InstanceKey
 
 __all__ = ["ServerView", "server_lines", "usage_lines"]
 

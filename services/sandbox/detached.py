@@ -14,6 +14,7 @@ from typing import Any
 import pymysql
 from pymysql.cursors import DictCursor
 
+from services.model.keys import InstanceKey
 from services.mysql.column_values import flag
 from services.mysql.dialect import dialect_for, modern_columns
 from services.sandbox.accounts import Account
@@ -24,7 +25,6 @@ from services.sandbox.kinds import DEFAULT_KIND, program_for
 from services.sandbox.server import START_SECONDS, disown, launch
 from services.sandbox.state import Sandbox, forget, load, save, state_directory
 from services.sandbox.topology import MySQLTopology, TopologySpec, new_folder
-from services.topology.keys import InstanceKey
 
 __all__ = ["bring_up", "inspect", "restart_dead", "take_down"]
 

@@ -7,6 +7,7 @@ import shutil
 from pathlib import Path
 from typing import Any
 
+from services.model.keys import InstanceKey
 from services.sandbox.binaries import Mysqld
 from services.sandbox.describe import ServerView, server_lines, usage_lines
 from services.sandbox.kinds import DEFAULT_KIND, program_for
@@ -14,7 +15,6 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.state import healing_settings, settings_for, write_client_options
 from services.sandbox.supervisor import Supervisor
 from services.sandbox.topology import LONGEST_TOPOLOGY_FOLDER, MySQLTopology, TopologySpec, new_folder
-from services.topology.keys import InstanceKey
 
 __all__ = ["ServeSandbox", "start_for_serve"]
 

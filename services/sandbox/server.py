@@ -22,12 +22,12 @@ from pymysql.connections import Connection
 from pymysql.cursors import DictCursor
 
 from services.host.ports import LOOPBACK, free_port, is_free
+from services.model.keys import InstanceKey
 from services.sandbox.binaries import Mysqld
 from services.sandbox.errors import ServerFailedError
 from services.sandbox.flavours import Flavour
 from services.sandbox.processes import Child, Process
 from services.sandbox.template import copy_template
-from services.topology.keys import InstanceKey
 
 __all__ = [
     "LONGEST_FOLDER",

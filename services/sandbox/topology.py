@@ -18,12 +18,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal, TypeVar
 
+from services.model.keys import InstanceKey
 from services.sandbox.accounts import SCHEMA, Accounts, account_statements
 from services.sandbox.binaries import Mysqld
 from services.sandbox.errors import ReplicationFailedError, SandboxError
 from services.sandbox.flavours import MARIADB
 from services.sandbox.server import MySQLServer, Options
-from services.topology.keys import InstanceKey
 
 T = TypeVar("T")
 R = TypeVar("R")

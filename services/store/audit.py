@@ -7,14 +7,14 @@ from typing import Any
 
 from sqlalchemy import ColumnElement, Connection, Table, delete, insert, select
 
+from services.host.times import shifted
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AuditEntry
 from services.store.database import Database
 from services.store.history import HistoryFilter, HistoryRow, history_in
 from services.store.recovery_rows import delete_recoveries
 from services.store.rows import affected, is_server, key_columns, key_of, paged, upsert
 from services.store.schema import AUDIT_LOG, FAILURE_DETECTIONS, RECOVERIES
-from services.store.times import shifted
-from services.topology.keys import InstanceKey
-from services.topology.records import AuditEntry
 
 __all__ = ["AuditStore", "note_in", "upserting"]
 

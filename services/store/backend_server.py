@@ -8,9 +8,9 @@ from typing import Any
 
 import pymysql
 
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
 from services.store.errors import StoreUnavailableError
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
 
 __all__ = ["BackendServer", "checked_server"]
 

@@ -8,15 +8,15 @@ from typing import Any
 
 from sqlalchemy import Connection, Delete, and_, delete, select, update
 
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import AuditEntry, DeposedMaster
 from services.store.audit import note_in
 from services.store.database import Database
-from services.store.durability import row_name
+from services.store.durability_records import row_name
 from services.store.errors import MasterChangedError
 from services.store.memberships import delete_membership
 from services.store.rows import affected, is_server, key_columns, key_of, refuse_stale_term, upsert
 from services.store.schema import CLUSTERS, DEPOSED_MASTERS, SETTINGS
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import AuditEntry, DeposedMaster
 
 __all__ = ["ClusterRecord", "ClusterStore", "promote_in"]
 

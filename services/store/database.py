@@ -19,9 +19,9 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from sqlalchemy import Connection
 
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
 from services.store.errors import StorePathError, StoreUnavailableError
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
 
 __all__ = ["CALL_LIMIT_SECONDS", "Database", "Limit", "PooledDatabase", "TooLateError"]
 

@@ -12,13 +12,13 @@ from typing import Any
 
 from sqlalchemy import ColumnElement, Connection, select, update
 
+from services.host.times import shifted
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import FailureDetection
 from services.store.database import Database
 from services.store.recovery_rows import entry_columns, entry_of, find, insert_in_slot, release_detections
 from services.store.rows import has_id, is_server, paged
 from services.store.schema import FAILURE_DETECTIONS, RECOVERIES
-from services.store.times import shifted
-from services.topology.keys import InstanceKey
-from services.topology.records import FailureDetection
 
 __all__ = ["ActiveDetection", "DetectionStore", "add_detection_in"]
 

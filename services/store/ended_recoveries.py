@@ -8,10 +8,10 @@ from dataclasses import dataclass
 
 from sqlalchemy import Connection, bindparam, func, or_, select
 
-from services.planning.request import TAKEOVERS
+from services.model.records.recoveries import OPERATION
+from services.planning.operations.request import TAKEOVERS
 from services.store.database import Database
 from services.store.schema import RECOVERIES
-from services.topology.records import OPERATION
 
 __all__ = ["EndedRecoveries", "EndedRecovery", "ended_recoveries"]
 

@@ -25,8 +25,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from services.topology.keys import InstanceKey
-from services.topology.records import Recovery
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import Recovery
 
 __all__ = [
     "ClusterBlockedError",

@@ -9,6 +9,8 @@ from typing import Any
 
 from sqlalchemy import Connection, Table, bindparam, delete, exists, or_, select
 
+from services.model.keys import NO_KEY
+from services.model.records.recoveries import AuditEntry
 from services.store.audit import note_in
 from services.store.recovery_switches import expire_switches_in, is_switch_over
 from services.store.rows import key_of
@@ -19,8 +21,6 @@ from services.store.schema import (
     POOL_MEMBERS,
     PROMOTION_RULES,
 )
-from services.topology.keys import NO_KEY
-from services.topology.records import AuditEntry
 
 __all__ = ["expire_in", "is_any_over"]
 

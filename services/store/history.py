@@ -8,11 +8,11 @@ from typing import Any
 
 from sqlalchemy import Column, ColumnElement, Connection, Table, or_, select
 
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import OPERATION, AuditEntry, FailureDetection, Recovery
 from services.store.recovery_rows import entry_of, recovery_of
 from services.store.rows import key_of
 from services.store.schema import AUDIT_LOG, FAILURE_DETECTIONS, RECOVERIES
-from services.topology.keys import InstanceKey
-from services.topology.records import OPERATION, AuditEntry, FailureDetection, Recovery
 
 __all__ = ["HISTORY_PAGE", "HistoryFilter", "HistoryRow", "history_in"]
 

@@ -8,14 +8,14 @@ from typing import Any
 
 from sqlalchemy import Connection, Select, bindparam, or_, select
 
-from services.planning.durability import Transition
-from services.planning.request import TAKEOVERS
+from services.host.times import shifted
+from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEntry, Recovery
+from services.planning.operations.request import TAKEOVERS
+from services.planning.semi_sync.policy_changes import Transition
 from services.store.database import Database
 from services.store.recovery_rows import entry_of, recovery_of
 from services.store.rows import key_of
 from services.store.schema import AUDIT_LOG, FAILURE_DETECTIONS, RECOVERIES
-from services.store.times import shifted
-from services.topology.records import OPERATION, AnalysisEntry, AuditEntry, Recovery
 
 __all__ = [
     "FAILURE_ENDED",

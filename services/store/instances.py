@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 from sqlalchemy import Connection, bindparam, delete, select, update
 
+from services.model.keys import InstanceKey
 from services.store.database import Database
 from services.store.rows import key_columns, key_of, upsert
 from services.store.schema import KNOWN_INSTANCES
-from services.topology.keys import InstanceKey
 
 __all__ = ["InstanceStore", "KnownInstance"]
 
@@ -19,7 +19,7 @@ _UNOBSERVED = select(KNOWN_INSTANCES.c.host, KNOWN_INSTANCES.c.port).where(KNOWN
 
 @dataclass(frozen=True, slots=True)
 class KnownInstance:
-    """One server as of its last poll; ``facts`` is JSON by `services.inventory.instance_json`."""
+    """One server as of its last poll; ``facts`` is JSON by `services.monitoring.instance_json`."""
 
     key: InstanceKey
     facts: str

@@ -13,12 +13,12 @@ from typing import Any
 
 from sqlalchemy import Connection, Table, bindparam, insert, select
 
+from services.model.records.recoveries import JournalEntry, JournalPhase, Recovery, RecoveryStep
 from services.store.database import Database
 from services.store.errors import UnknownRecoveryError
 from services.store.recovery_rows import recovery_of
 from services.store.rows import NEWEST_TERM, key_columns, key_of, refuse_older
 from services.store.schema import RECOVERIES, RECOVERY_JOURNAL, RECOVERY_STEPS
-from services.topology.records import JournalEntry, JournalPhase, Recovery, RecoveryStep
 
 __all__ = ["JournalStore", "OpenRecovery", "append_in", "journal_entry_of", "open_recoveries_in"]
 

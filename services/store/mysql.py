@@ -27,6 +27,8 @@ from typing import TypeVar
 
 from sqlalchemy import Connection
 
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
 from services.store.backend import MySQLBackend
 from services.store.database import CALL_LIMIT_SECONDS, Limit, PooledDatabase, TooLateError
 from services.store.errors import (
@@ -40,8 +42,6 @@ from services.store.grouped_writes import GroupedWrites
 from services.store.mysql_pool import Call, Pool, Route, touch
 from services.store.mysql_session import READER_IDLE_SECONDS, WRITER_IDLE_SECONDS
 from services.store.ndb import warning_in
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
 
 __all__ = ["GUARD_TABLE", "MySQLDatabase"]
 

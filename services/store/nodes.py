@@ -1,7 +1,7 @@
 """The nodes that share this store: each writes its own row, and increments its counter while it runs.
 
 The rows have no times: a node is alive if its counter moves, by the clock of the node that reads it (see
-``services.election.live_nodes``). The secret for requests that nodes forward to each other is here too.
+``services.leadership.election.node_heartbeat``). The secret for requests that nodes forward to each other is here too.
 """
 
 from __future__ import annotations

@@ -6,16 +6,16 @@ from collections import defaultdict
 
 from sqlalchemy import Connection, or_, select
 
-from services.planning.request import TAKEOVERS
+from services.host.times import utc_now
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import OPERATION, JournalEntry, Recovery
+from services.planning.operations.request import TAKEOVERS
 from services.store.database import Database
 from services.store.errors import ClusterBusyError
 from services.store.journal import OpenRecovery, journal_entry_of
 from services.store.recovery_rows import find, find_running, insert_in_slot, recovery_columns, recovery_of
 from services.store.rows import is_server, paged, refuse_stale_term
 from services.store.schema import RECOVERIES, RECOVERY_JOURNAL
-from services.store.times import utc_now
-from services.topology.keys import InstanceKey
-from services.topology.records import OPERATION, JournalEntry, Recovery
 
 __all__ = ["OperationStore"]
 

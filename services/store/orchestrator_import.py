@@ -15,14 +15,14 @@ from dataclasses import replace
 from sqlalchemy import ColumnElement, Connection, insert, select, update
 
 from services.config import Settings
+from services.host.times import utc_now
+from services.model.records.recoveries import AuditEntry
 from services.store.audit import note_in
 from services.store.database import Database
 from services.store.orchestrator_rows import KINDS, Ours, converted
 from services.store.orchestrator_tables import LIMIT_SECONDS, read_tables
 from services.store.rows import affected
 from services.store.schema import AUDIT_LOG, CLUSTERS, KNOWN_INSTANCES, RAFT_STATE, RECOVERIES
-from services.store.times import utc_now
-from services.topology.records import AuditEntry
 
 __all__ = ["ImportStore", "report_of"]
 

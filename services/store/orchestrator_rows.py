@@ -13,16 +13,16 @@ from typing import Any
 from sqlalchemy import Table
 
 from services.config import Settings
+from services.host.times import shifted
+from services.model.classification import RULES_BY_QUERY
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import MASTER_RECOVERY, NOT_MASTER_RECOVERY, AnalysisEntry, Recovery
+from services.model.records.registrations import RecoveriesOff
 from services.store import schema
 from services.store.recovery_rows import recovery_columns
 from services.store.recovery_switches import switch_row
 from services.store.rows import key_columns
 from services.store.schema import LONGEST_NAME, LONGEST_TEXT, LONGEST_WORD
-from services.store.times import shifted
-from services.topology.classification import RULES_BY_QUERY
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import MASTER_RECOVERY, NOT_MASTER_RECOVERY, AnalysisEntry, Recovery
-from services.topology.registration_records import RecoveriesOff
 
 __all__ = ["KINDS", "Ours", "Tables", "converted"]
 

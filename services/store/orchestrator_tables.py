@@ -11,12 +11,12 @@ from dataclasses import dataclass
 from sqlalchemy import Connection, NullPool, column, create_engine, inspect, literal, select, table, text
 from sqlalchemy.exc import DBAPIError
 
+from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.store.backend import Backend, SQLiteBackend
 from services.store.errors import StoreUnusableError
 from services.store.mysql import MySQLDatabase
 from services.store.orchestrator_rows import KINDS, Tables
 from services.store.sqlite import sqlite_url
-from services.topology.aliases import LOST_IN_RECOVERY
 
 __all__ = ["LIMIT_SECONDS", "Found", "read_backend", "read_tables"]
 

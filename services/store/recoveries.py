@@ -16,7 +16,10 @@ from dataclasses import dataclass, replace
 
 from sqlalchemy import ColumnElement, Connection, Table, and_, bindparam, delete, or_, select, update
 
-from services.planning.request import TAKEOVERS
+from services.host.times import shifted
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import OPERATION, BlockedRecovery, Recovery
+from services.planning.operations.request import TAKEOVERS
 from services.store.database import Database
 from services.store.errors import (
     ClusterBlockedError,
@@ -47,9 +50,6 @@ from services.store.rows import (
     upsert,
 )
 from services.store.schema import BLOCKED_RECOVERIES, FAILURE_DETECTIONS, RECOVERIES
-from services.store.times import shifted
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import OPERATION, BlockedRecovery, Recovery
 
 __all__ = ["RecoveryFilter", "RecoveryOutcome", "RecoveryStore", "begin_in", "end_in"]
 

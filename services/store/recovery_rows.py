@@ -23,6 +23,8 @@ from sqlalchemy import (
     update,
 )
 
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import NOT_MASTER_RECOVERY, AnalysisEntry, Recovery
 from services.store.rows import is_bound_server, key_columns, key_of, pack_keys, unpack_keys
 from services.store.schema import (
     BLOCKED_RECOVERIES,
@@ -31,8 +33,6 @@ from services.store.schema import (
     RECOVERY_JOURNAL,
     RECOVERY_STEPS,
 )
-from services.topology.keys import InstanceKey
-from services.topology.records import NOT_MASTER_RECOVERY, AnalysisEntry, Recovery
 
 __all__ = [
     "delete_recoveries",

@@ -9,9 +9,9 @@ import json
 
 from sqlalchemy import Connection, delete, select
 
+from services.model.records.registrations import RecoveriesOff
 from services.store.rows import affected, upsert
 from services.store.schema import SETTINGS
-from services.topology.registration_records import RecoveriesOff
 
 __all__ = [
     "expire_switches_in",

@@ -9,21 +9,21 @@ from collections.abc import Callable
 
 from sqlalchemy import Connection, Delete, bindparam, delete, select
 
-from services.store.audit import note_in, upserting
-from services.store.database import Database
-from services.store.expiry import expire_in, is_any_over
-from services.store.recovery_switches import switch_off_in, switch_on_in, switched_off_in
-from services.store.rows import affected, has_id, is_server, key_columns, key_of
-from services.store.schema import DOWNTIMES, HOSTNAME_UNRESOLVES, MAINTENANCES, PROMOTION_RULES
-from services.topology.keys import InstanceKey
-from services.topology.records import AuditEntry
-from services.topology.registration_records import (
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AuditEntry
+from services.model.records.registrations import (
     CandidateRule,
     Downtime,
     HostnameUnresolve,
     Maintenance,
     RecoveriesOff,
 )
+from services.store.audit import note_in, upserting
+from services.store.database import Database
+from services.store.expiry import expire_in, is_any_over
+from services.store.recovery_switches import switch_off_in, switch_on_in, switched_off_in
+from services.store.rows import affected, has_id, is_server, key_columns, key_of
+from services.store.schema import DOWNTIMES, HOSTNAME_UNRESOLVES, MAINTENANCES, PROMOTION_RULES
 
 __all__ = ["RegistrationStore"]
 

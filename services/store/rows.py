@@ -15,9 +15,9 @@ from sqlalchemy.dialects.mysql import insert as mysql_insert
 from sqlalchemy.dialects.sqlite import insert as sqlite_insert
 from sqlalchemy.sql.dml import Delete, Insert, Update
 
+from services.model.keys import InstanceKey
 from services.store.errors import StaleTermError
 from services.store.schema import LEASE
-from services.topology.keys import InstanceKey
 
 __all__ = [
     "IS_COUNTED",

@@ -11,12 +11,14 @@ from pathlib import Path
 
 from sqlalchemy import Connection
 
+from services.model.keys import InstanceKey
+from services.model.records.registrations import RecoveriesOff
 from services.store.audit import AuditStore
 from services.store.backend import Backend, MySQLBackend, SQLiteBackend
 from services.store.clusters import ClusterStore
 from services.store.database import Database
 from services.store.detections import DetectionStore
-from services.store.durability import DurabilityStore
+from services.store.durability_records import DurabilityStore
 from services.store.errors import StoreBusyError
 from services.store.instances import InstanceStore
 from services.store.journal import JournalStore, OpenRecovery, open_recoveries_in
@@ -34,8 +36,6 @@ from services.store.sqlite import SQLiteDatabase
 from services.store.tags_and_pools import AttributeStore, PoolStore, TagStore
 from services.store.tokens import TokenStore
 from services.store.witnesses import WitnessStore, open_witnesses_in
-from services.topology.keys import InstanceKey
-from services.topology.registration_records import RecoveriesOff
 
 __all__ = ["Store", "Unfinished"]
 

@@ -7,14 +7,14 @@ from dataclasses import replace
 
 from sqlalchemy import Connection, delete, select
 
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import AuditEntry
+from services.model.records.registrations import HostAttribute, InstanceTag, PoolMember
+from services.model.tags import TagTerm
 from services.store.audit import note_in, upserting
 from services.store.database import Database
 from services.store.rows import is_server, key_columns, key_of, upsert
 from services.store.schema import ATTRIBUTES, INSTANCE_TAGS, POOL_MEMBERS
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import AuditEntry
-from services.topology.registration_records import HostAttribute, InstanceTag, PoolMember
-from services.topology.tags import TagTerm
 
 __all__ = ["AttributeStore", "PoolStore", "TagStore"]
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from sqlalchemy import Connection, delete, select
 
+from services.model.records.recoveries import AuditEntry
 from services.store.audit import note_in
 from services.store.database import Database
 from services.store.rows import upsert
 from services.store.schema import SETTINGS
-from services.topology.records import AuditEntry
 
 __all__ = ["TokenStore"]
 

@@ -10,6 +10,14 @@ import contextlib
 
 from sqlalchemy import Connection
 
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import (
+    AnalysisEntry,
+    DeposedMaster,
+    FailureDetection,
+    JournalPhase,
+    Recovery,
+)
 from services.store.clusters import promote_in
 from services.store.database import Database
 from services.store.detections import add_detection_in
@@ -17,8 +25,6 @@ from services.store.journal import append_in
 from services.store.recoveries import RecoveryOutcome, begin_in, end_in
 from services.store.rows import key_columns
 from services.store.schema import RECOVERY_JOURNAL, RECOVERY_STEPS
-from services.topology.keys import InstanceKey
-from services.topology.records import AnalysisEntry, DeposedMaster, FailureDetection, JournalPhase, Recovery
 
 __all__ = ["warm_up"]
 

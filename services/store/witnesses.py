@@ -6,10 +6,10 @@ import json
 
 from sqlalchemy import Connection, delete, select
 
+from services.model.keys import InstanceKey
 from services.store.database import Database
 from services.store.rows import refuse_stale_term, upsert
 from services.store.schema import SETTINGS
-from services.topology.keys import InstanceKey
 
 __all__ = ["WitnessStore", "open_witnesses_in"]
 

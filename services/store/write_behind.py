@@ -14,8 +14,8 @@ from collections.abc import Awaitable, Callable, Sequence
 import structlog
 
 from services.host.timeouts import wait_for
+from services.model.keys import InstanceKey
 from services.store.instances import KnownInstance
-from services.topology.keys import InstanceKey
 
 __all__ = ["WriteBehind"]
 

@@ -7,13 +7,13 @@ from dataclasses import dataclass, field
 
 from services.analysis import AnalysisCode, RecoveryKind, ReplicationAnalysis
 from services.analysis.severity import Severity
-from services.planning.request import TAKEOVERS
-from services.store.times import shifted
-from services.topology.commit_wait import lacks_acknowledgement
-from services.topology.instance import CheckOutcome, Instance
-from services.topology.keys import InstanceKey
-from services.topology.records import NOT_MASTER_RECOVERY, OPERATION, Recovery
-from services.topology.tree import Cluster
+from services.host.times import shifted
+from services.model.commit_wait import lacks_acknowledgement
+from services.model.instance import CheckOutcome, Instance
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
+from services.model.topology.tree import Cluster
+from services.planning.operations.request import TAKEOVERS
 from services.views.refusals import in_short
 from services.views.servers import Context, ServerStatus, lag_of
 from services.views.succession import Succession

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
 from services.planning.plan import Step, StepKind
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
 
 __all__ = ["NOTICED_MS", "expected_ms", "until_open_ms"]
 

@@ -8,11 +8,11 @@ from dataclasses import dataclass, replace
 from urllib.parse import parse_qsl, unquote
 
 from services.analysis import LIVING_MASTER_PROBLEMS, PROBLEMS
+from services.model.keys import InstanceKey
+from services.model.records.audit_messages import DowntimeBegun
+from services.model.records.recoveries import AuditEntry, FailureDetection, Recovery
+from services.model.topology.tree import Topology
 from services.store.history import HISTORY_PAGE, HistoryFilter, HistoryRow
-from services.topology.audit_messages import DowntimeBegun
-from services.topology.keys import InstanceKey
-from services.topology.records import AuditEntry, FailureDetection, Recovery
-from services.topology.tree import Topology
 from services.views.outcomes import sentence_of
 from services.views.words import Names, capital, clock
 

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timezone
 
-from services.measuring.poll_minutes import PollMinute
+from services.model.records.audit_messages import TermBegun
+from services.model.records.recoveries import AuditEntry
+from services.monitoring.measuring.poll_minutes import PollMinute
 from services.node.interface import Node
 from services.node.status import ActingNode, NodeIdentity, NodeStatus
-from services.topology.audit_messages import TermBegun
-from services.topology.records import AuditEntry
 from services.views.words import listed, many
 
 __all__ = ["Nodes", "nodes_of", "shown_names", "terms_of"]

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from services.planning.request import TAKEOVERS
-from services.topology.records import NOT_MASTER_RECOVERY, OPERATION, Recovery
-from services.topology.tree import Topology
+from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
+from services.model.topology.tree import Topology
+from services.planning.operations.request import TAKEOVERS
 from services.views.words import Names, capital
 
 __all__ = [

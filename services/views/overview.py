@@ -9,19 +9,19 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from services.analysis import ReplicationAnalysis
-from services.measuring.past import Past
+from services.host.times import utc_now
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
+from services.model.records.registrations import RecoveriesOff
+from services.model.topology.tree import Cluster, Topology
+from services.monitoring.measuring.past import Past
 from services.node.interface import Node
-from services.planning.request import TAKEOVERS
-from services.recovery.outlook import Holding, Outlook, hindrances
-from services.recovery.outlooks import Outlooks
+from services.planning.operations.request import TAKEOVERS
+from services.recovery.failover.outlook import Holding, Outlook, hindrances
+from services.recovery.failover.outlooks import Outlooks
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
-from services.store.times import utc_now
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.records import NOT_MASTER_RECOVERY, OPERATION, Recovery
-from services.topology.registration_records import RecoveriesOff
-from services.topology.tree import Cluster, Topology
 from services.views.clusters import ClusterFacts, State, state_of, worst_lag
 from services.views.servers import Context, ServerStatus, status_of
 from services.views.succession import Protection, Succession, protection_of, succession_of

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from services.model.instance import Instance
+from services.model.keys import NO_KEY, InstanceKey
 from services.planning.operation import OperationPlan
-from services.planning.rebuild import ACCEPTS_LOSS, REBUILD
-from services.planning.request import FORCED_TAKEOVERS, TAKEOVERS, OperationRequest
-from services.topology.instance import Instance
-from services.topology.keys import NO_KEY, InstanceKey
+from services.planning.operations.request import FORCED_TAKEOVERS, TAKEOVERS, OperationRequest
+from services.planning.rejoin.rebuild import ACCEPTS_LOSS, REBUILD
 from services.views.servers import queued_transactions
 from services.views.words import Names, many, span
 

@@ -7,14 +7,14 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from services.analysis import AnalysisCode, ReplicationAnalysis
+from services.model.instance import CheckOutcome, Instance
+from services.model.keys import InstanceKey
+from services.model.lossless import shortcomings
+from services.model.topology.merging import has_lossless_settings
+from services.model.topology.tree import Topology
+from services.model.versions import Version
 from services.planning.plan import Plan, Refusal
-from services.recovery.outlook import Effect, Outlook
-from services.topology.instance import CheckOutcome, Instance
-from services.topology.keys import InstanceKey
-from services.topology.lossless import shortcomings
-from services.topology.merging import has_lossless_settings
-from services.topology.tree import Topology
-from services.topology.versions import Version
+from services.recovery.failover.outlook import Effect, Outlook
 
 __all__ = ["Gap", "gaps_in", "notes_on"]
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from services.lifecycle.explanation import Explained, record_from
+from services.changes.journal.explanation import Explained, record_from
+from services.model.records.recoveries import Recovery
+from services.model.topology.tree import Topology
 from services.node.store_reads import StoreReads
-from services.topology.records import Recovery
-from services.topology.tree import Topology
 from services.views.outcomes import (
     Acknowledgement,
     acknowledgement_of,

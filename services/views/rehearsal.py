@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
+from services.model.instance import CheckOutcome
+from services.model.keys import InstanceKey
+from services.model.lossless import shortcomings
+from services.model.topology.snapshot import TopologyChanges
+from services.model.topology.tree import Topology
 from services.planning.plan import Refusal
-from services.recovery.outlook import Outlook
-from services.topology.instance import CheckOutcome
-from services.topology.keys import InstanceKey
-from services.topology.lossless import shortcomings
-from services.topology.snapshot import TopologyChanges
-from services.topology.tree import Topology
+from services.recovery.failover.outlook import Outlook
 from services.views.succession import Succession
 from services.views.words import Names, span
 

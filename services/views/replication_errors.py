@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from services.topology.channel import Channel
-from services.topology.instance import Instance
+from services.model.channel import Channel
+from services.model.instance import Instance
 
 __all__ = ["applier_error", "receiver_error"]
 

@@ -7,10 +7,10 @@ from dataclasses import dataclass, field, replace
 
 from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.analysis.severity import Severity
-from services.topology.channel import Channel, ThreadState
-from services.topology.gtid import GtidSet, GtidSyntaxError
-from services.topology.instance import CheckOutcome, Instance
-from services.topology.keys import NO_KEY, InstanceKey
+from services.model.channel import Channel, ThreadState
+from services.model.gtid import GtidSet, GtidSyntaxError
+from services.model.instance import CheckOutcome, Instance
+from services.model.keys import NO_KEY, InstanceKey
 from services.views.replication_errors import applier_error, receiver_error
 from services.views.words import capital, clock, many, span
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from services.model.instance import Instance
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.lossless import lossless_settings
+from services.model.topology.tree import Cluster, Topology
 from services.planning.plan import Plan, Refusal
-from services.recovery.outlook import Outlook
-from services.topology.instance import Instance
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.lossless import lossless_settings
-from services.topology.tree import Cluster, Topology
+from services.recovery.failover.outlook import Outlook
 from services.views.expected_times import until_open_ms
 from services.views.refusals import in_short, refusal_in_words
 from services.views.words import Names, clock, many, span

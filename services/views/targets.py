@@ -8,12 +8,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from services.config import Settings, settings_for
-from services.planning.move_checks import RefusedError, Servers
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
 from services.planning.operation import OperationRefusal
-from services.planning.takeover import plan_takeover
+from services.planning.operations.move_checks import RefusedError, Servers
+from services.planning.operations.takeover import plan_takeover
 from services.policies.operations import operation_policy
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
 from services.views.overview import ClusterLine
 from services.views.words import Names
 

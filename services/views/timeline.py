@@ -6,17 +6,14 @@ import json
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from services.execution.journalled_plan import OPERATION_KIND, PLAN_KIND, steps_from_json
-from services.lifecycle.explanation import Explained, RecordedDecision
-from services.lifecycle.facts import Fact, facts_in
-from services.lifecycle.outage import Lost, lost_by, outage_seconds, seconds_before
-from services.operations.progress import REQUEST_KIND
-from services.planning.plan import Step, StepKind
-from services.planning.request import FORCED_TAKEOVERS
-from services.store.times import shifted
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.notes import NoteCode
-from services.topology.records import (
+from services.changes.journal.explanation import Explained, RecordedDecision
+from services.changes.journal.facts import Fact, facts_in
+from services.changes.journal.plans import OPERATION_KIND, PLAN_KIND, steps_from_json
+from services.changes.outage import Lost, lost_by, outage_seconds, seconds_before
+from services.host.times import shifted
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.notes import NoteCode
+from services.model.records.recoveries import (
     NOT_MASTER_RECOVERY,
     OPERATION,
     JournalEntry,
@@ -24,6 +21,9 @@ from services.topology.records import (
     Recovery,
     RecoveryStep,
 )
+from services.operations.progress import REQUEST_KIND
+from services.planning.operations.request import FORCED_TAKEOVERS
+from services.planning.plan import Step, StepKind
 from services.views.outcomes import (
     Acknowledgement,
     acknowledgement_of,

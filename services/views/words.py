@@ -8,8 +8,8 @@ from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from ipaddress import ip_address
 
-from services.topology.keys import InstanceKey
-from services.topology.plurals import many
+from services.model.keys import InstanceKey
+from services.model.plurals import many
 
 __all__ = ["Names", "capital", "clock", "listed", "many", "span"]
 

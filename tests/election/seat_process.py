@@ -14,8 +14,8 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-from services.election.lease_election import LeaseElection
 from services.host.clock import boottime
+from services.leadership.election.lease_election import LeaseElection
 from services.store.store import Store
 from tests.support.backends.stores import from_text
 

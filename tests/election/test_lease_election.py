@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 from sqlalchemy import delete
 
-from services.election.election import Holder, Leadership
-from services.election.lease_election import ASIDE_SECONDS, LeaseElection
 from services.host.clock import boottime
+from services.leadership.election.election import Holder, Leadership
+from services.leadership.election.lease_election import ASIDE_SECONDS, LeaseElection
 from services.store.backend import Backend, SQLiteBackend
 from services.store.errors import StaleTermError, StoreConflictError, StoreUnavailableError
 from services.store.mysql import GUARD_TABLE

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from services.election.lease_rules import Renew, Seen, Take, Wait, decide, released
+from services.leadership.election.lease_rules import Renew, Seen, Take, Wait, decide, released
 from services.store.lease import Lease
 
 LENGTH_MS = 3000

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from services.election.live_nodes import ALIVE_SECONDS, GONE_SECONDS, LiveNodes
+from services.leadership.election.node_heartbeat import ALIVE_SECONDS, GONE_SECONDS, LiveNodes
 from services.store.nodes import NodeRow
 
 ME = NodeRow(node_id="me", host="m", token="", uri="", version="", backend="", counter=1)

@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from services.election.live_nodes import GONE_SECONDS
-from services.election.node_heartbeat import NodeHeartbeat
+from services.leadership.election.node_heartbeat import GONE_SECONDS, NodeHeartbeat
 from services.store.nodes import NodeRow
 from services.store.store import Store
 from tests.election.test_lease_election import Clock

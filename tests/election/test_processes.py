@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from services.election.lease_rules import TAKE_AFTER
 from services.host.clock import boottime
+from services.leadership.election.lease_rules import TAKE_AFTER
 from services.store.backend import Backend
 from tests.support.backends.seats import Seats
 from tests.support.backends.stores import ONE_MYSQL

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 import pytest
 from sqlalchemy import Connection, Engine, StaticPool, create_engine
 
-from services.election.lease_election import LeaseElection
+from services.leadership.election.lease_election import LeaseElection
 from services.store.errors import StoreTimeoutError, StoreUnavailableError
 from services.store.schema import METADATA
 

@@ -12,8 +12,8 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from services.model.gtid import MAX_GNO, GtidSet, GtidSyntaxError
 from services.sandbox.binaries import Mysqld
-from services.topology.gtid import MAX_GNO, GtidSet, GtidSyntaxError
 from tests.support.mysql.gtid_texts import UUIDS, Sample, samples
 from tests.support.mysql.servers import StandaloneServer, short_directory
 

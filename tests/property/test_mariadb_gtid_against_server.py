@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from services.topology.mariadb_gtid import MAX_SEQUENCE, MariadbGtidSet
+from services.model.mariadb_gtid import MAX_SEQUENCE, MariadbGtidSet
 from tests.support.mysql.servers import StandaloneServer
 
 pytestmark = pytest.mark.timeout(180)

@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from functools import partial
 
-from services.consensus.core import Raft
-from services.consensus.state import LEARNER
-from services.raft.member_changes import why_not_change
+from services.leadership.consensus.core import Raft
+from services.leadership.consensus.state import LEARNER
+from services.leadership.raft.member_changes import why_not_change
 from tests.simulation.chaos import Chaos, suffer
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.world import World
@@ -40,7 +40,7 @@ class ChangingMembers(Chaos):
         world.at(1.0, self._agree)
 
     def _agree(self) -> None:
-        """As ``services.raft.driver`` does: a leader checks the configuration of the others, and acts on the
+        """As ``services.leadership.raft.driver`` does: a leader checks the configuration of the others, and acts on the
         result later."""
         for name in self.world.leaders():
             leader = self.world.members[name].raft

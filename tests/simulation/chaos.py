@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from services.consensus.core import Raft
-from services.consensus.state import Timing
+from services.leadership.consensus.core import Raft
+from services.leadership.consensus.state import Timing
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.world import Faults, World
 

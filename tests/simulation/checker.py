@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from services.consensus.core import Raft
-from services.consensus.messages import Entry
+from services.leadership.consensus.core import Raft
+from services.leadership.consensus.messages import Entry
 
 __all__ = ["BrokenPromiseError", "Checker"]
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from services.consensus.messages import EMPTY_SNAPSHOT, Entry, Snapshot
-from services.consensus.state import LEARNER, HardState, Persist, Stored
+from services.leadership.consensus.messages import EMPTY_SNAPSHOT, Entry, Snapshot
+from services.leadership.consensus.state import LEARNER, HardState, Persist, Stored
 
 __all__ = ["Disk"]
 

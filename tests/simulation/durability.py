@@ -12,15 +12,15 @@ from collections import Counter
 from dataclasses import dataclass, replace
 from itertools import combinations
 
-from services.planning.durability import due_plans
+from services.model.durability_policy import DurabilityPolicy
+from services.model.instance import CheckOutcome, ThreadState
+from services.model.records.cluster_record import Member, Membership, Role, Writes
+from services.model.records.durability_record import HELD, NO_RECORD, DurabilityRecord
 from services.planning.eligibility import PromotionPolicy
-from services.planning.frozen import Frozen
-from services.planning.master_recovery import plan_promotion
+from services.planning.failover.dead_master import plan_promotion
+from services.planning.failover.frozen_cluster import Frozen
 from services.planning.plan import Plan, StepKind
-from services.topology.durability import DurabilityPolicy
-from services.topology.durability_record import HELD, NO_RECORD, DurabilityRecord
-from services.topology.instance import CheckOutcome, ThreadState
-from services.topology.membership import Member, Membership, Role, Writes
+from services.planning.semi_sync.policy_changes import due_plans
 from tests.unit.planning import stories
 
 WAS_WRITABLE = Membership(

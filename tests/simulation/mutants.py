@@ -5,11 +5,10 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 
-from services.consensus.core import Raft
-from services.consensus.leader_state import LeaderState
-from services.consensus.messages import AppendEntries, AppendReply, Entry, RequestVote
-from services.consensus.progress import Progress
-from services.consensus.state import Ready
+from services.leadership.consensus.core import Raft
+from services.leadership.consensus.leader_state import LeaderState, Progress
+from services.leadership.consensus.messages import AppendEntries, AppendReply, Entry, RequestVote
+from services.leadership.consensus.state import Ready
 
 __all__ = [
     "CommitsByCountingOlderTerms",

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from services.consensus.core import Raft
-from services.consensus.messages import AppendEntries, AppendReply, RequestVote, RequestVoteReply
-from services.consensus.state import Role
+from services.leadership.consensus.core import Raft
+from services.leadership.consensus.messages import AppendEntries, AppendReply, RequestVote, RequestVoteReply
+from services.leadership.consensus.state import Role
 from tests.simulation.table import Letter, Table
 
 __all__ = [

@@ -10,9 +10,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from random import Random
 
-from services.consensus.core import Raft
-from services.consensus.messages import Entry, Message
-from services.consensus.state import HardState, Role, Timing
+from services.leadership.consensus.core import Raft
+from services.leadership.consensus.messages import Entry, Message
+from services.leadership.consensus.state import HardState, Role, Timing
 from tests.simulation.checker import Checker
 from tests.simulation.disk import Disk
 

@@ -4,8 +4,8 @@ from collections import Counter
 
 import pytest
 
-from services.planning.durability import DURABILITY_OPERATIONS, Transition
 from services.planning.plan import StepKind
+from services.planning.semi_sync.policy_changes import DURABILITY_OPERATIONS, Transition
 from tests.simulation.durability import simulate
 
 

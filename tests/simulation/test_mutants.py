@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from services.consensus.core import Raft
-from services.consensus.state import ConsensusError
+from services.leadership.consensus.core import Raft
+from services.leadership.consensus.state import ConsensusError
 from tests.simulation import mutants, schedules
 from tests.simulation.changes import story_of_changes
 from tests.simulation.chaos import story

@@ -13,11 +13,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from random import Random
 
-from services.consensus.core import Raft
-from services.consensus.learners import may_handle
-from services.consensus.messages import Entry, Message
-from services.consensus.state import LEARNER, NotLeadingError, Ready, Role, Timing
-from services.raft.admission import PROTOCOL, Standing, refusal
+from services.leadership.consensus.core import Raft
+from services.leadership.consensus.learners import may_handle
+from services.leadership.consensus.messages import Entry, Message
+from services.leadership.consensus.state import LEARNER, NotLeadingError, Ready, Role, Timing
+from services.leadership.raft.admission import PROTOCOL, Standing, refusal
 from tests.simulation.checker import BrokenPromiseError, Checker
 from tests.simulation.disk import Disk
 

@@ -7,8 +7,8 @@ import sys
 import textwrap
 from pathlib import Path
 
-from services.topology.keys import InstanceKey
-from services.topology.records import AnalysisEntry, FailureDetection, Recovery
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AnalysisEntry, FailureDetection, Recovery
 
 MASTER, REPLICA, OTHER = (InstanceKey(name, 3306) for name in ("m.example", "r.example", "::1"))
 T0 = "2026-11-22T20:00:00Z"

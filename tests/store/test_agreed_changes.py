@@ -10,20 +10,13 @@ from typing import Any
 
 import pytest
 
-from services.replicated_store.agreed_changes import OPERATIONS, PARTS
-from services.replicated_store.commands import UnknownCommandError, decode, encode
-from services.replicated_store.snapshot import LOCAL, dump
-from services.store.clusters import ClusterRecord
-from services.store.instances import InstanceStore
-from services.store.nodes import NodeStore
-from services.store.orchestrator_import import ImportStore
-from services.store.recoveries import RecoveryFilter, RecoveryOutcome
-from services.store.schema import LEASE, METADATA, RAFT_NUMBERS, SETTINGS
-from services.store.store import Store
-from services.topology.durability_record import DurabilityRecord, Protection
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import AuditEntry, DeposedMaster, JournalEntry, JournalPhase
-from services.topology.registration_records import (
+from services.leadership.replicated_store.agreed_changes import OPERATIONS, PARTS
+from services.leadership.replicated_store.commands import UnknownCommandError, decode, encode
+from services.leadership.replicated_store.snapshot import LOCAL, dump
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.durability_record import DurabilityRecord, Protection
+from services.model.records.recoveries import AuditEntry, DeposedMaster, JournalEntry, JournalPhase
+from services.model.records.registrations import (
     CandidateRule,
     Downtime,
     HostAttribute,
@@ -32,10 +25,17 @@ from services.topology.registration_records import (
     Maintenance,
     RecoveriesOff,
 )
-from services.topology.tags import TagTerm
+from services.model.tags import TagTerm
+from services.store.clusters import ClusterRecord
+from services.store.instances import InstanceStore
+from services.store.nodes import NodeStore
+from services.store.orchestrator_import import ImportStore
+from services.store.recoveries import RecoveryFilter, RecoveryOutcome
+from services.store.schema import LEASE, METADATA, RAFT_NUMBERS, SETTINGS
+from services.store.store import Store
 from tests.store.samples import MASTER, OTHER, REPLICA, T0, detection, entry, recovery
 from tests.support.backends.stores import ONE_MYSQL, SERVERS, empty_backend
-from tests.unit.replicated_store.members import alone
+from tests.unit.leadership.replicated_store.members import alone
 
 LATER = "2026-11-22T21:00:00Z"
 TERM = 1_000_000

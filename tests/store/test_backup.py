@@ -2,10 +2,16 @@
 
 import pytest
 
-from services.replicated_store.backup import BackupError, backup_in, read_backup, restore_in, write_backup
+from services.leadership.replicated_store.backup import (
+    BackupError,
+    backup_in,
+    read_backup,
+    restore_in,
+    write_backup,
+)
+from services.model.keys import InstanceKey
 from services.store.clusters import ClusterRecord
 from services.store.store import Store
-from services.topology.keys import InstanceKey
 
 OLD, NEW = InstanceKey("db1", 3306), InstanceKey("db2", 3306)
 

@@ -7,6 +7,8 @@ from dataclasses import replace
 import pytest
 from sqlalchemy import Connection, insert
 
+from services.host.times import shifted
+from services.model.records.recoveries import DeposedMaster
 from services.store import clusters
 from services.store.backend import Backend
 from services.store.clusters import ClusterRecord
@@ -14,8 +16,6 @@ from services.store.errors import MasterChangedError, StaleTermError
 from services.store.rows import upsert
 from services.store.schema import DEPOSED_MASTERS, LEASE
 from services.store.store import Store
-from services.store.times import shifted
-from services.topology.records import DeposedMaster
 from tests.store.samples import MASTER, OTHER, REPLICA, T0
 
 CLUSTER = ClusterRecord(id="c1", master_key=MASTER, alias="shop", domain="shop.example")

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from services.host.times import shifted
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.store import Store
-from services.store.times import shifted
 from tests.store.samples import MASTER, REPLICA, T0, detection, entry, recovery
 
 HOUR = 3600

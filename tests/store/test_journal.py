@@ -7,14 +7,14 @@ from dataclasses import replace
 import pytest
 from sqlalchemy import insert
 
+from services.host.times import shifted
+from services.model.keys import NO_KEY
+from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.store.backend import Backend
 from services.store.errors import StaleTermError, UnknownRecoveryError
 from services.store.recoveries import RecoveryOutcome
 from services.store.schema import LEASE
 from services.store.store import Store
-from services.store.times import shifted
-from services.topology.keys import NO_KEY
-from services.topology.records import JournalEntry, JournalPhase
 from tests.store.samples import REPLICA, T0, entry, recovery
 
 

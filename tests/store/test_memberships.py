@@ -1,7 +1,7 @@
 """Cluster records in every kind of store."""
 
+from services.model.keys import InstanceKey
 from services.store.clusters import ClusterRecord
-from services.topology.keys import InstanceKey
 
 
 async def test_a_record_of_any_size_is_replaced_whole_and_goes_with_its_cluster(store):

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from services.inventory.inventory import Inventory
-from services.inventory.policy import InventoryPolicy
-from services.inventory.store_sync import StoreSync
+from services.model.keys import InstanceKey
+from services.monitoring.inventory import Inventory
+from services.monitoring.policy import InventoryPolicy
+from services.monitoring.store_sync import StoreSync
 from services.store.mysql import GUARD_TABLE
 from services.store.store import Store
-from services.topology.keys import InstanceKey
 from tests.support.backends.stores import empty_backend
 from tests.support.mysql.servers import StandaloneServer, wait_until_async
-from tests.unit.inventory.test_store_sync import NEW, OLD, OTHER, keep, master, replica, see
+from tests.unit.monitoring.test_store_sync import NEW, OLD, OTHER, keep, master, replica, see
 
 
 async def test_an_older_store_makes_no_node_forget(mysql_server: StandaloneServer) -> None:

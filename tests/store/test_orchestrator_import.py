@@ -10,13 +10,13 @@ import pytest
 from sqlalchemy import Connection, delete, text, update
 
 from services.config import Settings
+from services.host.times import seconds_until, utc_now
+from services.model.keys import InstanceKey
 from services.store.backend import Backend, SQLiteBackend
 from services.store.errors import ClusterBlockedError
 from services.store.orchestrator_tables import read_backend, read_tables
 from services.store.schema import HOSTNAME_UNRESOLVES, RAFT_STATE
 from services.store.store import Store
-from services.store.times import seconds_until, utc_now
-from services.topology.keys import InstanceKey
 from tests.support.backends.stores import FLAVOURS, SERVERS, backend_on
 from tests.support.mysql.servers import StandaloneServer
 from tests.support.outside.orchestrator_store import MASTER, REPLICA, content, make_tables

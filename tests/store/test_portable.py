@@ -8,6 +8,7 @@ import os
 import pytest
 from sqlalchemy import Connection, insert, inspect, update
 
+from services.model.records.registrations import CandidateRule
 from services.store.backend import Backend, MySQLBackend
 from services.store.clusters import ClusterRecord
 from services.store.errors import StaleTermError, StoreRefusedError
@@ -16,7 +17,6 @@ from services.store.lease import Lease, read, replace
 from services.store.mysql import GUARD_TABLE
 from services.store.schema import METADATA, SETTINGS, VERSION_TABLE
 from services.store.store import Store
-from services.topology.registration_records import CandidateRule
 from tests.store.samples import MASTER, REPLICA, T0, recovery
 from tests.support.backends.pairs import WITH_PAIR
 

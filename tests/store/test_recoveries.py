@@ -10,6 +10,9 @@ import pytest
 from sqlalchemy import insert
 from sqlalchemy.exc import IntegrityError
 
+from services.host.times import shifted
+from services.model.keys import NO_KEY
+from services.model.records.recoveries import Recovery
 from services.store.backend import Backend
 from services.store.errors import (
     ClusterBlockedError,
@@ -21,9 +24,6 @@ from services.store.errors import (
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.schema import LEASE, RECOVERIES
 from services.store.store import Store
-from services.store.times import shifted
-from services.topology.keys import NO_KEY
-from services.topology.records import Recovery
 from tests.store.samples import (
     MASTER,
     OTHER,

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import MASTER_RECOVERY, NOT_MASTER_RECOVERY, AnalysisEntry, Recovery
 from services.store.errors import ClusterBlockedError
 from services.store.recoveries import RecoveryOutcome
 from services.store.store import Store
-from services.topology.keys import InstanceKey
-from services.topology.records import MASTER_RECOVERY, NOT_MASTER_RECOVERY, AnalysisEntry, Recovery
 
 NOW, LATER = "2026-11-23T08:00:00Z", "2026-11-23T08:10:00Z"
 

@@ -6,16 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from services.store import times
-from services.store.backend import Backend
-from services.store.clusters import ClusterRecord
-from services.store.instances import KnownInstance
-from services.store.recoveries import RecoveryOutcome
-from services.store.store import Store
-from services.store.times import shifted
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import AuditEntry
-from services.topology.registration_records import (
+from services.host import times
+from services.host.times import shifted
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import AuditEntry
+from services.model.records.registrations import (
     CandidateRule,
     Downtime,
     HostAttribute,
@@ -24,7 +19,12 @@ from services.topology.registration_records import (
     Maintenance,
     RecoveriesOff,
 )
-from services.topology.tags import TagTerm
+from services.model.tags import TagTerm
+from services.store.backend import Backend
+from services.store.clusters import ClusterRecord
+from services.store.instances import KnownInstance
+from services.store.recoveries import RecoveryOutcome
+from services.store.store import Store
 from tests.store.samples import MASTER, OTHER, REPLICA, T0, detection, entry, recovery
 
 DAY = 86_400

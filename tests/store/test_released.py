@@ -17,18 +17,18 @@ import pytest
 
 from api.wire.instances import instance_to_wire
 from api.wire.recoveries import recovery_to_wire
-from services.inventory import store_sync
-from services.inventory.inventory import Inventory
-from services.inventory.policy import InventoryPolicy
-from services.inventory.store_sync import StoreSync
-from services.lifecycle.explanation import record_from, replay
-from services.raft.storage import Storage
-from services.replicated_store.snapshot import dump
-from services.replicated_store.state_machine import StoreMachine
+from services.changes.journal.explanation import record_from, replay
+from services.leadership.raft.storage import Storage
+from services.leadership.replicated_store.snapshot import dump
+from services.leadership.replicated_store.state_machine import StoreMachine
+from services.model.keys import InstanceKey
+from services.model.records.cluster_record import Membership, Writes
+from services.monitoring import store_sync
+from services.monitoring.inventory import Inventory
+from services.monitoring.policy import InventoryPolicy
+from services.monitoring.store_sync import StoreSync
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from services.topology.keys import InstanceKey
-from services.topology.membership import Membership, Writes
 
 RELEASED = Path(__file__).parents[1] / "data" / "released" / "291b2ca"
 THEN = "2026-12-17T19:52:45Z"

@@ -193,7 +193,7 @@ DIE_AFTER_A_COMMIT = """
     import asyncio, os, signal, sys
     from services.store.instances import KnownInstance
     from services.store.store import Store
-    from services.topology.keys import InstanceKey
+    from services.model.keys import InstanceKey
 
     async def main():
         store = await Store.open(sys.argv[1])

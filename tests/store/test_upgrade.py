@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 from sqlalchemy import Connection, NullPool, create_engine, inspect
 
+from services.host.times import shifted
+from services.model.records.recoveries import DeposedMaster, JournalEntry, JournalPhase
 from services.store.backend import Backend, MySQLBackend, SQLiteBackend
 from services.store.clusters import ClusterRecord
 from services.store.errors import UnknownRecoveryError
 from services.store.migrate import run_migrations
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.store import Store
-from services.store.times import shifted
-from services.topology.records import DeposedMaster, JournalEntry, JournalPhase
 from tests.store.samples import MASTER, OTHER, REPLICA, T0, entry, recovery
 from tests.support.backends.stores import FLAVOURS, SERVERS, backend_on
 from tests.support.mysql.servers import StandaloneServer

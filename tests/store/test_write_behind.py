@@ -11,12 +11,12 @@ from pathlib import Path
 
 import pytest
 
+from services.model.keys import InstanceKey
 from services.store import sqlite
 from services.store.backend import Backend, SQLiteBackend
 from services.store.instances import KnownInstance
 from services.store.store import Store
 from services.store.write_behind import WriteBehind
-from services.topology.keys import InstanceKey
 from tests.support.mysql.servers import wait_until_async
 
 

@@ -36,7 +36,7 @@ def test_rule_3_removed(tmp_path: Path) -> None:
     mutant = tmp_path / "mutant"
     for package in ("actors", "api", "orchestray", "services"):
         shutil.copytree(ROOT / package, mutant / package)
-    refusals = mutant / "services/planning/refusals.py"
+    refusals = mutant / "services/planning/failover/refusals.py"
     source = refusals.read_text()
     assert "\ndef may_still_acknowledge(" in source
     removed = "may_still_acknowledge = lambda *_, **__: ''"

@@ -18,8 +18,9 @@ def mariadbd(mysqld):
 _SLOW = (
     "api/test_app*.py", "api/test_client*.py", "api/test_forwarding.py", "api/test_openapi.py",
     "api/test_page*.py",
-    "api/test_prometheus.py", "actors/test_node_in_process.py", "publish/test_hooks.py", "raft/test_*.py",
-    "replicated_store/test_*.py", "planning/test_properties.py", "test_advised_commands.py",
+    "api/test_prometheus.py", "actors/test_node_in_process.py", "integrations/publish/test_hooks.py",
+    "leadership/raft/test_*.py",
+    "leadership/replicated_store/test_*.py", "planning/test_properties.py", "test_advised_commands.py",
 )  # fmt: skip
 """Files that start applications or wait on real time; ``--quick`` leaves them out."""
 

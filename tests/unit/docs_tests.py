@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+from tests.support.paths import ROOT
+
 __all__ = ["cited_tests", "missing_tests", "page"]
 
-ROOT = Path(__file__).parents[2]
 _CLAIM = re.compile(r"^\* \*\*(.+?)\*\*")
 _TEST = re.compile(r"`(tests/[\w/]+\.py)::(\w+)`")
 

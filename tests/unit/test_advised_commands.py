@@ -6,7 +6,6 @@ import ast
 import re
 import shlex
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
@@ -16,8 +15,8 @@ from api.cli.client.main import refuse_unknown_flags
 from api.cli.client.options import ClientError, parse
 from api.cli.client.paths import path_of
 from api.cli.main import SUBCOMMANDS
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).parents[2]
 _COMMAND = re.compile(r"orchestray -c\s+([a-z][^`|#]*?)(?=\s*(?:[`|#]|$))")
 
 

@@ -17,8 +17,8 @@ import yaml
 from actors.processes import dashboard
 from services.config import load
 from tests.support.hosts.units import UNITS, Unit, environment_of
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).parents[2]
 SECRETS = {"ORCHESTRAY_RAFT_SECRET": "sixteen-characters", "ORCHESTRAY_PASSWORD": "x"}
 NAMES = [file.name for file in sorted(UNITS.glob("*.service"))]
 

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 from tests.support.outside.orchestrator_routes import counts
+from tests.support.paths import ROOT
 
-PAGE = Path(__file__).parents[2] / "docs" / "api.md"
+PAGE = ROOT / "docs" / "api.md"
 
 
 def test_the_page_has_the_counts_of_the_table() -> None:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
+from tests.support.paths import ROOT
+
 PAGES = (*ROOT.glob("*.md"), *sorted(ROOT.glob("docs/**/*.md")))
 FOLDERS = "actors|api|deploy|docs|scripts|services|tests"
 PATH = re.compile(rf"(?<![\w/.:-])(?:\./)?((?:{FOLDERS})/[\w/.*-]*\w)")

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
+from tests.support.paths import ROOT
 from tests.unit.docs_tests import cited_tests, missing_tests, page
 
 PAGE = page("promises")
-TESTS = (Path(__file__).parents[1] / "promises.md").read_text(encoding="utf-8")
+TESTS = (ROOT / "tests" / "promises.md").read_text(encoding="utf-8")
 
 
 def test_each_promise_names_its_tests() -> None:

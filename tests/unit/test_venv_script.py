@@ -3,9 +3,10 @@
 import os
 import shutil
 import subprocess
-from pathlib import Path
 
 import pytest
+
+from tests.support.paths import ROOT
 
 
 @pytest.mark.parametrize(
@@ -21,7 +22,7 @@ import pytest
 )
 def test_it_stops_at_once_and_names_the_fix(tmp_path, program, body, told):
     (tmp_path / "scripts").mkdir()
-    script = shutil.copy(Path(__file__).parents[2] / "scripts" / "venv", tmp_path / "scripts")
+    script = shutil.copy(ROOT / "scripts" / "venv", tmp_path / "scripts")
     for tool in {"uname", "dirname"} - {program}:
         (tmp_path / tool).symlink_to(shutil.which(tool))
     (tmp_path / program).write_text(f"#!/bin/sh\n{body}\n")

@@ -7,7 +7,7 @@ from urllib.parse import quote
 from api.cli.client.command import Command
 from api.cli.client.commands import COMMANDS
 from api.cli.client.options import FLAGS, ClientError, Options
-from services.topology.keys import host_and_port
+from services.model.keys import host_and_port
 
 __all__ = ["UNSENDABLE", "may_change", "path_of"]
 

@@ -8,7 +8,7 @@ from functools import lru_cache
 from typing import Any
 
 from api.wire.codecs import key_to_wire
-from services.topology.keys import InstanceKey
+from services.model.keys import InstanceKey
 
 __all__ = ["named"]
 

@@ -10,16 +10,16 @@ from typing import Any, cast
 from api.wire.codecs import key_to_wire
 from api.wire.page.clusters import ClusterState, Standing, Successor, Tone
 from api.wire.page.trees import ChannelState, ServerState
+from services.host.times import utc_now
+from services.model.channel import Channel, ThreadState
+from services.model.gtid import GtidSyntaxError
+from services.model.gtid_text import parse_gtids
+from services.model.instance import CheckOutcome, Instance
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.registrations import InstanceTag, PoolMember, RecoveriesOff
+from services.model.rejoin_state import errant_or_extra
 from services.node.interface import Node
 from services.planning.plan import Ranked
-from services.store.times import utc_now
-from services.topology.channel import Channel, ThreadState
-from services.topology.gtid import GtidSyntaxError
-from services.topology.gtid_text import parse_gtids
-from services.topology.instance import CheckOutcome, Instance
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.registration_records import InstanceTag, PoolMember, RecoveriesOff
-from services.topology.rejoining import errant_or_extra
 from services.views.headline import headline_of
 from services.views.nodes import shown_names
 from services.views.overview import ClusterLine, Overview

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from services.topology.instance import CheckOutcome
-from services.topology.keys import NO_KEY, InstanceKey
+from services.model.instance import CheckOutcome
+from services.model.keys import NO_KEY, InstanceKey
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.recoveries.servers import Server, Servers
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from services.topology.gtid_text import parse_gtids
+from services.model.gtid_text import parse_gtids
 
 __all__ = ["Gtids", "uuid_of"]
 

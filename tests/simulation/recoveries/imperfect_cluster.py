@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
+from services.model.instance import ThreadState
 from services.planning.plan import SemiSync
-from services.topology.instance import ThreadState
 from tests.simulation.recoveries.servers import NODE, Server, lossless
 from tests.simulation.recoveries.world import TICK_SECONDS, World
 from tests.trials import scenario as scenarios

@@ -10,10 +10,12 @@ from typing import Any
 from unittest.mock import patch
 
 from services.analysis import evidence, report
-from services.execution import dead_master
-from services.lifecycle import cluster_states
-from services.planning import acknowledgers, candidates, master_recovery
+from services.changes import cluster_states
+from services.changes.failover import dead_master
+from services.planning.failover import candidates
+from services.planning.failover import dead_master as master_recovery
 from services.planning.plan import Cause, Plan, RefusalCode, StepKind
+from services.planning.semi_sync import commit_holders
 from services.recovery import preconditions
 from tests.simulation.checker import BrokenPromiseError
 
@@ -49,7 +51,7 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     ),
     "absent replicas are never released": (
         "although a safe promotion exists",
-        ((acknowledgers, "_any_has", lambda *_: False),),
+        ((commit_holders, "_any_has", lambda *_: False),),
     ),
     "a refusal names no command": (
         "no named command restores writes",
@@ -74,7 +76,7 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     ),
     "what replicas forgot is not missed": (
         "promoted without what was acknowledged",
-        ((acknowledgers, "_lost_relay_log", lambda *_: False),),
+        ((commit_holders, "_lost_relay_log", lambda *_: False),),
     ),
     "no evidence of death is needed": (
         "is to be replaced and has worked for",

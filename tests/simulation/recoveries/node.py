@@ -12,34 +12,35 @@ from dataclasses import dataclass, field, replace
 from typing import Any, cast
 
 from services.analysis import AnalysisPolicy, RecoveryKind, ReplicationAnalysis, analyze
+from services.changes.cluster_locks import ClusterLocks
+from services.changes.cluster_states import ClusterStates, Hold, State
+from services.changes.cluster_view import ClusterView
+from services.changes.environment import Environment
+from services.changes.failover.dead_master import DeadMasterRecovery
+from services.changes.operation_run import OperationRun
+from services.changes.results import RecoveryResult
+from services.changes.sessions import Sessions
+from services.changes.step_errors import ExecutionError
 from services.config import Settings
-from services.execution.dead_master import DeadMasterRecovery
-from services.execution.environment import Environment, Sessions
-from services.execution.errors import ExecutionError
-from services.execution.operation_run import OperationRun
-from services.execution.results import RecoveryResult
-from services.inventory.known_instances import KnownInstances
-from services.inventory.poll_changes import Changes
-from services.inventory.semi_sync_tracker import SemiSyncTracker
-from services.lifecycle.cluster_locks import ClusterLocks
-from services.lifecycle.cluster_states import ClusterStates, Hold, State
-from services.lifecycle.cluster_view import ClusterView
+from services.model.instance import CheckOutcome, Instance, Observation
+from services.model.instance_fields import with_fields
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import JournalEntry
+from services.model.topology.merging import merge
+from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
+from services.monitoring.known_instances import KnownInstances
+from services.monitoring.poll_changes import Changes
+from services.monitoring.semi_sync_tracker import SemiSyncTracker
 from services.mysql.connection import Login
-from services.planning.acknowledgers import after_promotion
 from services.planning.eligibility import PromotionPolicy
-from services.planning.frozen import indirect_replicas
+from services.planning.failover.frozen_cluster import indirect_replicas
+from services.planning.failover.orphans import Rounds
 from services.planning.operation import OperationPlan
-from services.planning.orphans import Rounds
+from services.planning.semi_sync.commit_holders import after_promotion
 from services.policies.recovery import promotion_policy
 from services.recovery.preconditions import Preconditions, repair_name
-from services.recovery.repair_change import run_rounds
-from services.recovery.repair_kinds import REPAIRS, plan_repair, replaces_master
-from services.topology.instance import CheckOutcome, Instance, Observation
-from services.topology.instance_fields import with_fields
-from services.topology.keys import InstanceKey
-from services.topology.merging import merge
-from services.topology.records import JournalEntry
-from services.topology.tree import ClusterIdentity, TreePolicy, derive
+from services.recovery.repairs.change import run_rounds
+from services.recovery.repairs.kinds import REPAIRS, plan_repair, replaces_master
 from tests.simulation.recoveries import polls
 from tests.simulation.recoveries.checker import Checker
 from tests.simulation.recoveries.servers import Server, Servers

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.instance import Instance, ThreadState
-from services.topology.keys import NO_KEY
-from services.topology.reported_replica import ReportedReplica
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import Instance, ThreadState
+from services.model.keys import NO_KEY
+from services.model.reported_replica import ReportedReplica
 from tests.simulation.recoveries.gtids import uuid_of
 from tests.simulation.recoveries.servers import Server, Servers, lossless
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from services.model.instance import CheckOutcome, ThreadState
+from services.model.keys import InstanceKey
+from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.plan import SemiSync
-from services.topology.instance import CheckOutcome, ThreadState
-from services.topology.keys import InstanceKey
-from services.topology.merging import LOSSLESS_TIMEOUT_MS
 from tests.simulation.recoveries.gtids import Gtids
 
 __all__ = ["NODE", "Server", "Servers", "lossless"]

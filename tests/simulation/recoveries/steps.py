@@ -1,4 +1,4 @@
-"""What the steps of plans do to simulated servers, in place of ``services.execution``'s actions."""
+"""What the steps of plans do to simulated servers, in place of ``services.changes``'s actions."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
-from services.execution.actions import Action
-from services.execution.environment import Environment
-from services.execution.errors import MasterAnswersError, NoProgressError, StepFailedError
+from services.changes.environment import Environment
+from services.changes.step_errors import MasterAnswersError, NoProgressError, StepFailedError
+from services.changes.steps.promotion import Action
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.instance_fields import with_fields
+from services.model.keys import InstanceKey
 from services.mysql.errors import ConnectError
 from services.planning.plan import DISCARD_SURPLUS, START_APPLIER, SemiSync, Step, StepKind
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.instance_fields import with_fields
-from services.topology.keys import InstanceKey
 from tests.simulation.recoveries import polls
 from tests.simulation.recoveries.checker import Checker
 from tests.simulation.recoveries.servers import Server, Servers, lossless
@@ -30,7 +30,7 @@ _PAUSE_SECONDS = 0.25
 
 
 class _Session:
-    """What ``services.execution`` does in a session apart from steps."""
+    """What ``services.changes`` does in a session apart from steps."""
 
     def __init__(self, steps: Steps, server: Server) -> None:
         self._steps = steps

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from services.topology.instance import ThreadState
+from services.model.instance import ThreadState
 from tests.simulation.recoveries.faults import Faults
 from tests.simulation.recoveries.servers import Server, lossless
 from tests.simulation.recoveries.world import TICK_SECONDS, World

@@ -14,8 +14,8 @@ import asyncio
 import re
 from collections.abc import Callable
 
-from services.topology.instance import CheckOutcome, ThreadState
-from services.topology.keys import NO_KEY
+from services.model.instance import CheckOutcome, ThreadState
+from services.model.keys import NO_KEY
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.recoveries.imperfect_cluster import ImperfectCluster
 from tests.simulation.recoveries.oracle import MASTER_FAILS, why_refusal_is_allowed

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
+from services.model.instance import CheckOutcome
+from services.model.keys import NO_KEY
 from services.planning.lost_data import left_ahead
-from services.topology.instance import CheckOutcome
-from services.topology.keys import NO_KEY
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.walks.dba import Dba, within
 from tests.simulation.walks.judge import Judge

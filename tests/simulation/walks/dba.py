@@ -6,7 +6,7 @@ import asyncio
 import random
 from collections.abc import Callable
 
-from services.topology.instance import ThreadState
+from services.model.instance import ThreadState
 from tests.simulation.recoveries.world import TICK_SECONDS
 from tests.simulation.walks.judge import Judge
 from tests.simulation.walks.site import Host, Site

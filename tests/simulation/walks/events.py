@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from services.topology.registration_records import Downtime, Maintenance, RecoveriesOff
+from services.model.records.registrations import Downtime, Maintenance, RecoveriesOff
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.recoveries.servers import NODE
 from tests.simulation.walks.commands import Commands

@@ -11,31 +11,32 @@ from dataclasses import replace
 from typing import Any, cast
 
 from services.analysis import ReplicationAnalysis
+from services.changes.cluster_view import ClusterView
+from services.changes.environment import Environment
+from services.changes.failover.dead_master import DeadMasterRecovery
+from services.changes.operation_run import OperationRun
+from services.changes.results import RecoveryResult
+from services.changes.sessions import Sessions
+from services.changes.step_errors import ExecutionError
 from services.config import Settings
-from services.execution.dead_master import DeadMasterRecovery
-from services.execution.environment import Environment, Sessions
-from services.execution.errors import ExecutionError
-from services.execution.operation_run import OperationRun
-from services.execution.results import RecoveryResult
-from services.inventory.lost_server_downtimes import LOST_SECONDS
-from services.lifecycle.cluster_view import ClusterView
+from services.model.durability_policy import awaits_reopening
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.durability_record import DurabilityRecord
+from services.model.records.recoveries import DeposedMaster
+from services.model.records.registrations import Downtime
+from services.model.topology.aliases import LOST_IN_RECOVERY
+from services.monitoring.lost_server_downtimes import LOST_SECONDS
 from services.mysql.connection import Login
-from services.planning.durability import due_plans
-from services.planning.frozen import indirect_replicas
+from services.planning.failover.frozen_cluster import indirect_replicas
+from services.planning.failover.orphans import Rounds
 from services.planning.operation import OperationPlan
-from services.planning.orphans import Rounds
+from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.write_gate import Claim, write_gate
-from services.policies.durability import durability_policy
+from services.policies.analysis import durability_policy
 from services.policies.recovery import promotion_policy
 from services.recovery.preconditions import Preconditions, repair_name
-from services.recovery.repair_change import run_rounds
-from services.recovery.repair_kinds import REPAIRS, plan_repair, replaces_master
-from services.topology.aliases import LOST_IN_RECOVERY
-from services.topology.durability import awaits_reopening
-from services.topology.durability_record import DurabilityRecord
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.records import DeposedMaster
-from services.topology.registration_records import Downtime
+from services.recovery.repairs.change import run_rounds
+from services.recovery.repairs.kinds import REPAIRS, plan_repair, replaces_master
 from tests.simulation.recoveries.node import Journal, Mandate
 from tests.simulation.walks.monitor import Monitor, utc_at
 from tests.simulation.walks.steps import WalkSteps

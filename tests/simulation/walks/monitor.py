@@ -10,22 +10,22 @@ import random
 from collections.abc import Callable
 from typing import Any, cast
 
+from services.changes.cluster_view import ClusterView
 from services.config import Settings
-from services.inventory.cluster_identities import ClusterIdentities
-from services.inventory.current_registrations import CurrentRegistrations
-from services.inventory.instance_json import instance_from_json, instance_to_json, lasting_facts
-from services.inventory.inventory import Inventory
-from services.inventory.lost_server_downtimes import due_changes
-from services.inventory.membership_sync import MembershipSync
-from services.lifecycle.cluster_view import ClusterView
-from services.planning.membership_updates import strays_of
+from services.host.times import shifted
+from services.model.commit_wait import CommitWait, WaitCause
+from services.model.instance import CheckOutcome, Instance, Observation
+from services.model.instance_fields import with_fields
+from services.model.keys import InstanceKey
+from services.model.topology.tree import Cluster
+from services.monitoring.cluster_identities import ClusterIdentities
+from services.monitoring.cluster_record_sync import MembershipSync
+from services.monitoring.current_registrations import CurrentRegistrations
+from services.monitoring.instance_json import instance_from_json, instance_to_json, lasting_facts
+from services.monitoring.inventory import Inventory
+from services.monitoring.lost_server_downtimes import due_changes
+from services.planning.cluster_record_updates import strays_of
 from services.policies.polling import inventory_policy
-from services.store.times import shifted
-from services.topology.commit_wait import CommitWait, WaitCause
-from services.topology.instance import CheckOutcome, Instance, Observation
-from services.topology.instance_fields import with_fields
-from services.topology.keys import InstanceKey
-from services.topology.tree import Cluster
 from tests.simulation.recoveries import polls
 from tests.simulation.walks.site import Host, Site
 from tests.simulation.walks.store import Store

@@ -9,15 +9,23 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
-from services.lifecycle.cluster_view import ClusterView
-from services.operations.failover_history import _started_after_poll
-from services.operations.lost_servers import Loss, Proof
-from services.planning import delete_evidence as evidence
-from services.planning.delete_gate import DeleteFacts, Promotion, Writes, delete_gate
+from services.changes.cluster_view import ClusterView
+from services.healing.failover_history import _started_after_poll
+from services.healing.lost_servers import Loss, Proof
+from services.model.gtid_text import parse_gtids
+from services.model.instance import CheckOutcome, Instance
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.lossless import lossless_settings
+from services.model.records.cluster_record import NO_MEMBERSHIP
+from services.model.rejoin_state import needs_purged_logs, purged_advice
+from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
+from services.model.transactions import TransactionSet
 from services.planning.lost_data import is_recorded_server
 from services.planning.operation import OperationPlan
-from services.planning.rebuild import REBUILD, RebuildRequest, plan_rebuild
-from services.planning.rejoin import (
+from services.planning.rejoin import delete_evidence as evidence
+from services.planning.rejoin.delete_gate import DeleteFacts, Promotion, Writes, delete_gate
+from services.planning.rejoin.rebuild import REBUILD, RebuildRequest, plan_rebuild
+from services.planning.rejoin.rejoin import (
     extra_transactions,
     plan_rejoin,
     plan_return,
@@ -25,14 +33,6 @@ from services.planning.rejoin import (
     without_relay_log,
 )
 from services.policies.operations import operation_policy
-from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
-from services.topology.gtid_text import parse_gtids
-from services.topology.instance import CheckOutcome, Instance
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.lossless import lossless_settings
-from services.topology.membership import NO_MEMBERSHIP
-from services.topology.rejoining import needs_purged_logs, purged_advice
-from services.topology.transactions import TransactionSet
 from tests.simulation.walks.judge import Judge
 from tests.simulation.walks.leader import Leader
 from tests.simulation.walks.monitor import utc_at

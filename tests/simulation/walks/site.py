@@ -11,8 +11,8 @@ from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from typing import Any
 
+from services.model.instance import ThreadState
 from services.planning.plan import SemiSync
-from services.topology.instance import ThreadState
 from tests.simulation.recoveries import polls
 from tests.simulation.recoveries.gtids import uuid_of
 from tests.simulation.recoveries.servers import Server, Servers, lossless

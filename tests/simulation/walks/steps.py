@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from services.execution.durability import record_durability
-from services.execution.environment import Environment
-from services.execution.errors import MasterAnswersError, StepFailedError
+from services.changes.environment import Environment
+from services.changes.step_errors import MasterAnswersError, StepFailedError
+from services.changes.steps.durability_checks import record_durability
+from services.model.instance import ThreadState
+from services.model.keys import InstanceKey
 from services.mysql.errors import ConnectError
 from services.planning.plan import COMMITS_WAIT, EVEN_IF_WRITABLE, HAS_LOST_DATA, Step, StepKind
-from services.topology.instance import ThreadState
-from services.topology.keys import InstanceKey
 from tests.simulation.recoveries.servers import lossless
 from tests.simulation.recoveries.steps import Steps
 from tests.simulation.recoveries.world import TICK_SECONDS

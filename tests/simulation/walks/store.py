@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from services.execution.recovery_record import Decision
-from services.operations.lost_servers import Proof
+from services.changes.journal.recovery_record import Decision
+from services.healing.lost_servers import Proof
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.records.durability_record import NO_RECORD, DurabilityRecord
+from services.model.records.recoveries import DeposedMaster
+from services.model.records.registrations import Downtime, Maintenance, RecoveriesOff
 from services.store.clusters import ClusterRecord
-from services.topology.durability_record import NO_RECORD, DurabilityRecord
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.records import DeposedMaster
-from services.topology.registration_records import Downtime, Maintenance, RecoveriesOff
 from tests.simulation.recoveries.node import Journal
 
 __all__ = ["Change", "Store"]

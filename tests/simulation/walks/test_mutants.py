@@ -10,7 +10,8 @@ from unittest.mock import patch
 
 import pytest
 
-from services.planning import delete_gate, write_gate
+from services.planning import write_gate
+from services.planning.rejoin import delete_gate
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.walks.walk import SimulatedWalk
 from tests.trials.scenario import Fault, Replica, Scenario

@@ -10,11 +10,11 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
-from services.execution import replica_reads
-from services.execution.operation_actions import ALL_ACTIONS
-from services.inventory import cluster_identities, current_registrations
+from services.changes.failover import replica_reads
+from services.changes.steps.actions import ALL_ACTIONS
+from services.host.times import seconds_between
+from services.monitoring import cluster_identities, current_registrations
 from services.recovery import preconditions
-from services.store.times import seconds_between
 from tests.simulation.recoveries.clock import BEGAN, VirtualLoop, run
 from tests.simulation.recoveries.world import TICK_SECONDS
 from tests.simulation.walks.dba import Dba

@@ -8,9 +8,9 @@ import uuid
 import pymysql
 
 from services.host.ports import LOOPBACK, free_port
+from services.model.gtid import GtidSet
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import Options
-from services.topology.gtid import GtidSet
 from tests.support.backends.clusters import JOIN_SECONDS, SIZE, SynchronousCluster
 from tests.support.mysql.servers import StandaloneServer, wait_until
 

@@ -28,29 +28,29 @@ from typing import Any
 import structlog
 
 from services.analysis import AnalysisPolicy, analyze
+from services.changes.cluster_view import ClusterView
+from services.changes.errors import ChangeRefusedError
+from services.changes.journal.store_journal import FACTS_KIND
+from services.changes.steps.fencing import is_fenced
 from services.config import Settings, settings_for_demo
-from services.election.lease_election import LeaseElection
-from services.execution.fencing import is_fenced
-from services.execution.store_journal import FACTS_KIND
+from services.healing.returning_servers import ReturningServers
+from services.healing.self_healing import SelfHealing
 from services.host.clock import boottime
-from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.errors import ChangeRefusedError
+from services.host.times import utc_now
+from services.leadership.election.lease_election import LeaseElection
+from services.model.instance import CheckOutcome, Instance, Observation
+from services.model.keys import InstanceKey
+from services.model.topology.merging import merge
+from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
 from services.mysql.poll import PolledServer
 from services.mysql.session import ActingSession, Mandate
-from services.operations.returning_servers import ReturningServers
-from services.operations.self_healing import SelfHealing
 from services.operations.service import OperationService
-from services.planning.rejoin import REJOIN
-from services.planning.request import OperationRequest
+from services.planning.operations.request import OperationRequest
+from services.planning.rejoin.rejoin import REJOIN
 from services.recovery.coordinator import Coordinator
 from services.store.store import Store
-from services.store.times import utc_now
-from services.topology.instance import CheckOutcome, Instance, Observation
-from services.topology.keys import InstanceKey
-from services.topology.merging import merge
-from services.topology.tree import ClusterIdentity, TreePolicy, derive
 from tests.support.mysql.servers import wait_until_async
 
 CLUSTER = "cluster-of-the-test"

@@ -16,23 +16,23 @@ from string import ascii_lowercase
 
 import pymysql
 
-from services.execution.environment import Environment
-from services.execution.operation_run import OperationRun
-from services.execution.replication_account import read_account
-from services.execution.results import OperationOutcome
+from services.changes.environment import Environment
+from services.changes.operation_run import OperationRun
+from services.changes.results import OperationOutcome
+from services.changes.steps.replication_account import read_account
+from services.model.instance import CheckOutcome, Instance, Observation
+from services.model.keys import NO_KEY
+from services.model.topology.merging import merge
+from services.model.topology.tree import TreePolicy, derive
 from services.mysql.dialect import modern_columns
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.moves import MoveRequest, plan_move
 from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.operations.moves import MoveRequest, plan_move
 from services.planning.plan import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.flavours import MARIADB, MYSQL
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from services.topology.instance import CheckOutcome, Instance, Observation
-from services.topology.keys import NO_KEY
-from services.topology.merging import merge
-from services.topology.tree import TreePolicy, derive
 from tests.support.changes.recovery_world import TIMING, FakeMandate, World, side_by_side
 from tests.support.mysql.servers import server_directory, wait_until
 

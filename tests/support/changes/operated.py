@@ -7,16 +7,16 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
 
-from services.execution.operation_run import OperationRun
-from services.execution.replication_account import read_account
-from services.execution.results import OperationOutcome
-from services.lifecycle.cluster_view import ClusterView
+from services.changes.cluster_view import ClusterView
+from services.changes.operation_run import OperationRun
+from services.changes.results import OperationOutcome
+from services.changes.steps.replication_account import read_account
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.topology.tree import TreePolicy, derive
 from services.operations.service import OperationService
 from services.planning.operation import OperationPlan, OperationResult
-from services.planning.request import OperationPolicy, OperationRequest, plan_operation
+from services.planning.operations.request import OperationPolicy, OperationRequest, plan_operation
 from services.sandbox.server import MySQLServer
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.tree import TreePolicy, derive
 from tests.support.changes.recovery_world import World
 from tests.support.nodes.live_node import LiveNode, live_node
 

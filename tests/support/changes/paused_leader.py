@@ -14,9 +14,9 @@ import signal
 import sys
 from typing import Any
 
+from services.model.keys import InstanceKey
 from services.mysql.connection import Login
 from services.mysql.session import ActingSession
-from services.topology.keys import InstanceKey
 from tests.support.changes.recovery_world import FakeMandate
 
 STATEMENT = "SET GLOBAL max_connections = 77"

@@ -14,23 +14,25 @@ from typing import Any
 
 import pymysql
 
-from services.execution.dead_master import DeadMasterRecovery
-from services.execution.environment import Environment, Sessions, Timing
-from services.execution.results import RecoveryResult
+from services.changes.environment import Environment
+from services.changes.failover.dead_master import DeadMasterRecovery
+from services.changes.results import RecoveryResult
+from services.changes.sessions import Sessions
+from services.model.gtid import GtidSet
+from services.model.instance import CheckOutcome, Instance, Observation
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import JournalEntry, JournalPhase
+from services.model.topology.merging import merge
 from services.mysql.connection import Login
 from services.mysql.dialect import modern_columns
 from services.mysql.poll import PolledServer
 from services.planning.eligibility import PromotionPolicy
-from services.planning.frozen import indirect_replicas
+from services.planning.failover.frozen_cluster import indirect_replicas
 from services.planning.plan import StepKind
+from services.planning.timing import Timing
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from services.topology.gtid import GtidSet
-from services.topology.instance import CheckOutcome, Instance, Observation
-from services.topology.keys import InstanceKey
-from services.topology.merging import merge
-from services.topology.records import JournalEntry, JournalPhase
 from tests.support.mysql.servers import server_directory, wait_until
 
 __all__ = ["FakeMandate", "MemoryJournal", "Shared", "World", "login_of", "side_by_side"]

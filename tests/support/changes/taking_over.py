@@ -6,15 +6,15 @@ import asyncio
 from dataclasses import replace
 from functools import partial
 
-from services.execution.environment import Environment
-from services.execution.operation_run import OperationRun
-from services.execution.replication_account import read_account
-from services.execution.results import OperationOutcome
+from services.changes.environment import Environment
+from services.changes.operation_run import OperationRun
+from services.changes.results import OperationOutcome
+from services.changes.steps.replication_account import read_account
+from services.model.instance import Instance
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.topology.tree import TreePolicy, derive
 from services.planning.operation import OperationPlan
-from services.planning.takeover import TakeoverPolicy, plan_takeover
-from services.topology.instance import Instance
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.tree import TreePolicy, derive
+from services.planning.operations.takeover import TakeoverPolicy, plan_takeover
 from tests.support.changes.recovery_world import FakeMandate, World
 
 __all__ = ["resume", "take_over"]

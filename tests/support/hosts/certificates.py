@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from services.raft.config import TlsFiles
+from services.leadership.raft.config import TlsFiles
 
 __all__ = ["Authority"]
 

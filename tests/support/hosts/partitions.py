@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from pathlib import Path
 
-from services.topology.keys import InstanceKey
+from services.model.keys import InstanceKey
 from tests.support.mysql.faulty_ports import Proxy
 
 __all__ = ["Partition"]

@@ -8,7 +8,7 @@ import time
 from contextlib import suppress
 
 from services.host.ports import free_port
-from services.topology.keys import InstanceKey
+from services.model.keys import InstanceKey
 
 __all__ = ["Blackhole", "Hung", "closed_port", "fill_backlog"]
 

@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
-from services.topology.keys import InstanceKey
+from services.model.keys import InstanceKey
 
 __all__ = ["Proxy", "bad_server"]
 

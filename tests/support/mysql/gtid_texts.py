@@ -7,7 +7,7 @@ from functools import reduce
 
 from hypothesis import strategies as st
 
-from services.topology.gtid import MAX_GNO
+from services.model.gtid import MAX_GNO
 
 __all__ = ["UUIDS", "Sample", "samples"]
 

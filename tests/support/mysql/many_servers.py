@@ -13,14 +13,14 @@ from dataclasses import replace
 from actors.gateway.push import Push, Shown, shown_after
 from actors.topology.pushes import Pushes, State
 from services.config import from_mapping
-from services.inventory.inventory import Inventory
-from services.inventory.poll_changes import Changes
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
+from services.model.keys import InstanceKey
+from services.model.topology.tree import ClusterIdentity
+from services.monitoring.inventory import Inventory
+from services.monitoring.poll_changes import Changes
+from services.monitoring.transport.report_exchange import ReportSender, decoded, encoded
 from services.policies.polling import inventory_policy
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.instance import CheckOutcome, Instance, Observation, ThreadState
-from services.topology.keys import InstanceKey
-from services.topology.report_exchange import ReportSender, decoded, encoded
-from services.topology.tree import ClusterIdentity
 
 __all__ = ["PER_CLUSTER", "POLL_SECONDS", "ManyServers", "cluster_keys"]
 

@@ -14,24 +14,24 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
+from services.changes.cluster_view import ClusterView
 from services.config import Settings, settings_for_demo
-from services.inventory.inventory import Inventory
-from services.inventory.store_sync import StoreSync
-from services.lifecycle.cluster_view import ClusterView
+from services.healing.self_healing import SelfHealing
+from services.host.times import utc_now
+from services.model.instance import Instance, Observation
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import Recovery
+from services.monitoring.inventory import Inventory
+from services.monitoring.store_sync import StoreSync
 from services.mysql.watcher import Watcher, WatchPolicy
-from services.operations.self_healing import SelfHealing
 from services.operations.service import OperationService
-from services.planning.membership_updates import strays_of
+from services.planning.cluster_record_updates import strays_of
 from services.policies.polling import inventory_policy, login, watch_policy
 from services.recovery.coordinator import Coordinator
 from services.sandbox.topology import MySQLTopology
 from services.store.clusters import ClusterRecord
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from services.store.times import utc_now
-from services.topology.instance import Instance, Observation
-from services.topology.keys import InstanceKey
-from services.topology.records import Recovery
 from tests.support.changes.recovery_world import FakeMandate
 from tests.support.mysql.servers import wait_until_async
 

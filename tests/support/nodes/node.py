@@ -24,12 +24,12 @@ from pathlib import Path
 from typing import Any
 
 from services.host.ports import free_port
+from services.model.keys import InstanceKey
 from services.sandbox.accounts import Account
 from services.sandbox.binaries import Mysqld
 from services.sandbox.processes import Process, spawn
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from services.topology.keys import InstanceKey
 from tests.support.mysql.servers import Stage, short_directory, wait_until
 
 __all__ = [

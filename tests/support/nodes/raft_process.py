@@ -21,11 +21,11 @@ from typing import Any
 
 import structlog
 
-from services.consensus.state import Persist
 from services.host.clock import boottime
-from services.raft.config import Address, RaftConfig, TlsFiles
-from services.raft.errors import MachineUnavailableError, RaftError
-from services.raft.node import RaftNode
+from services.leadership.consensus.state import Persist
+from services.leadership.raft.config import Address, RaftConfig, TlsFiles
+from services.leadership.raft.errors import MachineUnavailableError, RaftError
+from services.leadership.raft.node import RaftNode
 
 
 class Recorder:

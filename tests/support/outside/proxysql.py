@@ -19,8 +19,8 @@ from itertools import count
 import pymysql
 
 from scripts.benchmarks.responders import packets
+from services.model.keys import InstanceKey
 from services.sandbox.accounts import Account
-from services.topology.keys import InstanceKey
 from tests.support.mysql.servers import wait_until
 
 __all__ = ["ADMIN", "READERS", "STICKY", "WRITERS", "Clients", "ProxySQLStandIn", "writing_through"]

@@ -10,8 +10,8 @@ import pytest
 
 from actors.topology import background_discovery
 from actors.topology.background_discovery import BackgroundDiscovery
-from services.requests.errors import RefusedError, UnavailableError
-from services.topology.keys import InstanceKey
+from services.model.keys import InstanceKey
+from services.model.request_errors import RefusedError, UnavailableError
 
 A, B, C = (InstanceKey(name, 3306) for name in "abc")
 

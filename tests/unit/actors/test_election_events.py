@@ -9,7 +9,7 @@ import pytest
 from actors.leader import election_events
 from actors.leader.election_events import ElectionEvents
 from actors.leadership import Lead
-from services.raft.status import CANDIDATE, FOLLOWER, LEADER, MemberStatus
+from services.leadership.raft.status import CANDIDATE, FOLLOWER, LEADER, MemberStatus
 
 ME = MemberStatus(bind="a:1", advertise="a:1", state=FOLLOWER, leader="b:1")
 

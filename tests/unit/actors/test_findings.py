@@ -11,11 +11,11 @@ import pytest
 
 from actors.topology import findings
 from actors.topology.findings import Findings, Lasting
-from services.inventory.inventory import Inventory
-from services.inventory.policy import InventoryPolicy
-from services.topology.instance import CheckOutcome, Instance, Observation, ThreadState
-from services.topology.keys import InstanceKey
-from services.topology.merging import LOSSLESS_TIMEOUT_MS
+from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
+from services.model.keys import InstanceKey
+from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
+from services.monitoring.inventory import Inventory
+from services.monitoring.policy import InventoryPolicy
 
 MASTER, REPLICA = InstanceKey("db1", 3306), InstanceKey("db2", 3306)
 UTC = "2026-12-17T20:46:24Z"

@@ -11,7 +11,7 @@ from ray.exceptions import ActorDiedError, ActorUnavailableError, RayTaskError
 
 from actors.clients import LeaderClient
 from actors.handles import NoAnswerError
-from services.requests.errors import NodeError, RefusedError, RequestUnconfirmedError, UnavailableError
+from services.model.request_errors import NodeError, RefusedError, RequestUnconfirmedError, UnavailableError
 
 
 class Leader:

@@ -9,10 +9,10 @@ import pytest
 from actors.topology import known_servers
 from actors.topology.known_servers import KnownServers
 from services.config import Settings
-from services.inventory.store_sync import StoreSync
+from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
+from services.model.poll_reports import WholeReport
+from services.monitoring.store_sync import StoreSync
 from services.store.store import Store
-from services.topology.instance import CheckOutcome, Instance, Observation, ThreadState
-from services.topology.poll_reports import WholeReport
 from tests.support.mysql.servers import wait_until_async
 from tests.unit.actors.test_findings import MASTER, REPLICA, inventory_with, replica
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from actors.leader.actor import stored
-from services.requests.errors import RequestUnconfirmedError, UnavailableError
+from services.model.request_errors import RequestUnconfirmedError, UnavailableError
 from services.store.errors import StoreError, StoreFullError, StoreTimeoutError
 
 

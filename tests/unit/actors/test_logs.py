@@ -13,8 +13,8 @@ import structlog
 
 from actors import logs
 from actors.events import EventQueue
-from services.execution.store_journal import StoreJournal
-from services.topology.keys import InstanceKey
+from services.changes.journal.store_journal import StoreJournal
+from services.model.keys import InstanceKey
 
 A = InstanceKey("a", 3306)
 Lines = Callable[[], list[dict[str, Any]]]

@@ -22,8 +22,8 @@ from actors.handles import create
 from actors.leader.actor import LeaderActor
 from actors.spec import Configuration, NodeSpec
 from services.host.ports import free_port
-from services.requests.errors import NotLeaderError, RefusedError, UnavailableError, UnknownInstanceError
-from services.topology.keys import InstanceKey
+from services.model.keys import InstanceKey
+from services.model.request_errors import NotLeaderError, RefusedError, UnavailableError, UnknownInstanceError
 from tests.unit.actors.ray_in_process import RayInProcess
 
 

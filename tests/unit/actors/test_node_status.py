@@ -14,8 +14,8 @@ from actors.gateway.node_status import StatusTracker
 from actors.leadership import Lead, LeaderClock
 from actors.spec import Configuration, NodeSpec
 from services.host.clock import boot_id
+from services.leadership.raft.status import CANDIDATE, FOLLOWER, MemberStatus
 from services.node.status import ActingNode
-from services.raft.status import CANDIDATE, FOLLOWER, MemberStatus
 from services.store.nodes import NodeRow
 
 IT = NodeRow(

@@ -8,15 +8,16 @@ import sys
 
 from actors.probe import Assignment
 from services.config import from_mapping
+from services.model.keys import InstanceKey
 from services.policies.polling import login, watch_policy
-from services.topology.keys import InstanceKey
 
 HEAVY = ("sqlalchemy", "alembic", "aiosqlite", "fastapi", "starlette", "uvicorn", "pydantic.main")
 OURS = (
     "api",
     "services.config",
     "services.store",
-    "services.inventory",
+    "services.monitoring.inventory",
+    "services.monitoring.store_sync",
     "services.analysis",
     "services.planning",
 )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from actors.probe_room import ProbeRoom
-from services.topology.keys import InstanceKey
+from services.model.keys import InstanceKey
 
 KEYS = [InstanceKey("db", port) for port in range(3301, 3341)]
 TWO_CORES = ProbeRoom.of_host(2, 24_000)

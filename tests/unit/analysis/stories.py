@@ -6,9 +6,9 @@ from collections.abc import Collection
 from typing import Any
 
 from services.analysis import AnalysisPolicy, ReplicationAnalysis, analyze
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.keys import InstanceKey
-from services.topology.tree import ClusterIdentity, TreePolicy, derive
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 
 NOW = 1000.0
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from services.analysis import AnalysisPolicy, ReplicationAnalysis, analyze
 from services.analysis.changelog import AnalysisChangelog
-from services.topology.instance import CheckOutcome
+from services.model.instance import CheckOutcome
 from tests.unit.api.memory_node import NOW, R1, R2, M, fleet, master, replica, snapshot
 
 

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from services.analysis import AnalysisPolicy
-from services.topology.instance import CheckOutcome, ThreadState
-from services.topology.network_errors import NETWORK_ERRNOS
-from services.topology.tree import ClusterIdentity
+from services.model.instance import CheckOutcome, ThreadState
+from services.model.network_errors import NETWORK_ERRNOS
+from services.model.topology.tree import ClusterIdentity
 from tests.unit.analysis.stories import (
     APPLIER_STOPPED,
     CANNOT_CONNECT,

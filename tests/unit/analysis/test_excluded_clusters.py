@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from services.analysis import AnalysisPolicy
 from services.analysis.excluded_clusters import uncovered
-from services.topology.tree import TreePolicy, derive
+from services.model.topology.tree import TreePolicy, derive
 from tests.unit.analysis.stories import NOW, server
 
 

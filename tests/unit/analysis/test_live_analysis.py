@@ -9,10 +9,10 @@ import pytest
 
 from services.analysis import AnalysisPolicy, ReplicationAnalysis, analyze
 from services.analysis.live_analysis import LiveAnalysis
-from services.topology.coordinates import NO_COORDINATES
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.keys import NO_KEY, InstanceKey
-from tests.unit.topology.test_live_topology import KEYS, World
+from services.model.coordinates import NO_COORDINATES
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.keys import NO_KEY, InstanceKey
+from tests.unit.model.test_live_topology import KEYS, World
 
 POLICIES = (
     AnalysisPolicy(),

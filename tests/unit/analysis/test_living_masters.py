@@ -8,10 +8,10 @@ import pytest
 
 from services.analysis import LIVING_MASTER_PROBLEMS, AnalysisPolicy
 from services.config.recovery_keys import LIVING_MASTER_FAILURES
-from services.topology.commit_wait import CommitWait, CommitWatch, WaitCause, Waiting
-from services.topology.instance import CheckOutcome, Instance, Observation, ThreadState
-from services.topology.merging import merge, merge_difference
-from services.topology.poll_reports import Difference
+from services.model.commit_wait import CommitWait, CommitWatch, WaitCause, Waiting
+from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
+from services.model.poll_reports import Difference
+from services.model.topology.merging import merge, merge_difference
 from tests.unit.analysis.stories import (
     APPLIER_STOPPED,
     CANNOT_CONNECT,

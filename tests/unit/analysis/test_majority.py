@@ -15,8 +15,8 @@ from services.analysis import (
     analyze,
     judge,
 )
-from services.topology.instance import CheckOutcome
-from services.topology.tree import TreePolicy, derive
+from services.model.instance import CheckOutcome
+from services.model.topology.tree import TreePolicy, derive
 from tests.unit.analysis.stories import CANNOT_CONNECT, LOST, NOW, key, server
 
 MEMBERS = "abcde"

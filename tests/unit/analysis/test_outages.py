@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from services.analysis import AnalysisPolicy
-from services.topology.aliases import REBUILDING
-from services.topology.durability import DurabilityPolicy
-from services.topology.instance import CheckOutcome
+from services.model.durability_policy import DurabilityPolicy
+from services.model.instance import CheckOutcome
+from services.model.topology.aliases import REBUILDING
 from tests.unit.analysis.stories import (
     APPLIER_STOPPED,
     CANNOT_CONNECT,

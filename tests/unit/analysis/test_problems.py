@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from services.analysis import PROBLEMS, AnalysisCode, AnalysisPolicy, Emergency, RecoveryKind
-from services.topology.instance import ThreadState
-from services.topology.keys import InstanceKey
+from services.model.instance import ThreadState
+from services.model.keys import InstanceKey
 from tests.unit.analysis.stories import (
     APPLIER_STOPPED,
     CANNOT_CONNECT,

@@ -9,9 +9,9 @@ import pytest
 
 from services.analysis import AnalysisPolicy
 from services.analysis.report import seconds_after_downtime
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.instance import CheckOutcome, Instance
-from services.topology.tree import ClusterIdentity
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import CheckOutcome, Instance
+from services.model.topology.tree import ClusterIdentity
 from tests.unit.analysis.stories import (
     CANNOT_CONNECT,
     LOST,

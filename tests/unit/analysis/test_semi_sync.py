@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from services.topology.merging import LOSSLESS_TIMEOUT_MS
+from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from tests.unit.analysis.stories import LOST, finding, server, structure
 
 CODE = "SemiSyncNotLosslessStructureWarning"

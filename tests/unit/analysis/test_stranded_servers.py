@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from services.topology.aliases import LOST_IN_RECOVERY, REBUILDING
-from services.topology.instance import Instance
-from services.topology.membership import Member, Membership, Role, Writes
-from services.topology.tree import ClusterIdentity
+from services.model.instance import Instance
+from services.model.records.cluster_record import Member, Membership, Role, Writes
+from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
+from services.model.topology.tree import ClusterIdentity
 from tests.unit.analysis.stories import APPLIER_STOPPED, LOST, RECEIVER_STOPPED, findings, key, server
 from tests.unit.planning.stories import LOSSLESS
 

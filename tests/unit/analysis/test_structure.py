@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from services.analysis import AnalysisPolicy, ReplicationAnalysis, analyze
-from services.topology.keys import InstanceKey
-from services.topology.tree import ClusterIdentity, TreePolicy, derive
+from services.model.keys import InstanceKey
+from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from tests.unit.analysis.stories import (
     CANNOT_CONNECT,
     LOST,

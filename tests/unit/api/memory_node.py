@@ -9,24 +9,24 @@ from typing import TypeVar
 from services.analysis import AnalysisPolicy, ReplicationAnalysis, analyze
 from services.analysis.changelog import AnalysisChangelog
 from services.config import Secret, Settings, from_mapping
-from services.measuring.past import Past
-from services.measuring.samples import Samples
+from services.host.times import utc_now
+from services.leadership.raft.status import MemberStatus
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.request_errors import RefusedError
+from services.model.topology.tree import Cluster, ClusterIdentity, Topology, TreePolicy, derive
+from services.monitoring.measuring.past import Past
+from services.monitoring.measuring.samples import Samples
 from services.node.events import EventLog
 from services.node.status import ActingNode, NodeIdentity, NodeStatus
 from services.planning.operation import OperationRefusal, OperationResult
-from services.planning.request import OperationRequest, plan_operation
+from services.planning.operations.request import OperationRequest, plan_operation
 from services.policies.operations import operation_policy
-from services.raft.status import MemberStatus
 from services.registrations import Request, RequestContext
 from services.registrations.callers import AuditRequest
-from services.requests.errors import RefusedError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from services.store.times import utc_now
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.tree import Cluster, ClusterIdentity, Topology, TreePolicy, derive
 
 T = TypeVar("T")
 

@@ -14,9 +14,9 @@ from api.app import create_app
 from api.wire.instances import instance_to_wire
 from api.wire.json_writer import JsonWriter
 from services.config import ConfigurationError
-from services.requests.errors import NotLeaderError, RequestUnconfirmedError
+from services.model.instance import Instance
+from services.model.request_errors import NotLeaderError, RequestUnconfirmedError
 from services.store.errors import StoreBusyError
-from services.topology.instance import Instance
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import ALONE, M, MemoryNode, fleet, settings
 

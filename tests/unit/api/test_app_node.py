@@ -10,9 +10,9 @@ import httpx
 import pytest
 
 from services.config import ConfigurationError
+from services.model.request_errors import RefusedError, UnavailableError
+from services.model.topology.tree import Topology
 from services.node.events import EventLog
-from services.requests.errors import RefusedError, UnavailableError
-from services.topology.tree import Topology
 from tests.support.outside.orchestrator_shapes import names_of
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import TOKEN, M, MemoryNode

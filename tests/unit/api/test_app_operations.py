@@ -5,11 +5,11 @@ from __future__ import annotations
 import httpx
 import pytest
 
+from services.host.times import utc_now
+from services.model.keys import NO_KEY
+from services.model.records.recoveries import AnalysisEntry, Recovery
 from services.operations.progress import request_entry
-from services.planning.request import OperationRequest
-from services.store.times import utc_now
-from services.topology.keys import NO_KEY
-from services.topology.records import AnalysisEntry, Recovery
+from services.planning.operations.request import OperationRequest
 from tests.unit.api.memory_node import R1, R2, M, MemoryNode, master, replica
 
 TAKEOVER = "graceful-master-takeover"

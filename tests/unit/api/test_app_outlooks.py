@@ -11,16 +11,16 @@ import pytest
 
 from api.cli import explain
 from api.cli.client import outlook_printers
-from services.execution.recovery_record import Decision, RecoveryRecord, remark
-from services.lifecycle.explanation import RECORD_KIND, record_to_json
+from services.changes.journal.explanation import RECORD_KIND, record_to_json
+from services.changes.journal.recovery_record import Decision, RecoveryRecord, remark
+from services.host.times import utc_now
+from services.model.instance import Instance
+from services.model.records.recoveries import AnalysisEntry, JournalEntry, JournalPhase, Recovery
+from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
-from services.planning.frozen import Frozen
-from services.planning.master_recovery import plan_promotion
+from services.planning.failover.dead_master import plan_promotion
+from services.planning.failover.frozen_cluster import Frozen
 from services.planning.plan import Plan
-from services.store.times import utc_now
-from services.topology.instance import Instance
-from services.topology.merging import LOSSLESS_TIMEOUT_MS
-from services.topology.records import AnalysisEntry, JournalEntry, JournalPhase, Recovery
 from tests.unit.api.memory_node import ALONE, R1, M, MemoryNode, fleet, settings
 
 UUID = "00000001-0000-0000-0000-000000000000"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import httpx
 import pytest
 
-from services.topology.coordinates import BinlogCoordinates
+from services.model.coordinates import BinlogCoordinates
 from tests.unit.api.memory_node import R1, M, MemoryNode, master, replica
 
 _PATH = f"/api/master-pos-wait/{R1.hostname}/{R1.port}"

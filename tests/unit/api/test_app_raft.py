@@ -7,7 +7,7 @@ from dataclasses import replace
 import httpx
 import pytest
 
-from services.raft.status import CANDIDATE, FOLLOWER, LEADER, SHUTDOWN, MemberStatus
+from services.leadership.raft.status import CANDIDATE, FOLLOWER, LEADER, SHUTDOWN, MemberStatus
 from tests.support.outside.orchestrator_shapes import misfits
 from tests.unit.api.memory_node import MemoryNode
 

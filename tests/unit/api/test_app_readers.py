@@ -9,11 +9,11 @@ import httpx
 import pytest
 
 from api.routes.refused import REFUSED
-from services.requests.errors import RefusedError
-from services.topology.channel import Channel
-from services.topology.instance import CheckOutcome, ThreadState
-from services.topology.keys import InstanceKey
-from services.topology.records import AuditEntry
+from services.model.channel import Channel
+from services.model.instance import CheckOutcome, ThreadState
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AuditEntry
+from services.model.request_errors import RefusedError
 from tests.support.outside.orchestrator_shapes import misfits
 from tests.unit.api.app_client import client_of
 from tests.unit.api.memory_node import ALONE, R1, R2, M, MemoryNode, fleet, settings

@@ -11,12 +11,12 @@ import httpx
 import pytest
 
 from api.wire.analyses import analysis_to_wire
+from services.host.times import shifted, utc_now
+from services.model.instance import CheckOutcome, ThreadState
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AnalysisEntry, FailureDetection, Recovery
 from services.store.errors import ClusterBlockedError
 from services.store.recoveries import RecoveryOutcome
-from services.store.times import shifted, utc_now
-from services.topology.instance import CheckOutcome, ThreadState
-from services.topology.keys import InstanceKey
-from services.topology.records import AnalysisEntry, FailureDetection, Recovery
 from tests.support.outside.orchestrator_shapes import names_of
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import ALONE, R1, R2, TOKEN, M, MemoryNode, fleet, settings

@@ -9,11 +9,11 @@ from typing import Any
 import httpx
 import pytest
 
+from services.host.times import seconds_until, shifted, utc_now
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.store.clusters import ClusterRecord
 from services.store.store import Store
-from services.store.times import seconds_until, shifted, utc_now
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.tree import ClusterIdentity, TreePolicy, derive
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import ALONE, NOW, R1, R2, M, MemoryNode, fleet, master, replica
 

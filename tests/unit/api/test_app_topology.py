@@ -10,8 +10,8 @@ import httpx
 import pytest
 
 from api.wire.instances import instance_to_wire
-from services.topology.keys import InstanceKey
-from services.topology.render import RenderPolicy, topology_tabulated, topology_text
+from services.model.keys import InstanceKey
+from services.model.topology.render import RenderPolicy, topology_tabulated, topology_text
 from tests.unit.api.memory_node import ALONE, R1, R2, M, MemoryNode, fleet, master, replica, settings
 
 

@@ -24,10 +24,10 @@ from api.cli.client.commands import COMMANDS
 from api.cli.client.main import run
 from api.cli.client.options import ClientError, Options, parse
 from api.cli.client.paths import path_of
+from services.model.instance import CheckOutcome
+from services.model.records.recoveries import AnalysisEntry, Recovery
+from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.store.recoveries import RecoveryOutcome
-from services.topology.instance import CheckOutcome
-from services.topology.records import AnalysisEntry, Recovery
-from services.topology.tree import ClusterIdentity, TreePolicy, derive
 from tests.unit.api.app_client import memory_node
 from tests.unit.api.memory_node import NOW, R1, R2, M, MemoryNode, fleet
 

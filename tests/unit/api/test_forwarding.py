@@ -19,13 +19,13 @@ from starlette.types import ASGIApp
 from api.access_tokens import new_token
 from api.app import create_app
 from services.config import Secret
-from services.forwarding.client import CHALLENGE_PATH, Target, request_challenge
-from services.forwarding.signing import HEADER, Claims, digest_of, name_digest, sign
+from services.leadership.forwarding.client import CHALLENGE_PATH, Target, request_challenge
+from services.leadership.forwarding.signing import HEADER, Claims, digest_of, name_digest, sign
+from services.leadership.raft.status import MemberStatus
+from services.model.keys import InstanceKey
+from services.model.request_errors import RefusedError
 from services.node.status import ActingNode
-from services.raft.status import MemberStatus
-from services.requests.errors import RefusedError
 from services.store.migrate import prepare
-from services.topology.keys import InstanceKey
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import ALONE, SECRET, M, MemoryNode, fleet, settings
 
@@ -362,7 +362,7 @@ async def test_a_node_that_is_gone(two: Two) -> None:
 
 
 async def test_a_node_that_hangs_delays_no_reply_for_long(two: Two, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("services.forwarding.client.CHALLENGE_SECONDS", 0.2)
+    monkeypatch.setattr("services.leadership.forwarding.client.CHALLENGE_SECONDS", 0.2)
     with socket.socket() as hanging:
         hanging.bind(("127.0.0.1", 0))
         hanging.listen()
@@ -390,8 +390,8 @@ async def test_an_answer_that_does_not_come_is_an_unknown_outcome(
     two: Two, late: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a time-out, and a shorter one after another node has begun to act: a dead host never replies."""
-    monkeypatch.setattr(f"services.forwarding.client.{late}", 0.3)
-    monkeypatch.setattr("services.forwarding.client._CHECK_SECONDS", 0.1)
+    monkeypatch.setattr(f"services.leadership.forwarding.client.{late}", 0.3)
+    monkeypatch.setattr("services.leadership.forwarding.client._CHECK_SECONDS", 0.1)
     slow = Slow(two)
     async with serving(create_app(slow)) as uri, two.client() as http:
         two.front.acts = replace(two.front.acts, uri=uri)

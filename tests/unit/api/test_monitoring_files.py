@@ -15,12 +15,12 @@ import httpx
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from services.raft.status import FOLLOWER, MemberStatus
-from services.topology.instance import CheckOutcome
+from services.leadership.raft.status import FOLLOWER, MemberStatus
+from services.model.instance import CheckOutcome
 from tests.support.hosts.certificates import Authority
+from tests.support.paths import ROOT
 from tests.unit.api.memory_node import M, MemoryNode, fleet
 
-ROOT = Path(__file__).parents[3]
 RULES = ROOT / "deploy" / "prometheus" / "orchestray.rules.yml"
 DASHBOARD = ROOT / "deploy" / "grafana" / "orchestray.json"
 PAGE = ROOT / "docs" / "monitoring.md"

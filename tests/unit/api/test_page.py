@@ -8,8 +8,8 @@ from pathlib import Path
 import httpx
 import pytest
 
+from services.model.channel import ThreadState
 from services.planning.operation import PLAN_CHANGED
-from services.topology.channel import ThreadState
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import ALONE, R1, R2, M, MemoryNode, fleet
 

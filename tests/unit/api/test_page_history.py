@@ -7,10 +7,10 @@ from dataclasses import replace
 import httpx
 import pytest
 
-from services.raft.status import FOLLOWER, MemberStatus
-from services.store.times import utc_now
-from services.topology.keys import NO_KEY
-from services.topology.records import AnalysisEntry, AuditEntry, FailureDetection, Recovery
+from services.host.times import utc_now
+from services.leadership.raft.status import FOLLOWER, MemberStatus
+from services.model.keys import NO_KEY
+from services.model.records.recoveries import AnalysisEntry, AuditEntry, FailureDetection, Recovery
 from tests.unit.api.memory_node import R1, R2, M, MemoryNode, fleet
 
 

@@ -11,10 +11,10 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from api.exposition.clusters import CLUSTERS_MAX, OTHERS, REPLICAS_MAX
-from services.raft.status import FOLLOWER, MemberStatus
-from services.topology.instance import CheckOutcome
-from services.topology.keys import InstanceKey
-from services.topology.tree import TreePolicy, derive
+from services.leadership.raft.status import FOLLOWER, MemberStatus
+from services.model.instance import CheckOutcome
+from services.model.keys import InstanceKey
+from services.model.topology.tree import TreePolicy, derive
 from tests.support.hosts.promises import check_speed
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import NOW, R1, M, MemoryNode, fleet, master, replica

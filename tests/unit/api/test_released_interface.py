@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import dataclasses
 import json
-from pathlib import Path
 from typing import Any
 
 import httpx
@@ -16,8 +15,9 @@ import pytest
 
 from api.cli.client.commands import COMMANDS
 from services.config.settings import Settings
+from tests.support.paths import ROOT
 
-_RELEASED = sorted((Path(__file__).parents[2] / "data" / "released").glob("*/interface.json"))
+_RELEASED = sorted((ROOT / "tests" / "data" / "released").glob("*/interface.json"))
 
 
 @pytest.fixture(params=_RELEASED, ids=lambda path: path.parent.name)

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from api.stream import Broadcast
-from services.recovery.outlooks import Outlooks
+from services.recovery.failover.outlooks import Outlooks
 from services.views.overview import Overviews
 from tests.unit.api.memory_node import R1, MemoryNode, fleet
 

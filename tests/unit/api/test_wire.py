@@ -14,12 +14,12 @@ from api.wire.go_quoting import quote, unquote
 from api.wire.instance_reading import WireError, instance_from_wire
 from api.wire.instances import instance_to_wire
 from services.analysis import AnalysisPolicy, analyze
-from services.topology.channel import Channel, ChannelTls
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.keys import InstanceKey
-from services.topology.reported_replica import ReportedReplica
-from services.topology.tree import TreePolicy, derive
+from services.model.channel import Channel, ChannelTls
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.reported_replica import ReportedReplica
+from services.model.topology.tree import TreePolicy, derive
 
 A = InstanceKey("a.example.com", 3306)
 B = InstanceKey("b.example.com", 3307)

@@ -16,17 +16,17 @@ from api.wire.codecs import dumps
 from api.wire.instance_cache import InstanceJsonCache
 from api.wire.instances import instance_text, instance_to_wire
 from api.wire.json_writer import JsonWriter
-from services.topology.channel import Channel, ChannelTls
-from services.topology.commit_wait import CommitWait, WaitCause
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.departure import Departure, Position
-from services.topology.durability_record import DurabilityRecord
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.keys import InstanceKey
-from services.topology.membership import Membership
-from services.topology.reported_replica import ReportedReplica
-from services.topology.scheduled_event import ScheduledEvent
-from services.topology.tree import Topology
+from services.model.channel import Channel, ChannelTls
+from services.model.commit_wait import CommitWait, WaitCause
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.records.cluster_record import Membership
+from services.model.records.departure import Departure, Position
+from services.model.records.durability_record import DurabilityRecord
+from services.model.reported_replica import ReportedReplica
+from services.model.scheduled_event import ScheduledEvent
+from services.model.topology.tree import Topology
 from tests.unit.api.memory_node import M, fleet, snapshot
 
 _TEXTS = st.text(alphabet=st.characters(), max_size=12) | st.sampled_from(

@@ -8,12 +8,12 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Mapping
 from itertools import groupby
-from pathlib import Path
 
 from services.config import KEYS, Secret
 from services.config.keys import Key
+from tests.support.paths import ROOT
 
-PAGE = Path(__file__).parents[3] / "docs" / "configuration.md"
+PAGE = ROOT / "docs" / "configuration.md"
 BEGIN = "<!-- all keys: written by python -m tests.unit.config.docs_table -->"
 END = "<!-- end of all keys -->"
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from services.config import from_mapping
-from services.inventory.policy import InventoryPolicy
+from services.model.keys import InstanceKey
+from services.model.topology.name_table import NamePolicy
+from services.monitoring.policy import InventoryPolicy
 from services.mysql.watcher import WatchPolicy
 from services.policies.polling import inventory_policy, watch_policy
-from services.topology.keys import InstanceKey
-from services.topology.name_table import NamePolicy
 
 BASE: dict[str, object] = {"BackendDB": "sqlite", "SQLite3DataFile": "x"}
 QUERIES = {

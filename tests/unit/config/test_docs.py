@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 from services.config import KEYS
+from tests.support.paths import ROOT
 from tests.unit.config.docs_table import BEGIN, END, PAGE, page_with, tables
 
-ROOT = Path(__file__).parents[3]
 CONFIG = ROOT / "services" / "config"
 ABOUT_KEYS = {*CONFIG.glob("*_keys.py"), CONFIG / "without_effect.py", CONFIG / "rules.py"}
 FORMER_NAMES = {
@@ -23,7 +22,7 @@ SHOWN = {"InstanceWriteBufferSize", "InstanceFlushIntervalMilliseconds"}
 BY_PATTERN = {
     f"{store}SSL{file}File" for store in ("Consul", "Etcd") for file in ("CA", "Cert", "PrivateKey")
 }
-"""services.policies.key_values composes their names."""
+"""services.policies.integrations composes their names."""
 
 
 def test_the_page_has_the_tables_of_the_code() -> None:

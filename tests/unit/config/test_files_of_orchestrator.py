@@ -15,9 +15,10 @@ from services.config import (
     raft_defaults,
 )
 from services.config.raft_rules import raft_members, raft_self
-from services.raft.from_settings import raft_config
+from services.leadership.raft.from_settings import raft_config
+from tests.support.paths import ROOT
 
-FILES = Path(__file__).parents[2] / "data" / "orchestrator"
+FILES = ROOT / "tests" / "data" / "orchestrator"
 
 
 @pytest.fixture(autouse=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from services.config import cluster_matches, endpoint_matches, hold_down_milliseconds, hostname_matches
-from services.topology.keys import InstanceKey
+from services.model.keys import InstanceKey
 
 NAME, ALIAS = "db1.example.com:3306", "shop"
 

@@ -19,5 +19,5 @@ def test_importing_the_configuration_imports_only_the_standard_library() -> None
     assert ours <= known, sorted(ours - known)
     assert not packages & {"asyncio", "socket", "logging", "http", "subprocess", "multiprocessing"}
     assert {name for name in run.stdout.split() if name.startswith("services.")} <= {
-        name for name in run.stdout.split() if name.startswith(("services.config", "services.topology"))
+        name for name in run.stdout.split() if name.startswith(("services.config", "services.model"))
     }

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from services.model.instance import CheckOutcome
+from services.model.keys import InstanceKey
 from services.mysql.connection import Login, TlsFiles
 from services.mysql.errors import ConnectError, LostError, StatementError, connect_outcome
-from services.topology.instance import CheckOutcome
-from services.topology.keys import InstanceKey
 
 KEY = InstanceKey("db1", 3306)
 

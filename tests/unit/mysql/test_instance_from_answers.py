@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
 from services.mysql.instance_from_answers import Answers, DiscoveryPolicy, instance_of
 from services.mysql.poll_queries import Topic
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
 from tests.unit.mysql.recorded import SERVERS, answers_of
 
 KEY = InstanceKey("a", 3306)

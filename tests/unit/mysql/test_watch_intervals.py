@@ -8,9 +8,9 @@ from itertools import pairwise
 
 import pytest
 
+from services.model.keys import InstanceKey
 from services.mysql.connection import Login
 from services.mysql.watcher import DEAD_AT_ONCE, Watcher, WatchPolicy
-from services.topology.keys import InstanceKey
 
 
 def intervals(policy: WatchPolicy, failures: int) -> list[float]:

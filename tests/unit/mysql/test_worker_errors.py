@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any, cast
 
+from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import StatementError
 from services.mysql.worker_errors import WorkerErrors
-from services.topology.keys import InstanceKey
 
 POINTS = "Coordinator stopped because there were error(s) in the worker(s). The most recent failure being: …"
 WORKER = "Worker 1 failed executing transaction 'x:5'; … on table shop.line_items; Duplicate entry '7'"

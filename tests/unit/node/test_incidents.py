@@ -13,17 +13,23 @@ from typing import Any
 import pytest
 from aiohttp import web
 
+from services.changes.cluster_view import ClusterView
 from services.config import Settings
-from services.lifecycle.cluster_view import ClusterView
+from services.host.times import shifted, utc_now
+from services.integrations.publish.webhooks import WebhookPolicy
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import (
+    MASTER_RECOVERY,
+    OPERATION,
+    AnalysisEntry,
+    FailureDetection,
+    Recovery,
+)
 from services.node.incidents import IncidentReporter
-from services.publish.webhooks import WebhookPolicy
 from services.recovery.detections import Detections
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.store import Store
-from services.store.times import shifted, utc_now
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.records import MASTER_RECOVERY, OPERATION, AnalysisEntry, FailureDetection, Recovery
 from tests.support.mysql.servers import wait_until_async
 
 A, B = InstanceKey("a", 3306), InstanceKey("b", 3306)

@@ -7,11 +7,11 @@ import socket
 import pytest
 
 from services.config import from_mapping
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AuditEntry
 from services.node import log_copies
 from services.node.log_copies import LogCopies
 from services.store.store import Store
-from services.topology.keys import InstanceKey
-from services.topology.records import AuditEntry
 
 ENTRY = AuditEntry(
     at="2026-01-02T03:04:05Z", type="relocate", instance=InstanceKey("db1", 3306), message="a\nb"

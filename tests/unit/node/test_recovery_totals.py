@@ -7,16 +7,22 @@ from pathlib import Path
 
 import pytest
 
-from services.execution.recovery_record import RecoveryRecord, StepRun
-from services.lifecycle.explanation import RECORD_KIND, record_to_json
-from services.measuring.totals import Totals
+from services.changes.journal.explanation import RECORD_KIND, record_to_json
+from services.changes.journal.recovery_record import RecoveryRecord, StepRun
+from services.host.times import shifted, utc_now
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import (
+    MASTER_RECOVERY,
+    AnalysisEntry,
+    JournalEntry,
+    JournalPhase,
+    Recovery,
+)
+from services.monitoring.measuring.totals import Totals
 from services.node.recovery_totals import RecoveryTotals, stages_of
 from services.planning.plan import Step, StepKind
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.store import Store
-from services.store.times import shifted, utc_now
-from services.topology.keys import InstanceKey
-from services.topology.records import MASTER_RECOVERY, AnalysisEntry, JournalEntry, JournalPhase, Recovery
 
 A, B = InstanceKey("a", 3306), InstanceKey("b", 3306)
 

@@ -9,7 +9,7 @@ import pytest
 from api.cli.preflight import check_settings
 from services.config import ConfigurationError, Settings, from_mapping
 from services.host.ports import free_port
-from tests.unit.replicated_store.members import alone
+from tests.unit.leadership.replicated_store.members import alone
 
 
 def settings(folder: Path, name: str) -> Settings:

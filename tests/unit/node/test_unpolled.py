@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from services.config import Settings
-from services.inventory.inventory import Inventory
-from services.inventory.policy import InventoryPolicy
+from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
+from services.model.keys import InstanceKey
+from services.monitoring.inventory import Inventory
+from services.monitoring.policy import InventoryPolicy
 from services.node.unpolled import unpolled_servers
-from services.topology.instance import CheckOutcome, Instance, Observation, ThreadState
-from services.topology.keys import InstanceKey
 
 UTC = "2026-11-22T20:46:24Z"
 MASTER, REPLICA = InstanceKey("db1", 3306), InstanceKey("db2", 3306)

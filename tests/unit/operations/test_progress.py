@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 
-from services.execution.journalled_plan import OPERATION_KIND, steps_to_json
+from services.changes.journal.plans import OPERATION_KIND, steps_to_json
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AnalysisEntry, JournalEntry, JournalPhase, Recovery
 from services.operations.progress import StepState, progress_of, request_entry
 from services.planning.operation import OperationPlan
 from services.planning.plan import Step, StepKind
 from services.store.journal import OpenRecovery
-from services.topology.keys import InstanceKey
-from services.topology.records import AnalysisEntry, JournalEntry, JournalPhase, Recovery
 
 DB1, DB2, DB3 = (InstanceKey(f"db{number}", 3306) for number in (1, 2, 3))
 STEPS = tuple(

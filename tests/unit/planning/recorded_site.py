@@ -4,17 +4,17 @@ from dataclasses import replace
 
 from services.analysis import AnalysisPolicy
 from services.analysis.restored_masters import gate_of
-from services.inventory.inventory import Inventory
-from services.inventory.policy import InventoryPolicy
+from services.model.cluster import ClusterIdentity
+from services.model.instance import CheckOutcome, Observation, ThreadState
+from services.model.keys import NO_KEY
+from services.monitoring.inventory import Inventory
+from services.monitoring.policy import InventoryPolicy
+from services.planning.cluster_record_updates import strays_of
 from services.planning.eligibility import PromotionPolicy
-from services.planning.membership_updates import strays_of
+from services.planning.failover.rehearsal import rehearse
+from services.planning.operations.request import OperationPolicy, OperationRequest, plan_operation
 from services.planning.plan import StepKind
-from services.planning.rehearsal import rehearse
-from services.planning.request import OperationPolicy, OperationRequest, plan_operation
 from services.planning.write_gate import Claim
-from services.topology.cluster import ClusterIdentity
-from services.topology.instance import CheckOutcome, Observation, ThreadState
-from services.topology.keys import NO_KEY
 from tests.unit.planning import stories
 from tests.unit.planning.stories import key, transactions
 

@@ -10,14 +10,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
+from services.model.gtid import GtidSet
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
-from services.planning.frozen import Frozen
-from services.planning.master_recovery import plan_promotion
+from services.planning.failover.dead_master import plan_promotion
+from services.planning.failover.frozen_cluster import Frozen
 from services.planning.plan import Plan, Refusal, Step, StepKind
-from services.topology.gtid import GtidSet
-from services.topology.instance import Instance, ThreadState
-from services.topology.keys import InstanceKey
-from services.topology.merging import LOSSLESS_TIMEOUT_MS
 
 UUIDS = {
     name: f"{number:08x}-0000-0000-0000-000000000000"

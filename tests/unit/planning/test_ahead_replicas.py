@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from services.planning.ahead_replicas import seen_ahead
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.instance import Instance
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import Instance
+from services.planning.failover.ahead_replicas import seen_ahead
 from tests.unit.planning.stories import LOSSLESS, key, master, replica
 
 AWAY = {"is_last_check_valid": False}

@@ -5,21 +5,21 @@ from dataclasses import replace
 import pytest
 
 from services.analysis import AnalysisCode
-from services.planning.delete_evidence import as_recorded_replica
-from services.planning.durability import Transition, due_plans
+from services.model.durability_policy import DurabilityPolicy
+from services.model.instance import ThreadState
+from services.model.records.cluster_record import NO_MEMBERSHIP, History, Membership, Writes
+from services.model.records.durability_record import DurabilityRecord, Protection
+from services.monitoring.external_changes import Origin, origin_of
+from services.planning.cluster_record_updates import SETTLED_SECONDS, strays_of
 from services.planning.eligibility import PromotionPolicy
-from services.planning.frozen import Frozen
-from services.planning.membership_updates import SETTLED_SECONDS, strays_of
+from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.rehearsal import rehearse
+from services.planning.failover.succession import Succession
+from services.planning.manual_promotions import promoted_by_hand, why_not_follow
 from services.planning.plan import Plan, RefusalCode, StepKind
-from services.planning.promotions_by_hand import promoted_by_hand, why_not_follow
-from services.planning.rehearsal import rehearse
-from services.planning.succession import Succession
+from services.planning.rejoin.delete_evidence import as_recorded_replica
+from services.planning.semi_sync.policy_changes import Transition, due_plans
 from services.planning.write_gate import Claim, Condition
-from services.topology.durability import DurabilityPolicy
-from services.topology.durability_record import DurabilityRecord, Protection
-from services.topology.external_changes import Origin, origin_of
-from services.topology.instance import ThreadState
-from services.topology.membership import NO_MEMBERSHIP, History, Membership, Writes
 from tests.unit.planning import stories
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site, opens
 from tests.unit.planning.stories import UUIDS, key, transactions

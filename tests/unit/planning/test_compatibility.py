@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
 from services.planning.compatibility import ReplicationPolicy, why_not_replicate, why_not_replicate_by_gtid
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
 from tests.unit.api.memory_node import R1, M, master, replica
 
 POLICY = ReplicationPolicy()

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from services.planning.control import CONTROLS, plan_control
-from services.planning.control_subject import ControlPolicy, Subject
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.keys import InstanceKey
 from services.planning.operation import OperationPlan, OperationRefusal
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.keys import InstanceKey
+from services.planning.operations.control import CONTROLS, plan_control
+from services.planning.operations.control_subject import ControlPolicy, Subject
 from tests.unit.planning.stories import key, master, replica, transactions
 
 RUNNING: dict[str, Any] = {

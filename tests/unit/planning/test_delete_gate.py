@@ -4,12 +4,19 @@ from dataclasses import replace
 
 import pytest
 
-from services.planning.delete_evidence import hidden_since, was_undone
-from services.planning.delete_gate import Condition, DeleteFacts, Identity, Promotion, Writes, delete_gate
-from services.planning.frozen import Frozen
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.mariadb_gtid import MariadbGtidSet
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.mariadb_gtid import MariadbGtidSet
+from services.planning.failover.frozen_cluster import Frozen
+from services.planning.rejoin.delete_evidence import hidden_since, was_undone
+from services.planning.rejoin.delete_gate import (
+    Condition,
+    DeleteFacts,
+    Identity,
+    Promotion,
+    Writes,
+    delete_gate,
+)
 
 gtids = MariadbGtidSet.parse
 SAFE = Promotion(is_lossless=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from services.execution.journalled_plan import steps_from_json, steps_to_json
+from services.changes.journal.plans import steps_from_json, steps_to_json
 from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import StepKind
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, one, plan_of, replica, told

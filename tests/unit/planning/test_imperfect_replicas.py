@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from services.model.instance import ThreadState
 from services.planning.eligibility import PromotionPolicy
-from services.planning.frozen import Frozen
-from services.planning.master_recovery import plan_promotion
-from services.planning.rehearsal import rehearse
-from services.planning.replanning import is_dispensable
-from services.topology.instance import ThreadState
+from services.planning.failover.dead_master import plan_promotion
+from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.rehearsal import rehearse
+from services.planning.failover.replanning import is_dispensable
 from tests.unit.planning.stories import (
     LOSSLESS,
     acknowledging,

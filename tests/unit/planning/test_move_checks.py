@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.moves import MoveRequest, plan_move
 from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.operations.moves import MoveRequest, plan_move
 from tests.unit.planning.stories import key, master, replica
 
 

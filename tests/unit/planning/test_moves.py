@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import Instance, ThreadState
+from services.model.keys import NO_KEY
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.moves import MoveRequest, plan_move
 from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.operations.moves import MoveRequest, plan_move
 from services.planning.rollback import plan_rollback
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.instance import Instance, ThreadState
-from services.topology.keys import NO_KEY
 from tests.unit.planning.stories import key, master, replica, transactions
 
 POSITION: dict[str, Any] = {

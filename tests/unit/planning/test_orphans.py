@@ -6,18 +6,18 @@ from typing import Any
 
 import pytest
 
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.move_checks import Servers, nobody
-from services.planning.operation import OperationPlan
-from services.planning.orphans import (
+from services.planning.failover.orphans import (
     NO_ROUNDS,
     Rounds,
     plan_for_co_master,
     plan_for_group_member,
     plan_for_intermediate,
 )
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.instance import CheckOutcome, Instance, ThreadState
+from services.planning.operation import OperationPlan
+from services.planning.operations.move_checks import Servers, nobody
 from tests.unit.planning.stories import key, master, replica
 
 RUNNING: dict[str, Any] = {"receiver_state": ThreadState.RUNNING}

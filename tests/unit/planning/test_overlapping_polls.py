@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from services.planning.acknowledgers import may_be_out_of_order
-from services.topology.instance import CheckOutcome
+from services.model.instance import CheckOutcome
+from services.planning.semi_sync.commit_holders import may_be_out_of_order
 from tests.unit.planning.stories import acknowledging, key
 
 

@@ -7,13 +7,13 @@ from dataclasses import replace
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from services.planning.candidates import Candidate, assess
+from services.model.gtid import GtidSet
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.transactions import TransactionSet
 from services.planning.eligibility import PromotionPolicy
+from services.planning.failover.candidates import Candidate, assess
 from services.planning.plan import Plan, Refusal, StepKind
-from services.topology.gtid import GtidSet
-from services.topology.instance import Instance
-from services.topology.keys import InstanceKey
-from services.topology.transactions import TransactionSet
 from tests.unit.planning.stories import LOSSLESS, UUIDS, decide, key, master, replica
 
 _NAMES = ("a", "b", "c", "d")

@@ -6,21 +6,21 @@ from dataclasses import replace
 
 import pytest
 
+from services.model.gtid import GtidSet
+from services.model.instance import CheckOutcome, ThreadState
+from services.model.keys import InstanceKey
+from services.model.records.departure import Departure, DepartureCause, Position
+from services.model.reported_replica import ReportedReplica
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.copy_checks import Catalog, clone_problems
-from services.planning.delete_evidence import may_have_lost_relay_log, why_not_blocked
 from services.planning.eligibility import PromotionPolicy, bans_of
-from services.planning.frozen import Frozen
-from services.planning.move_checks import Servers
+from services.planning.failover.frozen_cluster import Frozen
 from services.planning.operation import OperationRefusal
+from services.planning.operations.move_checks import Servers
 from services.planning.plan import StepKind
-from services.planning.rebuild import RebuildRequest, plan_rebuild
-from services.planning.rejoin import RejoinRules
-from services.topology.departure import Departure, DepartureCause, Position
-from services.topology.gtid import GtidSet
-from services.topology.instance import CheckOutcome, ThreadState
-from services.topology.keys import InstanceKey
-from services.topology.reported_replica import ReportedReplica
+from services.planning.rejoin.copy_checks import Catalog, clone_problems
+from services.planning.rejoin.delete_evidence import may_have_lost_relay_log, why_not_blocked
+from services.planning.rejoin.rebuild import RebuildRequest, plan_rebuild
+from services.planning.rejoin.rejoin import RejoinRules
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, replica, transactions
 
 

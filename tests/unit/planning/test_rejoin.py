@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
+from services.model.instance import Instance, ThreadState
+from services.model.keys import NO_KEY
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.move_checks import Servers
 from services.planning.operation import OperationPlan, OperationRefusal
-from services.planning.rejoin import RejoinRules, plan_rejoin
-from services.planning.request import OperationPolicy, OperationRequest, plan_operation
-from services.topology.instance import Instance, ThreadState
-from services.topology.keys import NO_KEY
+from services.planning.operations.move_checks import Servers
+from services.planning.operations.request import OperationPolicy, OperationRequest, plan_operation
+from services.planning.rejoin.rejoin import RejoinRules, plan_rejoin
 from tests.unit.planning.stories import LOSSLESS, key, master, replica, shown, transactions
 
 _MARIADB: dict[str, Any] = {"version": "10.11.6-MariaDB", "gtid_mode": "", "executed_gtid_set": ""}

@@ -5,19 +5,19 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.records.cluster_record import Member, Membership, Role
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.control import plan_control
-from services.planning.control_subject import ControlPolicy, Subject
 from services.planning.eligibility import for_co_master
-from services.planning.move_checks import Servers
+from services.planning.failover.orphans import NO_ROUNDS
+from services.planning.failover.read_only_master import plan_opening
 from services.planning.operation import OperationPlan
-from services.planning.orphans import NO_ROUNDS
+from services.planning.operations.control import plan_control
+from services.planning.operations.control_subject import ControlPolicy, Subject
+from services.planning.operations.move_checks import Servers
 from services.planning.plan import StepKind
-from services.planning.read_only_master import plan_opening
-from services.planning.semi_sync_repair import plan_semi_sync
-from services.topology.instance import Instance, ThreadState
-from services.topology.keys import InstanceKey
-from services.topology.membership import Member, Membership, Role
+from services.planning.semi_sync.repair import plan_semi_sync
 from tests.unit.planning.stories import LOSSLESS, NEVER_POLICY, key, master, plan_of, refusal_of, replica
 
 

@@ -4,16 +4,16 @@ from dataclasses import replace
 
 import pytest
 
-from services.planning.delete_evidence import identity_of, since_restore, why_not_blocked, with_reuse
-from services.planning.delete_gate import Condition, DeleteFacts, delete_gate
-from services.planning.frozen import Frozen
-from services.planning.rejoin import extra_transactions
+from services.model.gtid import GtidSet
+from services.model.instance import CheckOutcome, ThreadState
+from services.model.records.cluster_record import Membership
+from services.model.rejoin_state import way_back
+from services.model.topology.aliases import REBUILDING
+from services.planning.failover.frozen_cluster import Frozen
+from services.planning.rejoin.delete_evidence import identity_of, since_restore, why_not_blocked, with_reuse
+from services.planning.rejoin.delete_gate import Condition, DeleteFacts, delete_gate
+from services.planning.rejoin.rejoin import extra_transactions
 from services.planning.reused_gtids import with_orphans
-from services.topology.aliases import REBUILDING
-from services.topology.gtid import GtidSet
-from services.topology.instance import CheckOutcome, ThreadState
-from services.topology.membership import Membership
-from services.topology.rejoining import way_back
 from tests.unit.planning import stories
 from tests.unit.planning.stories import UUIDS, key, shown, transactions
 from tests.unit.planning.test_write_gate import BOOTED, DETACHED, Site

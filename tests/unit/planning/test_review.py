@@ -4,12 +4,12 @@ from itertools import product
 
 import pytest
 
-from services.planning.control_subject import ControlPolicy
+from services.model.instance import ThreadState
+from services.model.keys import NO_KEY
 from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.operations.control_subject import ControlPolicy
+from services.planning.operations.request import OperationPolicy, OperationRequest, plan_operation
 from services.planning.plan import StepKind
-from services.planning.request import OperationPolicy, OperationRequest, plan_operation
-from services.topology.instance import ThreadState
-from services.topology.keys import NO_KEY
 from tests.unit.planning.stories import LOSSLESS, key, master
 from tests.unit.planning.test_takeover import ACKS, working
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
+from services.model.channel import Channel
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.keys import NO_KEY
+from services.model.lossless import lossless_settings
 from services.planning.eligibility import PromotionPolicy
-from services.planning.frozen import Frozen
-from services.planning.master_recovery import plan_freeze, plan_promotion
+from services.planning.failover.dead_master import plan_freeze, plan_promotion
+from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import Plan, Refusal, SemiSync, StepKind
-from services.planning.rehearsal import rehearse
-from services.topology.channel import Channel
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.keys import NO_KEY
-from services.topology.lossless import lossless_settings
 from tests.unit.planning.stories import (
     LOSSLESS,
     UUIDS,

@@ -10,13 +10,13 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from services.planning.candidates import assess
+from services.model.channel import Channel
+from services.model.instance import Instance, ThreadState
+from services.model.lossless import lossless_settings
+from services.model.mariadb_gtid import MariadbGtidSet
+from services.planning.failover.candidates import assess
+from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import Plan, Refusal, StepKind
-from services.planning.rehearsal import rehearse
-from services.topology.channel import Channel
-from services.topology.instance import Instance, ThreadState
-from services.topology.lossless import lossless_settings
-from services.topology.mariadb_gtid import MariadbGtidSet
 from tests.unit.planning.stories import (
     LOSSLESS,
     NEVER_POLICY,
@@ -161,7 +161,7 @@ def test_rule_2_one_that_was_refused_long_ago_and_is_merely_behind_is_no_hindran
 
 
 def test_rule_2_what_a_relay_log_holds_cannot_be_told_without_gtid() -> None:
-    from services.topology.coordinates import BinlogCoordinates
+    from services.model.coordinates import BinlogCoordinates
 
     facts = {"using_mariadb_gtid": False, "read_coordinates": BinlogCoordinates("binlog.1", 900)}
     behind = replica("a", exec_coordinates=BinlogCoordinates("binlog.1", 500), **facts)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import Instance
 from services.planning.eligibility import PromotionPolicy
-from services.planning.frozen import Frozen
-from services.planning.master_recovery import plan_drain
+from services.planning.failover.dead_master import plan_drain
+from services.planning.failover.frozen_cluster import Frozen
 from services.planning.plan import Plan, StepKind
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.instance import Instance
 from tests.unit.planning.stories import (
     LOSSLESS,
     decide,

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from services.model.durability_policy import DurabilityPolicy
+from services.model.instance import ThreadState
 from services.planning.eligibility import PromotionPolicy
-from services.planning.rehearsal import rehearse
-from services.planning.survival import survivals
-from services.topology.durability import DurabilityPolicy
-from services.topology.instance import ThreadState
+from services.planning.failover.rehearsal import rehearse
+from services.planning.failover.survival import survivals
 from tests.unit.planning.stories import LOSSLESS, master, replica
 
 

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import Instance, ThreadState
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.topology.merging import as_promoted
 from services.planning.operation import OperationPlan, OperationRefusal
-from services.planning.takeover import END_TRANSACTIONS, TakeoverPolicy, plan_takeover
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.instance import Instance, ThreadState
-from services.topology.keys import NO_KEY, InstanceKey
-from services.topology.merging import as_promoted
+from services.planning.operations.takeover import END_TRANSACTIONS, TakeoverPolicy, plan_takeover
 from tests.unit.planning.stories import LOSSLESS, UUIDS, key, master, plan_of, replica
 
 ACKS = {"semi_sync_replica_enabled": True, "semi_sync_replica_status": True}

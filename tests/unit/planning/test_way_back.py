@@ -5,12 +5,12 @@ from dataclasses import replace
 import pytest
 
 from services.analysis.stranded_servers import lost_replica
+from services.model.instance import ThreadState
+from services.model.mariadb_gtid import MariadbGtidSet
+from services.model.rejoin_state import forgotten, way_back
+from services.model.topology.aliases import REBUILDING
 from services.planning.plan import DISCARD_SURPLUS
-from services.planning.rebuild import is_master_again
-from services.topology.aliases import REBUILDING
-from services.topology.instance import ThreadState
-from services.topology.mariadb_gtid import MariadbGtidSet
-from services.topology.rejoining import forgotten, way_back
+from services.planning.rejoin.rebuild import is_master_again
 from tests.unit.planning import stories
 from tests.unit.planning.stories import LOSSLESS, key, transactions
 from tests.unit.planning.test_write_gate import BOOTED, Site

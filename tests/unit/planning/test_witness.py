@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from services.planning.witness import choose_witnesses
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.keys import InstanceKey
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.planning.failover.witness import choose_witnesses
 
 LOSSLESS_MS = 2**63
 

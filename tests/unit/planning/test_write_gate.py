@@ -2,25 +2,25 @@
 
 import ast
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
 from services.analysis import AnalysisCode, RecoveryKind
 from services.analysis.restored_masters import gate_of
-from services.planning.delete_evidence import as_known_to
+from services.model.cluster import ClusterIdentity
+from services.model.instance import Instance, ThreadState
+from services.model.records.cluster_record import ClusterKind
+from services.model.records.durability_record import HELD, DurabilityRecord, Protection
+from services.planning.cluster_record_updates import SETTLED_SECONDS
 from services.planning.eligibility import PromotionPolicy
-from services.planning.frozen import Frozen
-from services.planning.membership_updates import SETTLED_SECONDS
+from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.rehearsal import rehearse
+from services.planning.manual_promotions import promoted_by_hand
 from services.planning.operation import OperationRefusal
 from services.planning.plan import HAS_LOST_DATA, Plan, RefusalCode, StepKind
-from services.planning.promotions_by_hand import promoted_by_hand
-from services.planning.rehearsal import rehearse
+from services.planning.rejoin.delete_evidence import as_known_to
 from services.planning.write_gate import Claim, Condition
-from services.topology.cluster import ClusterIdentity
-from services.topology.durability_record import HELD, DurabilityRecord, Protection
-from services.topology.instance import Instance, ThreadState
-from services.topology.membership import ClusterKind
+from tests.support.paths import ROOT
 from tests.unit.planning import stories
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, OTHER_UUID, Site, opens
 from tests.unit.planning.stories import UUIDS, key
@@ -31,7 +31,7 @@ def test_only_the_gate_creates_a_step_that_makes_a_server_writable():
         given = [*node.args, *(one.value for one in node.keywords)] if isinstance(node, ast.Call) else []
         return any(ast.unparse(one) in ("StepKind.OPEN", "StepKind.SWITCH") for one in given)
 
-    root = Path(__file__).parents[3]
+    root = ROOT
     files = [file for package in ("services", "actors", "api") for file in (root / package).rglob("*.py")]
     texts = {file: text for file in files if "StepKind" in (text := file.read_text())}
     assert [file for file, text in texts.items() if any(map(creates, ast.walk(ast.parse(text))))] == []

@@ -8,21 +8,21 @@ from typing import Any
 
 import pytest
 
+from services.changes.cluster_states import ClusterStates, Hold, State
+from services.changes.errors import ChangeRefusedError
 from services.config import settings_for_demo
-from services.lifecycle.cluster_states import ClusterStates, Hold, State
-from services.lifecycle.errors import ChangeRefusedError
+from services.host.times import utc_now
+from services.model.instance import CheckOutcome
+from services.model.keys import InstanceKey
 from services.mysql.connection import Connection
 from services.mysql.errors import ConnectError
 from services.recovery.coordinator import Coordinator
 from services.store.errors import StoreFullError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from services.store.times import utc_now
-from services.topology.instance import CheckOutcome
-from services.topology.keys import InstanceKey
 from tests.support.changes.recovery_world import FakeMandate
 from tests.support.mysql.servers import wait_until_async
-from tests.unit.recovery.test_operations import Observer
+from tests.unit.operations.test_operations import Observer
 from tests.unit.recovery.test_preconditions import view_of
 
 CONFIRMING, PREPARING, CHANGING = State.CONFIRMING, State.PREPARING, State.CHANGING

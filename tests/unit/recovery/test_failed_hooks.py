@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from services.lifecycle.hooks import RecoveryHooks
-from services.publish.hooks import HookKind, HookPolicy
+from services.changes.hooks import RecoveryHooks
+from services.host.times import utc_now
+from services.integrations.publish.hooks import HookKind, HookPolicy
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from services.store.times import utc_now
-from tests.unit.recovery.test_hooks_run import World
+from tests.unit.changes.test_hooks_run import World
 
 
 @pytest.fixture

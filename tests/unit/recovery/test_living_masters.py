@@ -7,14 +7,13 @@ from dataclasses import replace
 import pytest
 
 from services.analysis import AnalysisPolicy, analyze
-from services.lifecycle.cluster_view import ClusterView
-from services.planning.living_master import closed_first
-from services.planning.master_recovery import plan_freeze
+from services.changes.cluster_view import ClusterView
+from services.model.instance import Instance, ThreadState
+from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
+from services.planning.failover.dead_master import closed_first, plan_freeze
 from services.planning.plan import StepKind
 from services.recovery import preconditions as module
 from services.recovery.preconditions import Preconditions
-from services.topology.instance import Instance, ThreadState
-from services.topology.tree import ClusterIdentity, TreePolicy, derive
 from tests.unit.analysis.stories import CANNOT_CONNECT, NOW, key, server
 from tests.unit.recovery.test_preconditions import Clock, checks_with, why_not
 

@@ -9,14 +9,14 @@ import pytest
 
 from services.analysis import AnalysisCode
 from services.config import Settings, from_mapping
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.keys import NO_KEY
+from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, AnalysisEntry, Recovery
+from services.model.topology.tree import ClusterIdentity, Topology, TreePolicy, derive
 from services.planning.plan import Plan, Refusal, StepKind
-from services.recovery import outlooks as outlooks_module
-from services.recovery.outlook import Effect, Holding, Outlook, hindrances, suppose_death
-from services.recovery.outlooks import Outlooks
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.keys import NO_KEY
-from services.topology.records import NOT_MASTER_RECOVERY, OPERATION, AnalysisEntry, Recovery
-from services.topology.tree import ClusterIdentity, Topology, TreePolicy, derive
+from services.recovery.failover import outlooks as outlooks_module
+from services.recovery.failover.outlook import Effect, Holding, Outlook, hindrances, suppose_death
+from services.recovery.failover.outlooks import Outlooks
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, replica
 
 NOW = 100.0

@@ -7,16 +7,16 @@ from dataclasses import replace
 import pytest
 
 from services.analysis import AnalysisCode, AnalysisPolicy, analyze
+from services.changes.cluster_view import ClusterView
+from services.changes.reasons import downtimed
 from services.config import from_mapping
-from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.reasons import downtimed
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.records.registrations import RecoveriesOff
+from services.model.topology.tree import LOST_IN_RECOVERY, ClusterIdentity, TreePolicy, derive
 from services.recovery import preconditions as module
 from services.recovery.preconditions import Preconditions
-from services.topology.coordinates import BinlogCoordinates
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.keys import InstanceKey
-from services.topology.registration_records import RecoveriesOff
-from services.topology.tree import LOST_IN_RECOVERY, ClusterIdentity, TreePolicy, derive
 
 MASTER, REPLICA = InstanceKey("db1", 3306), InstanceKey("db2", 3306)
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
-from services.execution.wait_reports import Waits
-from services.lifecycle.reasons import WhyNot, blocked_by, downtimed
+from services.changes.reasons import WhyNot, blocked_by, downtimed
+from services.changes.wait_reports import Waits
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AnalysisEntry, Recovery
 from services.recovery.reason_events import ReasonEvents
-from services.topology.keys import InstanceKey
-from services.topology.records import AnalysisEntry, Recovery
 from tests.support.mysql.servers import wait_until_async
 from tests.unit.recovery.test_preconditions import MASTER, REPLICA, view_of
 

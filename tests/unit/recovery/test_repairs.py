@@ -10,19 +10,19 @@ from typing import Any
 import pytest
 
 from services.analysis import AnalysisCode, AnalysisPolicy, RecoveryKind, analyze
+from services.changes.cluster_states import State
+from services.changes.cluster_view import ClusterView
+from services.changes.errors import ChangeRefusedError
 from services.config import settings_for_demo
-from services.lifecycle.cluster_states import State
-from services.lifecycle.cluster_view import ClusterView
-from services.lifecycle.errors import ChangeRefusedError
+from services.host.times import utc_now
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.recovery.coordinator import Coordinator
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from services.store.times import utc_now
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.tree import ClusterIdentity, TreePolicy, derive
 from tests.support.changes.recovery_world import FakeMandate
+from tests.unit.operations.test_operations import Observer
 from tests.unit.planning.stories import key, master, replica
-from tests.unit.recovery.test_operations import Observer
 
 _WAITING: dict[str, Any] = {
     "semi_sync_master_enabled": True,

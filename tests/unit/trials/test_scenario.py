@@ -44,7 +44,7 @@ def test_the_judge_imports_no_decision_code() -> None:
         "services.analysis",
         "services.planning",
         "services.recovery",
-        "services.execution",
+        "services.changes",
         "actors",
         "api",
     )

@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from services.measuring.past import Past
-from services.measuring.poll_minutes import PollMinutes
-from services.measuring.samples import CheckSample
-from services.topology.channel import ThreadState
+from services.model.channel import ThreadState
+from services.monitoring.measuring.past import Past
+from services.monitoring.measuring.poll_minutes import PollMinutes
+from services.monitoring.measuring.samples import CheckSample
 from services.views.headline import headline_of
 from tests.unit.api.memory_node import R1, M, replica
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from services.topology.keys import InstanceKey
+from services.model.keys import InstanceKey
 from services.views.refusals import in_short, refusal_in_words
 from services.views.words import Names
 from tests.unit.planning.stories import LOSSLESS, acknowledging, master, refusal_of, replica

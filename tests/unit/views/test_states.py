@@ -10,15 +10,14 @@ from typing import Any
 
 import pytest
 
-from services.analysis.structure import STRUCTURE_PROBLEMS
-from services.analysis.structure_advice import ADVICE
-from services.recovery.outlooks import Outlooks
+from services.analysis.structure import ADVICE, STRUCTURE_PROBLEMS
+from services.host.times import utc_now
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AnalysisEntry, Recovery
+from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
+from services.recovery.failover.outlooks import Outlooks
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
-from services.store.times import utc_now
-from services.topology.instance import CheckOutcome, Instance, ThreadState
-from services.topology.keys import InstanceKey
-from services.topology.records import AnalysisEntry, Recovery
-from services.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.views.headline import headline_of
 from services.views.overview import ClusterLine, Overviews
 from tests.unit.api.app_client import memory_node

@@ -4,16 +4,22 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from services.execution.journalled_plan import PLAN_KIND, steps_to_json
-from services.execution.recovery_record import Decision, StepRun
-from services.lifecycle.explanation import Explained, RecordedDecision
+from services.changes.journal.explanation import Explained, RecordedDecision
+from services.changes.journal.plans import PLAN_KIND, steps_to_json
+from services.changes.journal.recovery_record import Decision, StepRun
+from services.model.instance import ThreadState
+from services.model.keys import NO_KEY
+from services.model.records.recoveries import (
+    AnalysisEntry,
+    JournalEntry,
+    JournalPhase,
+    Recovery,
+    RecoveryStep,
+)
 from services.planning.eligibility import PromotionPolicy
-from services.planning.frozen import Frozen
-from services.planning.master_recovery import plan_freeze, plan_promotion
+from services.planning.failover.dead_master import plan_freeze, plan_promotion
+from services.planning.failover.frozen_cluster import Frozen
 from services.planning.plan import Cause, Plan, RefusalCode, StepKind
-from services.topology.instance import ThreadState
-from services.topology.keys import NO_KEY
-from services.topology.records import AnalysisEntry, JournalEntry, JournalPhase, Recovery, RecoveryStep
 from services.views.timeline import timeline_of
 from services.views.words import Names
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, replica

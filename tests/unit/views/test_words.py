@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from services.topology.keys import InstanceKey
+from services.model.keys import InstanceKey
 from services.views.words import Names, clock, listed, many, span
 
 

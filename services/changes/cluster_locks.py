@@ -1,0 +1,105 @@
+"""The lock that a change holds on its cluster, from its start to its end."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from services.changes.cluster_states import TRANSITIONS, ClusterStates, Hold, State
+from services.changes.errors import ClusterHeldError
+from services.changes.reasons import WhyNot
+from services.host.times import utc_now
+from services.model.keys import NO_KEY, InstanceKey
+
+__all__ = ["ClusterLock", "ClusterLocks"]
+
+
+@dataclass(slots=True, eq=False)
+class ClusterLock:
+    """``what`` names the holder for operators."""
+
+    holds: Sequence[Hold]
+    what: str
+    since: str
+    failed_master: InstanceKey = NO_KEY
+    """Set while a failover waits for this lock."""
+    cancelled_by: str = ""
+
+    @property
+    def yields_to_failover(self) -> bool:
+        return self.holds[0].state in (State.OPERATING, State.REPAIRING)
+
+    def stop_reason(self) -> str:
+        """Why the holder has to end before its next step; "" if it may go on."""
+        if self.cancelled_by:
+            return f"cancelled by {self.cancelled_by}"
+        return "a recovery of the cluster is due" if self.failed_master != NO_KEY else ""
+
+    def advance(self, state: State) -> None:
+        """Only a failover has several states."""
+        if state in TRANSITIONS[self.holds[0].state]:
+            self.holds[0].move_to(state)
+
+    def __str__(self) -> str:
+        return f"held by {self.what} since {self.since}"
+
+
+class ClusterLocks:
+    """Belongs to the leader's event loop."""
+
+    def __init__(self, states: ClusterStates, poll_again: Callable[[InstanceKey], None]) -> None:
+        self._states = states
+        self._poll_again = poll_again
+        self._locks: dict[str, ClusterLock] = {}
+
+    def acquire(self, cluster_ids: Sequence[str], what: str, state: State) -> ClusterLock:
+        """All of the clusters, or none. Raises ClusterHeldError."""
+        assert all(cluster_ids), "a cluster without an id cannot be held"
+        for cluster_id in cluster_ids:
+            if not self.is_free(cluster_id, state):
+                raise ClusterHeldError(self._holder_of(cluster_id))
+        lock = ClusterLock([self._states.enter(one, state) for one in cluster_ids], what, utc_now())
+        self._locks.update(dict.fromkeys(cluster_ids, lock))
+        return lock
+
+    def release(self, lock: ClusterLock) -> None:
+        """A failover that became due meanwhile is considered at once."""
+        for hold in lock.holds:
+            del self._locks[hold.cluster]
+            hold.end()
+        if lock.failed_master != NO_KEY:
+            self._poll_again(lock.failed_master)
+
+    @contextmanager
+    def hold(self, cluster_id: str, what: str) -> Iterator[ClusterLock]:
+        """For a short intervention that needs no journal. Raises ClusterHeldError."""
+        lock = self.acquire([cluster_id], what, State.OPERATING)
+        try:
+            yield lock
+        finally:
+            self.release(lock)
+
+    def is_free(self, cluster_id: str, state: State) -> bool:
+        """Whether a change that begins in this state can acquire the lock."""
+        return self._states.may_enter(cluster_id, state)
+
+    def yielding(self, cluster_id: str) -> ClusterLock | None:
+        """The cluster's lock, if an operation or a repair holds it."""
+        lock = self._locks.get(cluster_id)
+        return lock if lock is not None and lock.yields_to_failover else None
+
+    def preempt(self, cluster_id: str, failed: InstanceKey) -> WhyNot | None:
+        """Ask the holder to stop for a failover. Returns why that has to wait; None if it need not."""
+        lock = self.yielding(cluster_id)
+        if lock is None:
+            return None
+        lock.failed_master = failed
+        return WhyNot("held", str(lock))
+
+    def _holder_of(self, cluster_id: str) -> str:
+        if lock := self.yielding(cluster_id):
+            return f"the cluster is {lock}"
+        if cluster_id in self._states.recovering():
+            return "a recovery of the cluster is running"
+        return "a witness is testing the cluster's master: try again in a few seconds"

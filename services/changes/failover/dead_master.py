@@ -1,0 +1,397 @@
+"""The recovery of a dead master, from the first STOP to the last verification, and its resumption.
+
+What it guarantees, whatever happens to this process: as long as the journal has no intent to open a
+candidate, the replicas can be put back as they were; from that intent on, the recovery is completed if the
+candidate turns out to be open, and put back otherwise. It never opens a second one. Where the candidate is
+not to be opened (``ApplyMySQLPromotionAfterMasterFailover`` is false), the place of the opening is taken by
+the deposal of the failed master in the store.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+
+from services.changes.environment import Environment
+from services.changes.executor import Executor
+from services.changes.failover.interrupted_promotion import promoted_candidate
+from services.changes.failover.replica_reads import (
+    acknowledges_again,
+    moved_by_others,
+    read_again,
+    why_commits_hang,
+    with_progress,
+)
+from services.changes.journal.plans import plan_entry, restore_environment
+from services.changes.journal.recovery_record import Decision
+from services.changes.results import RecoveryResult
+from services.changes.step_errors import (
+    MasterAnswersError,
+    NoProgressError,
+    RecoveryInterruptedError,
+    ServerFailedError,
+    StepFailedError,
+)
+from services.changes.steps.living_master import as_closed
+from services.changes.steps.source_names import names_of
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.records.notes import Note, NoteCode
+from services.model.records.recoveries import JournalEntry, JournalPhase
+from services.planning.eligibility import PromotionPolicy, for_co_master
+from services.planning.failover.dead_master import (
+    closed_first,
+    plan_drain,
+    plan_freeze,
+    plan_last_stops,
+    plan_promotion,
+)
+from services.planning.failover.followers import with_their_replicas
+from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.replanning import after_failure, is_dispensable, plan_fetch, plan_substitutes
+from services.planning.plan import Plan, Refusal, Step, StepKind, turning_point
+
+__all__ = ["DeadMasterRecovery"]
+
+_FORCED_WAIT_SECONDS = 2.0
+"""How long a forced failover waits for a slow replica if another one is ready."""
+_CLEAN_UP_SECONDS = 1.0
+"""A promotion is announced when the other replicas have been re-pointed, or after this time."""
+_NOT_OPENED = (
+    "ApplyMySQLPromotionAfterMasterFailover is false; it stays read-only and keeps its replication channel, "
+    "stopped, until a hook or an operator makes it writable"
+)
+
+
+class DeadMasterRecovery:
+    """One recovery. ``run`` does it; ``resume`` takes up what an earlier term left.
+
+    ``announce`` gets the result so far if the steps after the promotion are slow.
+    """
+
+    def __init__(
+        self,
+        env: Environment,
+        cluster_id: str,
+        failed: InstanceKey,
+        announce: Callable[[RecoveryResult], Awaitable[None]] | None = None,
+    ) -> None:
+        self._env = replace(env, reconsider=self._reconsider)
+        self._cluster_id = cluster_id
+        self._failed = failed
+        self._announce = announce
+        self._executor = Executor(self._env)
+        self._touched: list[Step] = []
+        self._frozen = Frozen(
+            cluster_id=cluster_id, failed=Instance(key=failed), reachable=(), unreachable=()
+        )
+        self._policy = PromotionPolicy()
+        self._reconsidered: dict[int, float] = {}
+
+    def _check_forced(self) -> None:
+        designated = self._env.forced()
+        if designated is not None:
+            self._policy = replace(self._policy, forced=True, designated=designated)
+
+    async def run(
+        self,
+        failed: Instance,
+        replicas: Sequence[Instance],
+        policy: PromotionPolicy,
+        *,
+        is_alive: bool = False,
+        below: Sequence[Instance] = (),
+        strays: Sequence[Instance] = (),
+    ) -> RecoveryResult:
+        """Freeze, read, decide, promote. A master that ``is_alive`` is closed first.
+
+        Raises MandateOverError, RecoveryInterruptedError or a journal's error: then it is to be resumed.
+        """
+        self._policy = for_co_master(failed, replicas, policy)
+        self._env.sessions.know((*below, *replicas))
+        self._env.before.update({replica.key: replica for replica in replicas})
+        self._env.names.update(names_of((failed, *replicas)))
+        freeze = plan_freeze(self._cluster_id, failed, replicas)
+        if is_alive:
+            freeze = closed_first(freeze)
+        self._executor.announce(plan_entry(self._env, freeze, replicas, failed.executed))
+        self._touched += freeze.steps
+        self._env.ahead.with_stop = {replica.key: replica for replica in replicas}
+        try:
+            unstopped = await self._executor.run(freeze.steps)
+        except StepFailedError as error:
+            return await self._abandon(error=str(error))
+        self._env.ahead.with_stop = {}
+        if is_alive:
+            failed = as_closed(failed, self._env.decided[freeze.steps[0].number])
+        seen = tuple(one for one in replicas if one.seen_at)
+        frozen = replace(
+            self._frozen,
+            failed=failed,
+            reachable=tuple(replicas),
+            seen=seen,
+            below=tuple(below),
+            strays=tuple(strays),
+        )
+        self._frozen = await read_again(self._env, frozen, unstopped)
+        await self._drain_by_position()
+        return await self._promote_the_best()
+
+    async def _promote_the_best(self) -> RecoveryResult:
+        # A replica can fail to apply, to serve and to be prepared; the old master can return.
+        for _ in range(3 * len(self._frozen.reachable) + 2):
+            plan = await self._decide()
+            if isinstance(plan, Refusal):
+                await self._env.journal.note(Note.of(NoteCode.RANKED, f"no server is promoted: {plan}"))
+                return await self._abandon(refusal=plan)
+            before = self._frozen
+            try:
+                return await self._promote(plan)
+            except MasterAnswersError as error:
+                if why := await self._fetch_from_old_master(plan.candidate, error):
+                    return await self._abandon(error=why)
+                self._frozen = await with_progress(self._env, before)
+            except StepFailedError as error:
+                if error.step.instance == self._failed:
+                    return await self._abandon(error=str(error))
+                await self._env.journal.note(f"next candidate, because {error}")
+                self._frozen = await with_progress(self._env, before)
+                is_slow, is_down = isinstance(error, NoProgressError), isinstance(error, ServerFailedError)
+                self._policy = after_failure(
+                    self._policy, error.step, error.reason, is_slow=is_slow, is_own_fault=is_down
+                )
+        return await self._abandon(error="no candidate could be prepared")
+
+    async def _decide(self) -> Plan | Refusal:
+        self._check_forced()
+        first = self._next_step()
+        plan = plan_promotion(self._frozen, self._policy, first_step=first)
+        if isinstance(plan, Plan) and (stops := plan_last_stops(self._frozen, plan, first_step=first)):
+            self._frozen = await read_again(self._env, self._frozen, await self._run(stops))
+            first = self._next_step()
+            plan = plan_promotion(self._frozen, self._policy, first_step=first)
+        decision = Decision(frozen=self._frozen, policy=self._policy, first_step=first, decided=plan)
+        self._env.record.decisions.append(decision)
+        if isinstance(plan, Plan):
+            for remark in plan.notes:
+                await self._env.journal.note(remark)
+            for ranked in plan.ranking:
+                verdict = "may be promoted" if ranked.promotable else "may not be promoted"
+                text = f"candidate {ranked.key} {verdict}: {', '.join(ranked.reasons)}"
+                await self._env.journal.note(Note.of(NoteCode.RANKED, text))
+        return plan
+
+    async def _run(self, plan: Plan) -> dict[InstanceKey, str]:
+        self._executor.announce(plan_entry(self._env, plan))
+        self._touched += plan.steps
+        return await self._executor.run(plan.steps)
+
+    async def _reconsider(self, step: Step, waited: float) -> None:
+        """Stop waiting for a slow replica once another one can be promoted without it."""
+        self._check_forced()
+        patience = _FORCED_WAIT_SECONDS if self._policy.forced else self._env.timing.no_progress
+        if step.kind is not StepKind.DRAIN or waited < self._reconsidered.get(step.number, patience - 1) + 1:
+            return
+        self._reconsidered[step.number] = waited
+        policy = self._policy
+        if step.by_position:
+            done = {
+                run.step.instance for run in self._env.record.steps if run.step.by_position and not run.error
+            }
+            policy = replace(policy, drained=frozenset(done))
+        if is_dispensable(step.instance, await with_progress(self._env, self._frozen), policy):
+            raise NoProgressError(
+                step, f"it has not applied its relay log after {waited:.0f} s, and another replica is ready"
+            )
+
+    async def _fetch_from_old_master(self, candidate: InstanceKey, back: MasterAnswersError) -> str:
+        """A master that restarted read-only takes no writes, so the failover goes on with all that it has.
+
+        Returns why the failover must be abandoned instead, or "".
+        """
+        if not back.surplus:
+            return f"the master is not dead: {back}"
+        await self._env.journal.note(
+            f"{self._failed} is back, read-only: {candidate} fetches {back.surplus} from it"
+        )
+        try:
+            await self._run(plan_fetch(self._frozen, candidate, back.surplus, number=self._next_step()))
+        except StepFailedError as error:
+            return (
+                f"{self._failed} is back, read-only, with transactions that could not be fetched ({error}): "
+                f"make it writable with `orchestray -c set-writeable -i {self._failed}`"
+            )
+        return ""
+
+    async def resume(self, entries: Sequence[JournalEntry]) -> RecoveryResult:
+        """Take up a journal: complete it if its candidate is open, put the replicas back otherwise.
+
+        Raises RecoveryInterruptedError while it is unknown whether the candidate is open, and as ``run``
+        does.
+        """
+        plans = restore_environment(self._env, entries, self._failed)
+        steps = [step for plan in plans for step in plan.steps]
+        opened = await promoted_candidate(self._env, self._failed, entries, steps)
+        if opened is None:
+            begun = {entry.step_no for entry in entries if entry.phase is JournalPhase.INTENT}
+            self._touched = [step for step in steps if step.number in begun]
+            return await self._abandon(error="it was interrupted before a server was promoted")
+        turning = turning_point(steps)
+        rest = [step for step in steps if step.number > turning.number]
+        what = "opened" if turning.kind is StepKind.OPEN else "made the master"
+        await self._env.journal.note(f"{opened} was {what} before the interruption: completing the recovery")
+        for key in await moved_by_others(self._env, steps):
+            await self._env.journal.note(f"{key} has been moved or promoted since, and is left as it is")
+            rest = [step for step in rest if step.instance != key]
+        lost = dict(plans[-1].left_out)
+        outcome = await self._complete(opened, turning, rest, lost)
+        return replace(outcome, warning=await why_commits_hang(self._env, opened, steps))
+
+    async def _drain_by_position(self) -> None:
+        """Without GTID the replicas execute what they retrieved before anything is compared."""
+        plan = plan_drain(self._frozen, self._policy, first_step=self._next_step())
+        if plan is None:
+            return
+        undrained = await self._run(plan)
+        for key, reason in undrained.items():
+            await self._env.journal.note(f"{key} did not apply its relay log: {reason}")
+        self._frozen = await read_again(self._env, self._frozen, {})
+        drained = frozenset(step.instance for step in plan.steps) - undrained.keys()
+        self._policy = replace(
+            self._policy, drained=drained, undrainable=self._policy.undrainable | undrained.keys()
+        )
+
+    async def _promote(self, plan: Plan) -> RecoveryResult:
+        self._executor.announce(plan_entry(self._env, plan))
+        turning = turning_point(plan.steps)
+        opening = turning.stage
+        self._touched += [step for step in plan.steps if step.stage < opening]
+        repointed = (step for step in plan.steps if step.kind is StepKind.REPOINT and not step.place)
+        self._env.ahead.with_opening = tuple(step.instance for step in repointed)
+        try:
+            failures = await self._executor.run([step for step in plan.steps if step.stage <= opening])
+        except StepFailedError as error:
+            if error.step.kind is not StepKind.OPEN:
+                raise
+            # It may be open nevertheless. Only a new session, which ends this one, can find out.
+            unknown = f"whether {plan.candidate} is writable is unknown: {error}"
+            raise RecoveryInterruptedError(unknown) from None
+        text = f"{plan.candidate} is writable"
+        if turning.kind is not StepKind.OPEN:
+            why = "the cluster was read-only" if self._policy.apply_promotion else _NOT_OPENED
+            text = f"{plan.candidate} is the master, but was not made writable: {why}"
+        await self._env.journal.note(text)
+        rest = [step for step in plan.steps if step.stage > opening]
+        outcome = await self._complete(plan.candidate, turning, rest, dict(plan.lost))
+        errors = (
+            f"{key} was not fenced: {why}" if key == self._failed else f"{key}: {why}"
+            for key, why in failures.items()
+        )
+        return replace(
+            outcome,
+            errors=(*errors, *outcome.errors),
+            warning=await self._secure_acknowledgements(plan, outcome),
+            abandoned=plan.abandoned,
+        )
+
+    async def _secure_acknowledgements(self, plan: Plan, outcome: RecoveryResult) -> str:
+        """Replace acknowledging replicas that failed to follow. Returns why commits still hang, or ""."""
+        failed = {key for key, why in outcome.lost.items() if plan.lost.get(key) != why}
+        steps = plan_substitutes(plan, failed)
+        failed |= (await self._executor.run(steps)).keys() - {plan.candidate}
+        await self._executor.flush()
+        able = {*plan.acknowledging, *(step.instance for step in steps)} - failed - {plan.candidate}
+        warning = await why_commits_hang(self._env, plan.candidate, plan.steps, at_most=len(able))
+        old = self._frozen.failed
+        is_follower = old.master_key == plan.candidate and old.semi_sync_replica_enabled
+        if not warning or not is_follower or old.last_check_outcome.is_unanswered:
+            return warning
+        # The host of the old co-master is up, and it acknowledges as soon as its mysqld has restarted.
+        if self._announce is not None:
+            await self._announce(outcome)
+        if not await acknowledges_again(self._env, old):
+            return warning
+        return await why_commits_hang(self._env, plan.candidate, plan.steps, at_most=len(able) + 1)
+
+    async def _complete(
+        self, successor: InstanceKey, turning: Step, rest: Sequence[Step], lost: dict[InstanceKey, str]
+    ) -> RecoveryResult:
+        """From the opening on the recovery is completed: what fails is reported, and the rest is done."""
+        errors: list[str] = []
+        verified = True
+        completing = asyncio.ensure_future(self._executor.run(rest))
+        try:
+            await asyncio.wait({completing}, timeout=_CLEAN_UP_SECONDS)
+            if not completing.done() and self._announce is not None:
+                await self._announce(RecoveryResult(successor=successor, lost=dict(lost)))
+            await completing
+        except StepFailedError as error:
+            verified = False
+            errors.append(str(error))
+        finally:
+            completing.cancel()
+        await self._executor.flush()
+        for key, reason in self._executor.failures.items():
+            if key == successor:
+                errors.append(f"{key}: {reason}")
+            else:
+                lost[key] = reason
+        lost = with_their_replicas(lost, self._frozen.below)
+        for key, reason in sorted(lost.items()):
+            await self._env.journal.note(f"{key} is lost: {reason}")
+        # A replica that was unreachable a moment ago would only cost another connect timeout.
+        silent = {one.key for one in self._frozen.unreachable if one.last_check_outcome.is_unanswered}
+        attached = sorted(lost.keys() - silent - {one.key for one in self._frozen.below})
+        if self._env.detach_lost and attached:
+            await self._detach(attached, max(step.number for step in (turning, *rest)) + 1)
+        participants = {step.instance for step in rest if step.instance not in lost} - {self._failed}
+        return RecoveryResult(
+            successor=successor,
+            lost=lost,
+            participants=tuple(sorted(participants)),
+            errors=tuple(errors),
+            verified=verified,
+            opened=turning.kind is StepKind.OPEN,
+        )
+
+    async def _detach(self, lost: Sequence[InstanceKey], first: int) -> None:
+        """So that they do not replicate from the failed master when it comes back. Failures are reported."""
+        steps = [
+            Step(
+                number=number,
+                stage=1,
+                kind=StepKind.DETACH,
+                instance=key,
+                source=self._failed,
+                required=False,
+                what=f"detach it from {self._failed}",
+            )
+            for number, key in enumerate(lost, start=first)
+        ]
+        failures = await self._executor.run(steps)
+        await self._executor.flush()
+        for key in lost:
+            done = f"could not be detached: {failures[key]}" if key in failures else "is detached"
+            await self._env.journal.note(f"{key} is lost and {done}")
+
+    async def _abandon(self, *, refusal: Refusal | None = None, error: str = "") -> RecoveryResult:
+        if error:
+            await self._env.journal.note(error)
+        for read in self._frozen.reachable:
+            # Whoever re-pointed it after its last poll has also started it, and the freeze has undone that.
+            before = self._env.before.get(read.key)
+            if before is not None and read.is_replica and read.master_key != before.master_key:
+                self._env.before[read.key] = replace(before, receiver_state=ThreadState.RUNNING)
+        untouched = [
+            one.key for one in self._frozen.unreachable if not self._env.sessions.has_reached(one.key)
+        ]
+        failures = await self._executor.roll_back(self._touched, untouched)
+        complaints = [f"could not roll back {key}: {why}" for key, why in sorted(failures.items())]
+        for complaint in complaints:
+            await self._env.journal.note(complaint)
+        errors = tuple(text for text in (error, str(refusal or ""), *complaints) if text)
+        return RecoveryResult(refusal=refusal, errors=errors)
+
+    def _next_step(self) -> int:
+        return 100 * (1 + max((step.number for step in self._touched), default=0) // 100)

@@ -1,0 +1,106 @@
+"""A deposed master that answers again (rule 12): fenced at first contact."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from services.changes.steps.fencing import accounts_not_bound, fence, is_fenced
+from services.changes.steps.relay_logs import executed_on
+from services.changes.steps.scheduled_events import set_scheduler
+from services.host.times import utc_now
+from services.model.gtid import GtidSyntaxError
+from services.model.gtid_text import parse_gtids
+from services.model.instance import Instance
+from services.model.plurals import many
+from services.model.records.recoveries import DeposedMaster
+from services.model.transactions import TransactionSet
+from services.mysql.connection import Connection, Login
+from services.mysql.dialect import Dialect
+from services.mysql.errors import MySQLError, StatementError
+from services.mysql.session import ActingSession, Mandate, MandateOverError
+from services.store.store import Store
+
+__all__ = ["fence_deposed"]
+
+_ASK_SECONDS = 1.0
+
+
+async def fence_deposed(
+    instance: Instance,
+    login: Login,
+    mandate: Mandate,
+    store: Store,
+    examine: Callable[[ActingSession, str], Awaitable[None]] | None = None,
+) -> str:
+    """Make it read-only and end its client sessions, if it accepts writes.
+
+    Returns the text of an event, "" if there is no news. Transactions that its successor does not have are
+    reported once, and added to the audit of the recovery that deposed it. At the first contact, ``examine``
+    gets the session and that recovery's uid. Raises StoreError.
+    """
+    deposed = [one for one in await store.clusters.deposed_masters() if one.key == instance.key]
+    if not deposed:
+        return ""
+    first = any(not one.seen_again_at for one in deposed)
+    if not first and is_fenced(instance):
+        return ""
+    try:
+        session = await ActingSession.open(instance.key, login, mandate)
+        try:
+            if not is_fenced(instance):
+                await fence(session, step="deposed")
+            findings = (*await _stop_events(instance, session), *await accounts_not_bound(session))
+            if first and examine is not None:
+                await examine(session, deposed[-1].recovery_uid)
+            executed = await executed_on(session)
+        finally:
+            await session.close()
+    except (MySQLError, MandateOverError) as error:
+        return f"{instance.key} is deposed and reachable again, but could not be made read-only: {error}"
+    if not first:
+        return f"{instance.key} is deposed and was writable: made read-only again"
+    if instance.is_mariadb or instance.gtid_mode == "ON":
+        loss = await _loss(executed, session.dialect, deposed[0], login, store)
+    else:
+        loss = "; without GTID it cannot be compared with its successor"
+    text = "; ".join((f"{instance.key} is deposed and reachable again: it is now read-only{loss}", *findings))
+    for one in deposed:
+        await store.clusters.seen_again(one.cluster_id, instance.key, utc_now())
+        if one.recovery_uid:  # none if another tool replaced it
+            await store.journal.add_step(one.recovery_uid, text, at=utc_now())
+    return text
+
+
+async def _stop_events(instance: Instance, session: ActingSession) -> tuple[str, ...]:
+    if not instance.events_may_ignore_read_only:
+        return ()
+    try:
+        await set_scheduler(session, "OFF", step="deposed")
+    except StatementError as error:
+        return (
+            "its scheduled events can still write: run SET GLOBAL event_scheduler = OFF there "
+            f"({error.text})",
+        )
+    return ("its event scheduler is stopped",)
+
+
+async def _loss(
+    executed: TransactionSet, dialect: Dialect, deposed: DeposedMaster, login: Login, store: Store
+) -> str:
+    """Transactions that only the old master has: exact, now that both can be read (rule 10)."""
+    masters = [one.master_key for one in await store.clusters.load() if one.id == deposed.cluster_id]
+    if not masters:
+        return ""  # the cluster was forgotten meanwhile
+    (master,) = masters
+    try:
+        connection = await Connection.open(master, login, timeout=_ASK_SECONDS)
+        try:
+            rows = await connection.query(f"SELECT {dialect.executed} AS executed", timeout=_ASK_SECONDS)
+        finally:
+            connection.abort()
+        lost = executed - parse_gtids(str(rows[0][0]["executed"] or ""), mariadb=dialect.mariadb)
+    except (MySQLError, GtidSyntaxError) as error:
+        return f"; it could not be compared with {master}: {error}"
+    if not lost:
+        return f"; it has no transaction that {master} lacks"
+    return f"; it has {many(lost.count, 'transaction')} that {master} lacks: {lost}"

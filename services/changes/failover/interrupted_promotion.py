@@ -1,0 +1,80 @@
+"""Finds out whether an interrupted recovery had already promoted its candidate."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from services.changes.environment import Environment
+from services.changes.step_errors import RecoveryInterruptedError
+from services.model.instance import CheckOutcome
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import JournalEntry, JournalPhase
+from services.mysql.errors import ConnectError, LostError
+from services.planning.plan import Step, StepKind, turning_point
+
+__all__ = ["promoted_candidate"]
+
+_RESUME_PATIENCE_SECONDS = 5.0
+
+
+async def promoted_candidate(
+    env: Environment, failed: InstanceKey, entries: Sequence[JournalEntry], steps: Sequence[Step]
+) -> InstanceKey | None:
+    if any(entry.kind == StepKind.OPEN.value for entry in entries):
+        return await _opened_candidate(env, failed, entries)
+    if not any(entry.kind == StepKind.DEPOSE.value for entry in entries):
+        return None
+    candidate = turning_point(steps).source
+    return candidate if await env.is_master(candidate) else None
+
+
+async def _opened_candidate(
+    env: Environment, failed: InstanceKey, entries: Sequence[JournalEntry]
+) -> InstanceKey | None:
+    """The server that was to be opened, if it is open. One that does not answer is polled for a while."""
+    opening = [entry for entry in entries if entry.kind == StepKind.OPEN.value]
+    if not opening:
+        return None
+    key = opening[-1].instance
+    if opening[-1].phase is JournalPhase.DONE:
+        return key
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + _RESUME_PATIENCE_SECONDS
+    while True:
+        try:
+            # The session ends that of the earlier term: what it had sent cannot take effect any more.
+            session = await env.sessions.on(key)
+            is_closed = await session.is_read_only()
+        except (ConnectError, LostError) as error:
+            if loop.time() > deadline or env.forced() is not None:
+                await _unanswered(env, failed, key, error)
+                return None
+            await asyncio.sleep(0.1)
+        else:
+            return None if is_closed else key
+
+
+async def _unanswered(
+    env: Environment, failed: InstanceKey, key: InstanceKey, error: ConnectError | LostError
+) -> None:
+    """It was about to be opened, and it is unknown whether it is open.
+
+    A server that refuses connections takes no writes, and no replica replicates from this one yet: it
+    counts as one more dead server. One that hangs may wake up open: nothing is done before it answers.
+    """
+    if error.outcome is CheckOutcome.REFUSED:
+        await env.journal.note(f"{key} was about to be made writable and refuses connections now: {error}")
+        return
+    text = f"{key} became unreachable during its promotion, and may already be writable: {error}"
+    if env.forced() is not None:
+        await env.journal.note(
+            f"{text}; the failover is forced: set it read-only before clients can reach it"
+        )
+        return
+    text += (
+        "; no server is promoted until it is reachable or stopped; if its host is down, run "
+        f"`orchestray -c force-master-failover -i {failed} --accept-loss`"
+    )
+    await env.journal.note(text)
+    raise RecoveryInterruptedError(text)

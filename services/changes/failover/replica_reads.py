@@ -1,0 +1,139 @@
+"""What a recovery reads from the servers in order to decide, and to verify its result."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from services.changes.environment import Environment
+from services.changes.steps.source_names import named_as_known
+from services.model.instance import Instance, ThreadState
+from services.model.keys import NO_KEY, InstanceKey
+from services.mysql.connection import Connection
+from services.mysql.errors import MySQLError
+from services.planning.failover.frozen_cluster import Frozen, is_spared
+from services.planning.failover.hanging_writes import hanging_writes, semi_sync_of
+from services.planning.plan import Step, StepKind
+
+__all__ = ["acknowledges_again", "moved_by_others", "read_again", "why_commits_hang", "with_progress"]
+
+_CLIENTS = r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_clients'"
+_CLIENTS_SECONDS = 2.0
+_RESTART_SECONDS = 8.0
+_RESTART_PAUSE_SECONDS = 0.2
+
+
+async def read_again(env: Environment, frozen: Frozen, unstopped: Mapping[InstanceKey, str]) -> Frozen:
+    """``frozen`` with its reachable replicas as they are now. Those that fail count as unreachable."""
+    stopped = [one for one in frozen.reachable if one.key not in unstopped]
+    reads = await asyncio.gather(*(_read(env, one) for one in stopped), return_exceptions=True)
+    reachable, why = [], dict(unstopped)
+    for replica, read in zip(stopped, reads, strict=True):
+        if not isinstance(read, Instance):
+            why[replica.key] = f"it was stopped and cannot be read: {read}"
+        elif read.receiver_state is ThreadState.RUNNING and not is_spared(read):
+            why[replica.key] = "its IO thread was started again by another program or person"
+        else:
+            reachable.append(read)
+    gone = tuple(one for one in frozen.reachable if one.key in why)
+    for replica in gone:
+        await env.journal.note(f"{replica.key} is left out: {why[replica.key]}")
+    departures = tuple(  # any contact ends a release
+        replace(one, is_released=False) if env.sessions.has_reached(one.key) else one
+        for one in frozen.failed.departures
+    )
+    return replace(
+        frozen,
+        failed=replace(frozen.failed, departures=departures) if departures else frozen.failed,
+        reachable=tuple(reachable),
+        unreachable=(*frozen.unreachable, *gone),
+        why={**frozen.why, **why},
+    )
+
+
+async def with_progress(env: Environment, frozen: Frozen) -> Frozen:
+    """``frozen`` with what the replicas have executed since. What they held at the freeze still counts."""
+    reads = await asyncio.gather(*(_read(env, one) for one in frozen.reachable), return_exceptions=True)
+    reachable = tuple(
+        replace(
+            one,
+            executed_gtid_set=read.executed_gtid_set,
+            gtid_binlog_state=read.gtid_binlog_state,
+            gtid_slave_pos=read.gtid_slave_pos,
+            exec_coordinates=read.exec_coordinates,
+            applier_state=read.applier_state,
+            last_sql_errno=read.last_sql_errno,
+        )
+        if isinstance(read, Instance)
+        else one
+        for one, read in zip(frozen.reachable, reads, strict=True)
+    )
+    return replace(frozen, reachable=reachable)
+
+
+async def moved_by_others(env: Environment, steps: Sequence[Step]) -> list[InstanceKey]:
+    """Return the replicas of an interrupted failover that someone has detached, or moved to another one."""
+    keys = sorted({step.instance for step in steps if step.kind is StepKind.REPOINT} & env.before.keys())
+    reads = await asyncio.gather(*(_read(env, env.before[key]) for key in keys), return_exceptions=True)
+
+    def is_moved(read: Instance) -> bool:
+        planned = {step.source for step in steps if step.instance == read.key}
+        return read.master_key == NO_KEY or read.master_key in env.before.keys() - planned
+
+    return [read.key for read in reads if isinstance(read, Instance) and is_moved(read)]
+
+
+async def _read(env: Environment, replica: Instance) -> Instance:
+    read = env.ahead.take_stopped(replica.key)
+    if read is None:
+        session = await env.sessions.on(replica.key)
+        read = await session.read_replica(replica, timeout=env.timing.statement)
+    # ReplicationLagQuery is not run again here, and a stopped channel reports no lag.
+    lags = [lag for lag in (replica.replication_lag_seconds, read.replication_lag_seconds) if lag]
+    return named_as_known(replace(read, replication_lag_seconds=max(lags, default=None)), env)
+
+
+async def why_commits_hang(
+    env: Environment, master: InstanceKey, steps: Sequence[Step], *, at_most: int | None = None
+) -> str:
+    """Empty if the promoted server has the semi-sync clients that it waits for, or does not report them.
+
+    ``at_most`` replicas can acknowledge: the server may also count the connection of a dead co-master.
+    """
+    semi_sync = semi_sync_of(steps)
+    if at_most is not None and (warning := hanging_writes(master, semi_sync, at_most)):
+        return warning
+    warning, deadline = hanging_writes(master, semi_sync, 0), time.monotonic() + _CLIENTS_SECONDS
+    while warning and time.monotonic() < deadline:
+        try:
+            rows = await (await env.sessions.on(master)).read(_CLIENTS)
+        except MySQLError:
+            rows = []
+        if not rows:
+            return ""
+        if warning := hanging_writes(master, semi_sync, sum(int(row["Value"]) for row in rows)):
+            await asyncio.sleep(env.timing.poll * 10)
+    return warning
+
+
+async def acknowledges_again(env: Environment, server: Instance) -> bool:
+    """Wait briefly for a restarting replica to enable semi-sync on its IO thread.
+
+    This uses no acting session, which would end the one that fences a deposed master.
+    """
+    query = f"SHOW GLOBAL STATUS LIKE '{server.semi_sync_replica_names.replica_status}'"
+    deadline = time.monotonic() + _RESTART_SECONDS
+    while time.monotonic() < deadline and env.mandate.remaining_seconds() > 0:
+        with suppress(MySQLError):
+            connection = await Connection.open(server.key, env.login, timeout=env.timing.dial)
+            try:
+                (rows,) = await connection.query(query, timeout=env.timing.statement)
+            finally:
+                await connection.close()
+            if any(row["Value"] == "ON" for row in rows):
+                return True
+        await asyncio.sleep(_RESTART_PAUSE_SECONDS)
+    return False

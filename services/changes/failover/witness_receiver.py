@@ -1,0 +1,113 @@
+"""The receiver of a witness: restarted, so that it connects to its master again, and watched meanwhile."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from dataclasses import dataclass
+from enum import Enum
+
+from services.changes.steps.relay_logs import channel_of, start_would_discard
+from services.model.instance import Instance
+from services.model.network_errors import NETWORK_ERRNOS
+from services.mysql.channels_from_rows import apply_replica_status
+from services.mysql.connection import Row
+from services.mysql.errors import StatementError
+from services.mysql.session import ActingSession
+
+__all__ = [
+    "Found",
+    "Report",
+    "choose_channel",
+    "reconnect",
+    "set_net_timeout",
+    "stop_seconds",
+    "watch",
+]
+
+_KILL_TIMEOUT = "rpl_semi_sync_slave_kill_conn_timeout"
+_KILL_SECONDS = 1
+"""A semi-sync IO thread of MariaDB connects to its master when it stops, by default for up to 5 s."""
+
+_POLL_SECONDS = 0.02
+_STOP_SECONDS = 10.0
+
+
+class Found(Enum):
+    """What a witness found out about the master."""
+
+    ALIVE = "alive"
+    DEAD = "dead"
+    UNKNOWN = "unknown"
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    found: Found
+    text: str
+    was_restarted: bool = False
+
+
+async def choose_channel(session: ActingSession) -> Instance:
+    """Read the replica's status. Of several channels, the session uses the one that the API reports."""
+    rows = await session.read(session.dialect.channels)
+    replica = apply_replica_status(Instance(key=session.key), rows)
+    session.use_channel_of(replica)
+    return replica
+
+
+def stop_seconds(replica: Instance) -> int:
+    """How long `reconnect` takes to stop a connected IO thread whose master is silent."""
+    return _KILL_SECONDS if replica.is_mariadb and replica.semi_sync_replica_status else 0
+
+
+async def set_net_timeout(session: ActingSession, seconds: int) -> None:
+    await session.act(f"SET GLOBAL {session.dialect.net_timeout} = {seconds:d}", step="witness")
+
+
+async def reconnect(session: ActingSession, net_timeout: int) -> None:
+    """Restart the receiver, so that it connects again, with this time-out in seconds."""
+    await set_net_timeout(session, net_timeout)
+    dialect = session.dialect
+    restore = ""
+    if dialect.mariadb:
+        with contextlib.suppress(StatementError):  # without the privilege, the STOP only takes longer
+            (row,) = await session.read(f"SELECT @@global.{_KILL_TIMEOUT} AS seconds")
+            await session.act(f"SET GLOBAL {_KILL_TIMEOUT} = {_KILL_SECONDS}", step="witness")
+            restore = f"SET GLOBAL {_KILL_TIMEOUT} = {int(row['seconds'])}"
+    await session.act(dialect.stop_receiver, step="witness", timeout=_STOP_SECONDS)
+    if restore:  # not in the same packet: the STOP can outlast the raft lease that its guard was made from
+        await session.act(restore, step="witness")
+    if not await start_would_discard(session):  # the SQL thread may have stopped meanwhile
+        await session.act(dialect.start_receiver, step="witness", timeout=_STOP_SECONDS)
+
+
+async def watch(session: ActingSession, wait_seconds: float, *, was_restarted: bool) -> Report:
+    """Whether the receiver reaches the master within the wait.
+
+    MariaDB's receiver is "Preparing" between its login and its first read, for a dozen round trips. If it
+    ``was_restarted``, or was seen connecting, that login proves that the master is alive.
+    """
+    key, deadline = session.key, time.monotonic() + wait_seconds
+    connects_now = was_restarted
+    while True:
+        channel: Row = await channel_of(session) or {}
+        state, errno = str(channel.get("Replica_IO_Running", "")), int(str(channel.get("Last_IO_Errno") or 0))
+        if state == "Yes":
+            return Report(Found.ALIVE, f"{key} receives")
+        if errno:
+            answered = Found.ALIVE if was_restarted else Found.UNKNOWN  # the error may be old
+            found = Found.DEAD if errno in NETWORK_ERRNOS else answered
+            return Report(found, f"{key} could not connect: {channel['Last_IO_Error']!r} [{errno}]")
+        if state == "Preparing" and connects_now:
+            return Report(Found.ALIVE, f"{key} logged in")
+        if state not in ("Connecting", "Preparing"):
+            return Report(Found.UNKNOWN, f"{key} gives no evidence: its IO thread was stopped")
+        connects_now = connects_now or state == "Connecting"
+        if time.monotonic() > deadline:
+            if state == "Preparing":
+                why = "it logged in earlier and does not receive yet"
+                return Report(Found.UNKNOWN, f"{key} gives no evidence: {why}")
+            return Report(Found.DEAD, f"{key} could not connect within {wait_seconds:g} s")
+        await asyncio.sleep(_POLL_SECONDS)

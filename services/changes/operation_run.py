@@ -1,0 +1,201 @@
+"""Carries out the plan of an operation or a repair, and resumes one that was interrupted.
+
+If a required step fails, the plan is rolled back. In a takeover that holds until the switch. From the intent
+to switch on, the servers show how far it came: if the new master is writable, the remaining steps are run
+even if some fail; otherwise the old master is made writable again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+from services.changes.environment import Environment
+from services.changes.executor import Executor
+from services.changes.failover.replica_reads import why_commits_hang
+from services.changes.journal.plans import plan_entry, restore_environment
+from services.changes.results import OperationOutcome
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.relay_logs import channel_of
+from services.changes.steps.source_names import names_of
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import JournalEntry, JournalPhase
+from services.mysql.errors import ConnectError, LostError, MySQLError
+from services.planning.operation import OperationPlan
+from services.planning.plan import MOVING, NOT_REPEATED, Step, StepKind, stages_of
+from services.planning.semi_sync.blocking_check import first_shortage
+from services.planning.semi_sync.policy_changes import DURABILITY_OPERATIONS
+
+__all__ = ["OperationRun"]
+
+_ROLLBACK_KIND = "rollback"
+_NOT_ATOMIC = frozenset({StepKind.RESTART_RECEIVER, StepKind.RELEASE_WRITES, StepKind.CLOSE})
+
+
+def _never() -> str:
+    return ""
+
+
+class OperationRun:
+    """``stop_reason`` is read before each stage and during waits: a text rolls the operation back."""
+
+    def __init__(self, env: Environment, stop_reason: Callable[[], str] = _never) -> None:
+        self._env = env
+        self._executor = Executor(
+            replace(env, reconsider=self._check_stop, during_switch=self._during_switch)
+        )
+        self._stop_reason = stop_reason
+        self._cluster: Sequence[Instance] = ()
+        self._begun: list[Step] = []
+        self.plan: OperationPlan | None = None
+        """What is carried out, once that is known."""
+
+    async def run(self, plan: OperationPlan, cluster: Sequence[Instance]) -> OperationOutcome:
+        """Raises MandateOverError, RecoveryInterruptedError or a journal's error: then it must be resumed."""
+        env, keys = self._env, set(plan.servers)
+        self.plan, self._cluster = plan, cluster
+        touched = [one for one in cluster if one.key in keys]
+        keys |= {one.master_key for one in touched}
+        before = [one for one in cluster if one.key in keys]
+        env.before.update({one.key: one for one in before})
+        env.names.update(names_of(cluster))
+        env.sessions.know(one for one in cluster if one.key not in env.channels)
+        await env.sessions.prepare(touched)
+        self._executor.announce(plan_entry(env, plan, before))
+        return await self._through(plan, plan.steps)
+
+    async def resume(self, entries: Sequence[JournalEntry]) -> OperationOutcome:
+        """Do what is left of a plan, or roll back what was done of it."""
+        plans = restore_environment(self._env, entries)
+        if not plans:
+            return OperationOutcome(error="it was interrupted before it changed a server")
+        plan = self.plan = plans[-1]  # of several rounds the earlier ones have ended
+        phases = {(entry.step_no, entry.kind, entry.phase) for entry in entries}
+
+        def having(phase: JournalPhase) -> list[Step]:
+            return [step for step in plan.steps if (step.number, step.kind.value, phase) in phases]
+
+        self._begun, done, switch = having(JournalPhase.INTENT), having(JournalPhase.DONE), plan.switch
+        if any(entry.kind == _ROLLBACK_KIND for entry in entries):
+            return await self._roll_back("it was interrupted during its rollback")
+        if plan.name in DURABILITY_OPERATIONS:
+            unfinished = [step for step in self._begun if step not in done and step.kind in _NOT_ATOMIC]
+            return replace(
+                await self._through(plan, unfinished), error="it was interrupted, and is planned again"
+            )
+        if switch is not None:
+            if switch in done or (switch in self._begun and await self._may_have_switched(switch)):
+                return await self._complete(plan, switch)
+            is_gone = await self._is_read_only(switch.source) is None
+            return await self._roll_back(
+                f"it was interrupted, and {switch.source} is now unreachable"
+                if is_gone
+                else "it was interrupted before the new master was writable"
+            )
+        return await self._continue(plan, done)
+
+    async def _continue(self, plan: OperationPlan, done: Sequence[Step]) -> OperationOutcome:
+        if any(step.kind is StepKind.REJOIN and step not in done for step in plan.steps):
+            done = []  # the old master may have restarted meanwhile, and take writes again
+        left = [step for step in plan.steps if step not in done and step.kind not in NOT_REPEATED]
+        for step in left:  # much may have changed since the write gate granted it
+            if step.kind is StepKind.OPEN and (why := await self._env.why_not_reopen(step.instance)):
+                return OperationOutcome(error=f"it was interrupted, and is no longer safe: {why}")
+        return await self._through(plan, left)
+
+    async def _may_have_switched(self, switch: Step) -> bool:
+        """Whether the new master takes writes, or may have taken some before it became unreachable.
+
+        Then it counts as the master, and is recovered as a dead one. The old master is among its replicas
+        by then, and so a candidate.
+        """
+        if await self._env.is_master(switch.instance):
+            return True
+        is_read_only = await self._is_read_only(switch.instance)  # ends the session of the earlier term
+        return bool(await self._is_read_only(switch.source)) if is_read_only is None else not is_read_only
+
+    async def _is_read_only(self, key: InstanceKey) -> bool | None:
+        """None if the server is unreachable."""
+        for _ in range(2):  # a kept session may have been lost for reasons of its own
+            try:
+                return await (await self._env.sessions.on(key)).is_read_only()
+            except LostError:
+                continue
+            except ConnectError:
+                break
+        return None
+
+    async def _check_stop(self, step: Step, _waited: float) -> None:
+        if reason := self._stop_reason():
+            raise StepFailedError(step, reason)
+
+    async def _through(self, plan: OperationPlan, steps: Sequence[Step]) -> OperationOutcome:
+        failures: dict[InstanceKey, str] = {}
+        switch = plan.switch
+        for stage in stages_of(steps):
+            if stopped := self._stop_reason():
+                return await self._roll_back(stopped)
+            now = [switch] if switch is not None and switch in stage else stage
+            if failures and switch is None:
+                effective = [step for step in (*self._begun, *now) if step.instance not in failures]
+                if first_shortage(effective, self._cluster):
+                    break  # this stage relies on a replica that failed to become an acknowledging one
+            self._begun += now
+            try:
+                failures |= await self._executor.run(now)
+            except StepFailedError as error:
+                if error.step.kind in MOVING:  # it has gone back by itself, with the threads that ran before
+                    self._begun = [step for step in self._begun if step != error.step]
+                return await self._roll_back(str(error))
+            if switch is not None and switch in now:
+                outcome = await self._complete(plan, switch)
+                return replace(outcome, failures=(*failures.items(), *outcome.failures))
+        await self._executor.flush()
+        return OperationOutcome(failures=tuple(failures.items()))
+
+    async def _during_switch(self) -> None:
+        assert self.plan is not None and self.plan.switch is not None
+        switch, timing = self.plan.switch, self._env.timing
+        steps = [step for step in self.plan.steps if step.stage == switch.stage and step is not switch]
+        self._begun += steps
+        timing = replace(timing, no_progress=timing.switch, connect_replica=timing.connect_in_switch)
+        await self._executor.run_nested(steps, timing)
+
+    async def _complete(self, plan: OperationPlan, switch: Step) -> OperationOutcome:
+        """There is a new master: what fails from now on is reported, and the rest is done."""
+        env, old, new, self._stop_reason = self._env, switch.source, switch.instance, _never
+        await env.journal.note(f"{new} has replaced {old}")
+        await (env.depose if old in dict(plan.left_out) else env.hand_over)(old, new)
+        failures: dict[InstanceKey, str] = {}
+        for stage in stages_of(step for step in plan.steps if step.stage > switch.stage):
+            try:
+                failures |= await self._executor.run(stage)
+            except StepFailedError as error:
+                failures[error.step.instance] = error.reason
+        if old in failures and not await self._is_replica(old):
+            await env.depose(old, new)  # so it is kept read-only, and can rejoin
+        await self._executor.flush()
+        if failures and new not in failures and (warning := await why_commits_hang(env, new, plan.steps)):
+            failures[new] = warning
+        return OperationOutcome(successor=new, failures=tuple(failures.items()))
+
+    async def _is_replica(self, key: InstanceKey) -> bool:
+        try:
+            return await channel_of(await self._env.sessions.on(key)) is not None
+        except MySQLError:
+            return False
+
+    async def _roll_back(self, why: str) -> OperationOutcome:
+        if self.plan is not None and self.plan.name in DURABILITY_OPERATIONS:
+            await self._executor.flush()  # every prefix is safe, and undoing one may not be
+            return OperationOutcome(error=why)
+        self._stop_reason, before = _never, self._env.before
+        await self._executor.flush([self._env.entry(_ROLLBACK_KIND, why)])
+        moved = (before[step.instance] for step in self._begun if step.kind in (*MOVING, StepKind.SWITCH))
+        sources = sorted({one.master_key for one in moved if one.master_key.names_a_server})
+        states = await asyncio.gather(*map(self._is_read_only, sources))
+        unreachable = {key for key, state in zip(sources, states, strict=True) if state is None}
+        failures = await self._executor.roll_back(self._begun, unreachable)
+        return OperationOutcome(error=why, failures=tuple(failures.items()))

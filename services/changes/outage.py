@@ -1,0 +1,65 @@
+"""How long a failover or a takeover kept clients from writing, and what it lost."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from services.changes.journal.explanation import Explained, RecordedDecision
+from services.changes.journal.facts import Fact
+from services.host.times import seconds_between
+from services.model.records.notes import NoteCode
+from services.planning.failover.frozen_cluster import acknowledges
+from services.planning.failover.hanging_writes import semi_sync_of
+from services.planning.failover.loss import loss_of
+from services.planning.plan import StepKind
+
+__all__ = ["Lost", "lost_by", "outage_seconds", "seconds_before"]
+
+
+@dataclass(frozen=True, slots=True)
+class Lost:
+    at_least: int = 0
+    is_none: bool = False
+    """It is proven that no acknowledged write was lost."""
+
+
+def lost_by(decision: RecordedDecision) -> Lost:
+    loss = loss_of(decision.frozen.failed, decision.frozen.reachable, decision.abandoned)
+    is_doubtful = decision.policy.forced or loss.unprotected or not loss.is_known
+    return Lost(loss.at_least, not loss.at_least and not is_doubtful)
+
+
+def seconds_before(started_at: str, explained: Explained, facts: Sequence[Fact]) -> float:
+    """From the last good contact with the master until its recovery began."""
+    for fact in facts:
+        if fact.code == NoteCode.LAST_CONTACT:
+            return max(0.0, float(fact.fields["seconds"]) - fact.after)
+    seen = explained.decisions[0].frozen.failed.last_seen_timestamp if explained.decisions else ""
+    return max(0.0, seconds_between(seen, started_at)) if seen else 0.0
+
+
+def outage_seconds(started_at: str, explained: Explained, facts: Sequence[Fact]) -> float | None:
+    """Until the new master could commit; of a takeover, its pause. None if no server was made writable."""
+    done = [run for run in explained.steps if not run.error]
+    for run in done:
+        if run.step.kind is StepKind.SWITCH:
+            return next(
+                (float(one.fields["seconds"]) for one in facts if one.code == NoteCode.PAUSE), run.took
+            )
+    writable = next((run for run in reversed(done) if run.step.kind is StepKind.OPEN), None)
+    if writable is None:
+        return None
+    attached = sorted(run.began + run.took for run in done if run.step.kind is StepKind.REPOINT)
+    awaited = attached[: _awaited_replicas(explained)]
+    return seconds_before(started_at, explained, facts) + max([writable.began + writable.took, *awaited])
+
+
+def _awaited_replicas(explained: Explained) -> int:
+    """How many must be re-pointed before semi-sync lets the new master commit."""
+    decision = explained.decisions[-1] if explained.decisions else None
+    semi_sync = semi_sync_of(decision.steps) if decision is not None else None
+    if decision is None or semi_sync is None or not semi_sync.wait_no_replica:
+        return 0
+    own = sum(one.master_key == decision.candidate and acknowledges(one) for one in decision.frozen.below)
+    return max(0, semi_sync.wait_count - own)

@@ -1,0 +1,163 @@
+"""Checks a plan against the live servers without changing them: what polls cannot show."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+
+from services.changes.account_checks import AccountChecks
+from services.changes.environment import Environment
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.appliers import refuse_blocked_applier
+from services.changes.steps.blocking_sessions import blocking_sessions
+from services.changes.steps.following import copy_channel
+from services.changes.steps.moving import check_source_has_all, wait_until_source_has
+from services.changes.steps.relay_logs import executed_on
+from services.changes.steps.replication_account import NO_ACCOUNT, read_account
+from services.changes.steps.takeover_checks import predict_takeover
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.mysql.connection import Row
+from services.mysql.errors import MySQLError, StatementError
+from services.mysql.privileges import SHOW_GRANTS, Ability, missing_privileges
+from services.planning.operation import OperationPlan
+from services.planning.operations.takeover import END_TRANSACTIONS
+from services.planning.plan import FOLLOWING, MOVING, Step, StepKind
+
+__all__ = ["Forecast", "preflight"]
+
+_ABILITIES = {
+    StepKind.VERIFY: (),
+    StepKind.CHECK_TAKEOVER: (),
+    StepKind.INJECT_EMPTY: (),  # one of several privileges is enough
+    StepKind.SWITCH: (Ability.READ_ONLY,),
+    StepKind.OPEN: (Ability.READ_ONLY,),
+    StepKind.CLOSE: (Ability.READ_ONLY,),
+    StepKind.SEMI_SYNC_SOURCE_ON: (Ability.SOURCE_VARIABLES,),
+    StepKind.SEMI_SYNC_SOURCE_OFF: (Ability.SOURCE_VARIABLES,),
+    StepKind.SEMI_SYNC_REPLICA: (Ability.REPLICA_VARIABLES,),
+    StepKind.FORGET_SOURCE: (Ability.REPLICATION, Ability.RELOAD),
+    StepKind.FORGET_ERRANT: (Ability.RELOAD, Ability.REPLICA_VARIABLES),
+    StepKind.RELEASE_WRITES: (Ability.RELOAD,),
+    StepKind.FLUSH_LOGS: (Ability.RELOAD,),
+    StepKind.PURGE_LOGS: (Ability.PURGE,),
+    StepKind.STOP_SCHEDULER: (Ability.SCHEDULER,),
+    StepKind.ENABLE_EVENTS: (Ability.EVENTS,),
+    StepKind.KILL_QUERY: (Ability.KILL,),
+}
+"""On the step's own server. All other kinds need ``Ability.REPLICATION``."""
+_SCHEDULER_HINT = (
+    "; or run SET GLOBAL event_scheduler = OFF there, because scheduled events can write despite read_only"
+)
+_NEED_APPLIER = frozenset(
+    {
+        StepKind.SWITCH, StepKind.MOVE_BELOW, StepKind.MOVE_UP, StepKind.RESTART_APPLIER,
+        StepKind.STOP_REPLICATION, StepKind.SET_DELAY, StepKind.USE_GTID, StepKind.USE_POSITION,
+    }
+)  # fmt: skip
+"""They stop the SQL thread, or wait for it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Forecast:
+    failures: dict[Step, str] = field(default_factory=dict)
+    """The steps that would fail, with the reasons."""
+    notes: tuple[str, ...] = ()
+    """What could not be checked."""
+
+
+async def preflight(
+    env: Environment, plan: OperationPlan, cluster: Sequence[Instance], *, dry_run: bool
+) -> Forecast:
+    env.sessions.know(cluster)
+    checks = _Checks(env, plan, cluster, dry_run=dry_run)
+    last_check = [step for step in plan.steps if step.kind is StepKind.CHECK_TAKEOVER][1:]
+    steps = [step for step in plan.steps if step not in last_check]
+    reasons = await asyncio.gather(*map(checks.why_it_fails, steps))
+    failures = {step: why for step, why in zip(steps, reasons, strict=True) if why}
+    return Forecast(failures, tuple(sorted(checks.accounts.notes)))
+
+
+class _Checks:
+    def __init__(
+        self, env: Environment, plan: OperationPlan, cluster: Sequence[Instance], *, dry_run: bool
+    ) -> None:
+        self._env, self._servers, self._dry_run = env, {one.key: one for one in cluster}, dry_run
+        # These may catch up only in the course of the plan.
+        self._catching_up = {step.instance for step in plan.steps if step.kind in (*MOVING, StepKind.SWITCH)}
+        self._grants: dict[InstanceKey, list[Row]] = {}
+        self.accounts = AccountChecks(env)
+
+    async def why_it_fails(self, step: Step) -> str:
+        try:
+            await self._privileges(step)
+            await self._appliers(step)
+            await self._account(step)
+            if step.kind is StepKind.CHECK_TAKEOVER and self._dry_run:
+                await predict_takeover(step, self._env)
+        except StepFailedError as error:
+            return error.reason
+        except MySQLError as error:
+            return str(error)
+        return ""
+
+    async def _privileges(self, step: Step) -> None:
+        for key, abilities in _needs(step):
+            await self._require(step, key, abilities)
+        kills = step.kind is StepKind.CHECK_TAKEOVER and step.argument == END_TRANSACTIONS
+        if kills and await blocking_sessions(await self._env.sessions.on(step.source)):
+            await self._require(step, step.source, (Ability.KILL,))
+
+    async def _require(self, step: Step, key: InstanceKey, abilities: Sequence[Ability]) -> None:
+        if key not in self._grants:
+            self._grants[key] = await (await self._env.sessions.on(key)).read(SHOW_GRANTS)
+        if missing := missing_privileges(self._servers[key].version, self._grants[key], abilities):
+            hint = _SCHEDULER_HINT if step.kind is StepKind.STOP_SCHEDULER else ""
+            raise StepFailedError(step, f"on {key}, orchestray's account lacks {missing}{hint}")
+
+    async def _appliers(self, step: Step) -> None:
+        server, is_move = self._servers[step.instance], step.kind is StepKind.MOVE
+        if step.kind in _NEED_APPLIER or (is_move and server.is_mariadb):
+            await refuse_blocked_applier(step, await self._env.sessions.on(step.instance))
+        if step.source in self._catching_up:
+            return
+        session = await self._env.sessions.on(step.instance)
+        if is_move and step.source != server.master_key:
+            await check_source_has_all(step, self._env, session)
+        elif step.kind is StepKind.FOLLOW and server.is_mariadb and not step.by_position:
+            await wait_until_source_has(step, self._env, await executed_on(session))
+
+    async def _account(self, step: Step) -> None:
+        env, session = self._env, await self._env.sessions.on(step.instance)
+        if step.kind in FOLLOWING:
+            model = InstanceKey.parse(step.argument) if step.kind is StepKind.REJOIN else step.source
+            account = (await copy_channel(step, env, model, step.instance)).account
+            assert account is not None
+            await self.accounts.check(step, account, self._servers[model], is_in_use=False)
+        elif step.kind in MOVING and step.starts("receiver"):
+            replica = self._servers[step.instance]
+            try:
+                account = await read_account(session) or await env.replication_account(session)
+            except StatementError:
+                account = None  # a move keeps its account, and so works without the query
+            if account is not None and account.user == replica.replication_user:
+                await self.accounts.check(step, account, replica, is_in_use=True)
+            else:
+                self.accounts.notes.add(
+                    f"the replication account was not checked on {step.source}: it cannot be read"
+                )
+        elif step.kind is StepKind.SET_ACCOUNT and await env.replication_account(session) is None:
+            raise StepFailedError(step, NO_ACCOUNT.format(source=step.instance))
+
+
+def _needs(step: Step) -> Iterator[tuple[InstanceKey, tuple[Ability, ...]]]:
+    yield step.instance, _ABILITIES.get(step.kind, (Ability.REPLICATION,))
+    if step.semi_sync is not None:
+        yield step.instance, (Ability.SOURCE_VARIABLES,)
+    if step.semi_sync_replica:
+        yield step.instance, (Ability.REPLICA_VARIABLES,)
+    if step.kind is StepKind.SWITCH:
+        yield step.source, (Ability.READ_ONLY, Ability.PROCESS)
+    elif step.kind is StepKind.MOVE_BELOW:
+        yield step.source, (Ability.REPLICATION,)

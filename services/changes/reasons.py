@@ -1,0 +1,113 @@
+"""Reasons why a failure is not recovered, each with the key, grant or command that removes it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from services.analysis import ReplicationAnalysis
+from services.model.instance import Instance
+from services.model.records.recoveries import Recovery
+from services.model.records.registrations import RecoveriesOff
+from services.model.topology.tree import LOST_IN_RECOVERY, Cluster
+
+__all__ = [
+    "DISABLED",
+    "NOT_READ",
+    "OBSERVING",
+    "WhyNot",
+    "blocked_by",
+    "downtimed",
+    "only_observed",
+    "switched_off",
+    "unmatched",
+]
+
+
+@dataclass(frozen=True, slots=True)
+class WhyNot:
+    """``kind`` distinguishes reasons whose text is the same; ``fix`` is how to remove this one."""
+
+    kind: str
+    text: str
+    fix: str = ""
+    is_news: bool = True
+    """False: no event, because it passes in a moment or was logged already."""
+
+    def __str__(self) -> str:
+        return f"{self.text}: {self.fix}" if self.fix else self.text
+
+
+DISABLED = WhyNot(
+    "disabled",
+    "recoveries are globally disabled",
+    "enable them with `orchestray -c enable-global-recoveries`",
+)
+OBSERVING = WhyNot("observe", "ObserveOnly is set", "remove it and restart the node to allow changes")
+NOT_READ = WhyNot("disabled", "the global recovery switch has not been read yet", is_news=False)
+
+
+def only_observed(what: str) -> WhyNot:
+    """``what`` follows "would"."""
+    return WhyNot(OBSERVING.kind, f"{OBSERVING.text}; otherwise this node would now {what}")
+
+
+def switched_off(off: RecoveriesOff, cluster: Cluster) -> WhyNot:
+    """Recoveries of this cluster, or of all, are switched off."""
+    if not off.cluster_id:
+        return replace(DISABLED, text=f"{DISABLED.text}{off.details}")
+    name = cluster.alias or cluster.name
+    return WhyNot(
+        "disabled",
+        f"recoveries of cluster {name} are disabled{off.details}",
+        f"enable them with `orchestray -c enable-recoveries -a {name}`",
+    )
+
+
+def unmatched(cluster: Cluster, filters: str = "RecoverMasterClusterFilters") -> WhyNot:
+    """The configuration does not include this cluster."""
+    alias = f" (alias {cluster.alias})" if cluster.alias != cluster.name else ""
+    return WhyNot(
+        "filter",
+        f"{filters} does not match cluster {cluster.name}{alias}",
+        'add a matching entry ("*" matches all clusters) and reload the configuration',
+    )
+
+
+def downtimed(finding: ReplicationAnalysis, failed: Instance | None, cluster: Cluster) -> WhyNot | None:
+    """The downtime that prevents a recovery, if there is one.
+
+    A downtime that a recovery set on a lost server does not count once that server is the master of its
+    cluster again. The head of a fragment is not.
+    """
+    if not finding.skippable_due_to_downtime:
+        return None
+    key = finding.analyzed_instance_key
+    if failed is None or not failed.is_downtimed:
+        return WhyNot(
+            "downtime",
+            "all its replicas are downtimed",
+            f"end one of the downtimes, or run `orchestray -c recover -i {key}`",
+        )
+    is_master = cluster.id and cluster.master_key == key and not cluster.is_fragment
+    if failed.downtime_reason == LOST_IN_RECOVERY and is_master:
+        return None
+    until = f" until {failed.downtime_end_timestamp}" if failed.downtime_end_timestamp else ""
+    by = f" by {failed.downtime_owner}" if failed.downtime_owner else ""
+    reason = f" ({failed.downtime_reason})" if failed.downtime_reason else ""
+    return WhyNot(
+        "downtime",
+        f"it is downtimed{until}{by}{reason}",
+        f"end it with `orchestray -c end-downtime -i {key}`",
+    )
+
+
+def blocked_by(blocking: Recovery, cluster: Cluster) -> WhyNot:
+    """``cluster`` gives the present name: the blocking recovery changed it."""
+    entry, name = blocking.analysis_entry, cluster.alias or cluster.name
+    return WhyNot(
+        "blocked",
+        f"cluster {name} failed over from {entry.analyzed_instance_key} to {blocking.successor_key} at "
+        f"{blocking.recovery_end_timestamp}, and automatic recovery is blocked until "
+        f"{blocking.blocked_until} (RecoveryPeriodBlockSeconds)",
+        f"unblock it now with `orchestray -c ack-cluster-recoveries -a {name} -r REASON`",
+    )

@@ -1,0 +1,327 @@
+"""Takes every change of a cluster through the same lifecycle.
+
+1. Lock the cluster, and confirm that the change is still needed.
+2. Register it in the store, which enforces the lock across nodes and restarts.
+3. Wait until statements of an earlier term can no longer take effect.
+4. Run the hooks before it, which may veto it, and read the cluster again.
+5. Execute its plan. The executor journals and verifies each step, and rolls back a plan that fails.
+6. Record it for ``explain``, store its outcome, and start the hooks after it.
+
+A change that is interrupted after step 2 stays open in the store. ``resume`` enters at step 5.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import secrets
+import time
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any
+
+from services.changes.change import Change, ChangeObserver, ChangeRun, Conclusion, Registration, Resume
+from services.changes.clients import Clients
+from services.changes.cluster_locks import ClusterLock, ClusterLocks
+from services.changes.cluster_states import ClusterStates, State
+from services.changes.cluster_view import ClusterView
+from services.changes.environments import Environments
+from services.changes.errors import ChangeRefusedError
+from services.changes.hooks import RecoveryHooks
+from services.changes.journal.explanation import RECORD_KIND, record_to_json
+from services.changes.journal.plans import plans_in
+from services.changes.journal.store_journal import StoreJournal
+from services.changes.reasons import OBSERVING, WhyNot, blocked_by
+from services.changes.results import RecoveryResult
+from services.changes.step_errors import ExecutionError
+from services.config import EffectiveSettings, Settings, settings_for
+from services.host.times import seconds_until, utc_now
+from services.integrations.publish.hook_context import HookContext
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import JournalPhase, Recovery
+from services.mysql.session import Mandate, MandateOverError
+from services.planning.lost_data import as_recorded, lost_data
+from services.policies.recovery import hook_policy
+from services.store.errors import ClusterBlockedError, ClusterBusyError, StoreError, StoreTimeoutError
+from services.store.store import Store
+
+__all__ = ["ActiveChange", "ChangeRunner"]
+
+_SETTLE_SECONDS = 1.2
+"""A new term waits so long before it acts, if any server neither answers nor refuses: a session of an
+earlier, paused Leader there ends after 1 s (``wait_timeout``)."""
+_INTERRUPTIONS = (ExecutionError, MandateOverError, StoreError)
+
+
+@dataclass(slots=True, eq=False)
+class ActiveChange:
+    change: Change | None
+    """None if an earlier one is resumed."""
+    lock: ClusterLock
+    run: ChangeRun | None = None
+    """From its registration on."""
+    has_changed: bool = False
+    """An intent has gone to the journal."""
+    task: asyncio.Task[Recovery] = field(init=False)
+
+    async def result(self) -> Recovery:
+        """The stored outcome. The change goes on if the caller is cancelled. Raises ChangeRefusedError."""
+        try:
+            return await asyncio.shield(self.task)
+        except _INTERRUPTIONS as error:
+            if self.change is not None and not self.has_changed:
+                raise ChangeRefusedError(f"it stopped before it changed a server: {error}") from None
+            raise ChangeRefusedError(
+                f"it was interrupted and will be completed or rolled back: {error}"
+            ) from None
+
+
+class ChangeRunner:
+    """Belongs to the leader's event loop. ``node`` is host and token of this one."""
+
+    def __init__(
+        self,
+        store: Store,
+        settings: Callable[[], Settings],
+        observer: ChangeObserver,
+        node: tuple[str, str],
+        clients: Clients,
+    ) -> None:
+        self.store, self.observer, self.clients = store, observer, clients
+        self.states = ClusterStates()
+        self.locks = ClusterLocks(self.states, observer.poll_again)
+        self.hooks = RecoveryHooks(
+            store, lambda name, alias: hook_policy(settings_for(settings(), name, alias)), observer.event
+        )
+        self._settings = settings
+        self.hostname, self._token = node
+        self._environments = Environments(store, observer, clients)
+        self._active: dict[str, ActiveChange] = {}
+        self._settled_at = time.monotonic() + _SETTLE_SECONDS
+
+    @property
+    def observes_only(self) -> bool:
+        return self._settings().ObserveOnly
+
+    def settings_of(self, view: ClusterView) -> EffectiveSettings:
+        return settings_for(self._settings(), view.cluster.name, view.cluster.alias)
+
+    async def deposed_masters(self) -> frozenset[InstanceKey]:
+        """Raises ChangeRefusedError."""
+        try:
+            return frozenset(one.key for one in await self.store.clusters.deposed_masters())
+        except StoreError as error:
+            raise ChangeRefusedError(f"nothing was done: {error}") from None
+
+    def elected(self, earlier_for: float) -> None:
+        """For ``earlier_for`` seconds a server that hangs may still execute statements of an earlier term."""
+        self._settled_at = time.monotonic() + max(_SETTLE_SECONDS, earlier_for)
+
+    def active(self, cluster_id: str) -> ActiveChange | None:
+        return self._active.get(cluster_id)
+
+    def cancellable(self, uid: str) -> ChangeRun | None:
+        runs = (one.run for one in self._active.values() if one.run is not None)
+        return next((run for run in runs if run.recovery.uid == uid and run.is_cancellable), None)
+
+    def start(self, change: Change, mandate: Mandate) -> ActiveChange:
+        """Returns at once, with the cluster locked. Raises ClusterHeldError, or ChangeRefusedError."""
+        if self.observes_only:
+            raise ChangeRefusedError(f"nothing was done: {OBSERVING}")
+        active = ActiveChange(change, self.locks.acquire(change.cluster_ids, change.title, change.state))
+        return self._spawn(active, self._run(active, change, mandate))
+
+    def resume(self, recovery: Recovery, resume: Resume, mandate: Mandate) -> ActiveChange:
+        """As ``start``, for a change that the store has as open."""
+        lock = self.locks.acquire([recovery.analysis_entry.cluster_id], recovery.type, State.RESUMING)
+        active = ActiveChange(None, lock)
+        return self._spawn(active, self._resume(active, recovery, resume, mandate))
+
+    async def stop(self) -> None:
+        """What is open is resumed by the next term."""
+        tasks = [one.task for one in self._active.values()]
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks, timeout=2.0)
+        await self.hooks.stop()
+
+    def _spawn(self, active: ActiveChange, work: Coroutine[Any, Any, Recovery]) -> ActiveChange:
+        cluster_id = active.lock.holds[0].cluster
+
+        def ended(_task: object) -> None:
+            del self._active[cluster_id]
+            self.locks.release(active.lock)
+
+        self._active[cluster_id], active.task = active, asyncio.ensure_future(work)
+        active.task.add_done_callback(ended)
+        return active
+
+    async def _run(self, active: ActiveChange, change: Change, mandate: Mandate) -> Recovery:
+        def executed() -> str:
+            subject = change.view.instance(change.subject)
+            if subject is None:
+                return ""
+            return (as_recorded(subject) if lost_data(subject, ()) else subject).executed
+
+        async with change.scope():
+            recovery = await self._register(change, await change.confirm(), mandate)
+            active.lock.advance(State.PREPARING)
+            async with self._running(active, recovery, mandate, change.hook_facts(recovery), executed) as run:
+                try:
+                    await change.begin(run)
+                    await self.settle(change.view)
+                    await self._run_hooks_before(change, run)
+                except ChangeRefusedError as veto:
+                    conclusion = change.vetoed(run, str(veto))
+                else:
+                    conclusion = await change.execute(run)
+                ended = await self._conclude(run, conclusion)
+        if conclusion.refusal:
+            raise ChangeRefusedError(conclusion.refusal)
+        return ended
+
+    async def _resume(
+        self, active: ActiveChange, recovery: Recovery, resume: Resume, mandate: Mandate
+    ) -> Recovery:
+        # Read again under the lock: it may have ended meanwhile, and must then not be rolled back.
+        still_open = {one.recovery.uid: one.journal for one in await self.store.journal.open_recoveries()}
+        if recovery.uid not in still_open:
+            return recovery
+        entries = still_open[recovery.uid]
+        plans = plans_in(entries)
+        facts = next((HookContext.from_json(one.hook_facts) for one in plans if one.hook_facts), None)
+        executed = next((one.executed for one in plans if one.executed), "")
+        async with self._running(active, recovery, mandate, facts, lambda: executed) as run:
+            await run.journal.note(f"resumed in term {mandate.term}; it began in term {recovery.term}")
+            return await self._conclude(run, await resume(run, entries))
+
+    async def _register(self, change: Change, registration: Registration, mandate: Mandate) -> Recovery:
+        recovery = Recovery(
+            uid=f"{time.time_ns()}:{secrets.token_hex(32)}",
+            analysis_entry=registration.entry,
+            recovery_start_timestamp=utc_now(),
+            term=mandate.term,
+            processing_node_hostname=self.hostname,
+            processing_node_token=self._token,
+            type=registration.type,
+            recovery_type=registration.recovery_type,
+        )
+        noun, within = "operation" if change.state is State.OPERATING else "recovery", None
+        try:
+            if change.state is State.OPERATING:
+                return await self.store.operations.begin(recovery)
+            return await self.store.recoveries.begin(recovery, automatic=change.is_automatic)
+        except ClusterBlockedError as error:
+            why, within = (
+                blocked_by(error.blocking, change.view.cluster),
+                seconds_until(error.blocking.blocked_until),
+            )
+        except ClusterBusyError as error:
+            why, within = WhyNot("busy", str(error)), math.inf
+        except StoreTimeoutError as error:
+            why = WhyNot("store", f"the store did not respond, so the {noun} may have been started: {error}")
+        except StoreError as error:
+            why = WhyNot("store", f"the {noun} was not started: {error}")
+        raise ChangeRefusedError(str(why), why, retry_within=within)
+
+    @asynccontextmanager
+    async def _running(
+        self,
+        active: ActiveChange,
+        recovery: Recovery,
+        mandate: Mandate,
+        facts: HookContext | None,
+        executed: Callable[[], str],
+    ) -> AsyncIterator[ChangeRun]:
+        def before_changes() -> None:
+            active.has_changed = True
+            active.lock.advance(State.CHANGING)
+
+        entry, change, hooks = recovery.analysis_entry, active.change, None
+        settings = settings_for(self._settings(), entry.cluster_name, entry.cluster_alias)
+        journal = StoreJournal(self.store, recovery.uid, mandate.term, before_changes)
+        journal.tag_logs()
+        if settings.Debug:
+            key = entry.analyzed_instance_key
+            journal.trace = lambda text: self.observer.event("debug", text, key, entry.cluster_name)
+        env = self._environments.of(recovery, settings, mandate, journal, executed)
+        if change is not None and change.sessions is not None:
+            env = replace(env, sessions=change.sessions)
+        if facts is not None:
+            hooks = self.hooks.of(facts, env, skipped=change is not None and change.skips_hooks)
+            env = replace(env, fence=hooks.fence, hook_facts=hooks.facts_text)
+        active.run = ChangeRun(
+            recovery=recovery, settings=settings, lock=active.lock, journal=journal, env=env, hooks=hooks
+        )
+        try:
+            yield active.run
+        finally:
+            if hooks is not None:
+                hooks.ended.set()
+            await env.sessions.close()
+            await journal.close()
+
+    async def settle(self, view: ClusterView) -> None:
+        """Wait until statements of an earlier term can no longer take effect."""
+        left = self._settled_at - time.monotonic()
+        if left > 0 and not all(one.last_check_outcome.is_definite for one in view.instances):
+            await asyncio.sleep(left)
+
+    async def _run_hooks_before(self, change: Change, run: ChangeRun) -> None:
+        """Raises ChangeRefusedError. Nothing is changed yet, so any change can be cancelled meanwhile."""
+        if run.hooks is None or not run.hooks.runs_any(change.hooks_before):
+            return
+        names = ", ".join(kind.value for kind in change.hooks_before if run.hooks.runs_any([kind]))
+        began, was_cancellable, run.is_cancellable = time.monotonic(), run.is_cancellable, True
+        with run.env.waits.for_(
+            f"{names}; `orchestray -c cancel-operation --uid {run.recovery.uid}` cancels them"
+        ):
+            veto = await run.hooks.run_before(change.hooks_before, change.successor, run.lock.stop_reason)
+        run.is_cancellable = was_cancellable
+        if veto:
+            run.hooks = None  # none follow a change that a hook has refused
+            raise ChangeRefusedError(veto)
+        run.settings = self.settings_of(change.view)
+        await change.refresh(run, time.monotonic() - began)
+
+    async def announce(self, run: ChangeRun, result: RecoveryResult) -> None:
+        """Start the hooks early: clients must find the new master while replicas are being re-pointed."""
+        self.observer.changed((run.subject, *run.recovery.analysis_entry.replicas))
+        (await self._schedule_hooks(run, result))()
+
+    async def _schedule_hooks(self, run: ChangeRun, result: RecoveryResult | None) -> Callable[[], None]:
+        """Journal that the hooks after the change are due. Returns the function that starts them."""
+        if run.hooks is None or result is None or (facts := await run.hooks.facts_after(result)) is None:
+            return lambda: None
+        term = run.env.mandate.term
+        await self.hooks.intend(run.recovery, facts, term)
+        return partial(self.hooks.start, run.recovery, facts, term, run.journal.note, ended=run.hooks.ended)
+
+    async def _conclude(self, run: ChangeRun, conclusion: Conclusion) -> Recovery:
+        env, entry, outcome = run.env, run.recovery.analysis_entry, conclusion.outcome
+        if env.record.steps or env.record.decisions:
+            with suppress(StoreError):  # the change must not fail for its explanation
+                await self.store.journal.write(
+                    env.entry(RECORD_KIND, record_to_json(env.record), phase=JournalPhase.DONE)
+                )
+        await run.journal.note(conclusion.summary)
+        start_hooks = await self._schedule_hooks(run, conclusion.for_hooks)
+        await run.journal.keep()  # so that a change that has ended has all its lines
+        ended = await self.store.recoveries.resolve(
+            run.recovery.uid,
+            replace(outcome, successor_alias=run.hooks.alias_of(outcome.successor_key) if run.hooks else ""),
+            at=utc_now(),
+            term=env.mandate.term,
+            block_seconds=float(run.settings.RecoveryPeriodBlockSeconds) if conclusion.blocks else 0.0,
+        )
+        with suppress(StoreError):  # the outcome is stored: the rest is only for people
+            await conclusion.afterwards()
+        self.observer.event(conclusion.event, conclusion.summary, run.subject, entry.cluster_name)
+        self.observer.changed(
+            tuple(dict.fromkeys((run.subject, *entry.replicas, *outcome.participating_instance_keys)))
+        )
+        start_hooks()
+        return ended

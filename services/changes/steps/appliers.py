@@ -1,0 +1,148 @@
+"""Stops and starts SQL threads where a plain STOP would hang, or a plain START would lose the relay log."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+import time
+
+from services.changes.environment import Environment
+from services.changes.journal.recovery_record import remark
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.relay_logs import channel_of, start_would_discard
+from services.mysql.connection import Row
+from services.mysql.errors import MySQLError, StatementError
+from services.mysql.literals import quoted_file
+from services.mysql.session import ActingSession
+from services.planning.plan import Step, StepKind
+
+__all__ = [
+    "abort_applier",
+    "pin_relay_log",
+    "refuse_blocked_applier",
+    "start_without_delay",
+    "stop_both_threads",
+]
+
+_STOP_SECONDS = 70.0
+"""Unless it is killed, MySQL's applier waits 60 s for the rest of a partly received transaction."""
+_CHECK_SECONDS = 0.25
+_BUSY_SECONDS = 5.0
+"""An applier that is doing work gets this long to finish its transaction."""
+_BLOCKED_SECONDS = 2.0
+_LOCK_WAIT = re.compile(r"Waiting for .*\block\b")
+_URGENT = frozenset({StepKind.REPOINT, StepKind.FORGET_SOURCE, StepKind.ABORT_APPLIER, StepKind.DRAIN})
+
+
+async def stop_both_threads(step: Step, env: Environment, session: ActingSession) -> None:
+    """STOP REPLICA. In a promotion, an applier that holds it up is killed and rolls back."""
+    await env.sessions.stopped(step.instance)
+    is_urgent = step.kind in _URGENT
+    timeout = _STOP_SECONDS if is_urgent else env.timing.stop
+    stopping = asyncio.ensure_future(
+        session.act(session.dialect.stop_replica, step=str(step.number), timeout=timeout)
+    )
+    try:
+        await asyncio.wait({stopping}, timeout=_CHECK_SECONDS)
+        if is_urgent and not stopping.done():
+            with contextlib.suppress(MySQLError):  # then the STOP takes its time
+                await _kill_applier(step, session, stopping)
+        await stopping
+    finally:
+        stopping.cancel()
+
+
+async def _kill_applier(step: Step, session: ActingSession, stopping: asyncio.Task[list[Row]]) -> None:
+    if session.several_channels:
+        return  # the process list does not show which channel a thread belongs to
+    beside, deadline = await session.second_session(), time.monotonic() + _BUSY_SECONDS
+    try:
+        while not stopping.done():
+            threads = [row for row in await beside.read("SHOW PROCESSLIST") if _is_applier(row, session)]
+            if all(map(_is_waiting, threads)) or time.monotonic() > deadline:
+                for row in threads:
+                    with contextlib.suppress(StatementError):  # workers end with their coordinator
+                        await beside.act(f"KILL {int(row['Id'])}", step=str(step.number))
+                remark("its SQL thread did not stop, and was killed")
+                return
+            await asyncio.wait({stopping}, timeout=_CHECK_SECONDS)
+    finally:
+        await beside.close()
+
+
+def _is_applier(row: Row, session: ActingSession) -> bool:
+    if session.dialect.mariadb:
+        return row["Command"] in ("Slave_SQL", "Slave_worker")
+    return (
+        row["User"] == "system user"
+        and row["Command"] in ("Connect", "Query")
+        and "wsrep" not in str(row["State"])
+    )
+
+
+def _is_waiting(row: Row) -> bool:
+    """For a lock, for another thread, or for more events; not in the middle of a commit."""
+    state = str(row["State"]).lower()
+    return "waiting" in state and "handler commit" not in state
+
+
+async def refuse_blocked_applier(step: Step, session: ActingSession) -> None:
+    """Raises StepFailedError if the SQL thread keeps waiting for a lock, such as that of a backup.
+
+    It cannot catch up then, and a STOP would hang and take effect long after the operation has ended.
+    """
+    deadline = time.monotonic() + _BLOCKED_SECONDS
+    while not session.several_channels:
+        states = [
+            str(row["State"]) for row in await session.read("SHOW PROCESSLIST") if _is_applier(row, session)
+        ]
+        blocked = next(filter(_LOCK_WAIT.match, states), "")
+        if not blocked:
+            return
+        if time.monotonic() > deadline:
+            raise StepFailedError(
+                step, f"the SQL thread of {session.key} is blocked ({blocked}): release that lock"
+            )
+        await asyncio.sleep(_CHECK_SECONDS)
+
+
+async def abort_applier(step: Step, env: Environment) -> None:
+    await stop_both_threads(step, env, await env.sessions.on(step.instance))
+
+
+async def pin_relay_log(step: Step, env: Environment) -> None:
+    """MariaDB keeps its relay log at the next START only if the channel does not use GTID."""
+    session = await env.sessions.on(step.instance)
+    await env.sessions.stopped(step.instance)
+    if await start_would_discard(session):
+        await _change_keeping_relay_log(step, session, {})
+
+
+async def start_without_delay(step: Step, env: Environment, session: ActingSession) -> None:
+    """Have a stopped or delayed replica, whose receiver is stopped, apply its relay log now."""
+    await env.sessions.stopped(step.instance)
+    dialect, channel, number = session.dialect, await channel_of(session), str(step.number)
+    is_delayed = channel is not None and int(channel.get("SQL_Delay") or 0) > 0
+    if dialect.mariadb and (is_delayed or await start_would_discard(session)):
+        await stop_both_threads(step, env, session)
+        await _change_keeping_relay_log(step, session, {"DELAY": "0"})
+    elif is_delayed:  # the relay log is kept only while one of the threads runs
+        change = dialect.change_options({"DELAY": "0"})
+        statements = dialect.start_receiver, dialect.stop_applier, change, dialect.stop_receiver
+        await session.act(*statements, step=number, timeout=env.timing.stop)
+    await session.act(dialect.start_applier, step=number)
+
+
+async def _change_keeping_relay_log(step: Step, session: ActingSession, options: dict[str, str]) -> None:
+    channel = await channel_of(session)
+    if channel is None:
+        return
+    positions = {
+        "USE_GTID": "no",
+        "LOG_FILE": quoted_file(str(channel["Source_Log_File"])),
+        "LOG_POS": str(int(channel["Read_Source_Log_Pos"])),
+        "RELAY_LOG_FILE": quoted_file(str(channel["Relay_Log_File"])),
+        "RELAY_LOG_POS": str(int(channel["Relay_Log_Pos"])),
+    }
+    await session.act(session.dialect.change_options(positions | options), step=str(step.number))

@@ -1,0 +1,123 @@
+"""Changing a channel that keeps its source: its delay, its account, how it finds its place there.
+
+MySQL changes some settings while one of the threads runs, and keeps the relay log then. Otherwise, and on
+MariaDB always, both threads have to be stopped and the relay log is discarded: all in it is executed before.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator
+
+from services.changes.environment import Environment
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.channel_settings import (
+    at_position,
+    change_channel,
+    change_source,
+    start_statements,
+)
+from services.changes.steps.relay_logs import channel_of, replicates_by_gtid
+from services.changes.steps.replication_account import NO_ACCOUNT
+from services.changes.steps.retrieved import execute_retrieved, why_not_retrieved_again
+from services.mysql.connection import Row
+from services.mysql.errors import MySQLError
+from services.mysql.literals import quoted_text
+from services.mysql.session import ActingSession
+from services.planning.plan import Step
+
+__all__ = ["reattach", "set_account", "set_delay", "use_gtid", "use_position"]
+
+_RECEIVER, _APPLIER, _BOTH = "receiver", "applier", "both"
+
+
+async def set_delay(step: Step, env: Environment) -> None:
+    session = await env.sessions.on(step.instance)
+    async with _stopped(step, env, session, _APPLIER):
+        await change_channel(step, session, {"DELAY": str(int(step.argument))})
+
+
+async def set_account(step: Step, env: Environment) -> None:
+    session = await env.sessions.on(step.instance)
+    account = await env.replication_account(session)
+    if account is None:
+        raise StepFailedError(step, NO_ACCOUNT.format(source=step.instance))
+    async with _stopped(step, env, session, _RECEIVER):
+        await change_channel(step, session, account.options)
+
+
+async def use_gtid(step: Step, env: Environment) -> None:
+    session = await env.sessions.on(step.instance)
+    if session.dialect.mariadb and session.several_sources:
+        raise StepFailedError(step, "it has several sources, which share one GTID position on MariaDB")
+    async with _stopped(step, env, session, _BOTH) as channel:
+        if replicates_by_gtid(session, channel):
+            return
+        if session.dialect.mariadb:
+            place = quoted_text(await _gtid_position(step, env, channel))
+            await session.act(f"SET GLOBAL gtid_slave_pos = {place}", step=str(step.number))
+        await change_channel(step, session, session.dialect.by_gtid)
+
+
+async def _gtid_position(step: Step, env: Environment, channel: Row) -> str:
+    """MariaDB: the GTIDs of the place up to which the replica has executed, as its source knows them."""
+    source = await env.sessions.on(step.source)
+    file, position = _executed_position(channel).values()
+    (row,) = await source.read(f"SELECT BINLOG_GTID_POS({file}, {position}) AS place")
+    if row["place"] is None:
+        raise StepFailedError(step, f"{step.source} does not know the GTIDs of {file}:{position}")
+    return str(row["place"])
+
+
+async def use_position(step: Step, env: Environment) -> None:
+    session = await env.sessions.on(step.instance)
+    async with _stopped(step, env, session, _BOTH) as channel:
+        if replicates_by_gtid(session, channel):
+            off = {"USE_GTID": "no"} if session.dialect.mariadb else {"AUTO_POSITION": "0"}
+            await change_channel(step, session, off | _executed_position(channel))
+
+
+async def reattach(step: Step, env: Environment) -> None:
+    """Whether it reaches its source then shows in its state: that may be down."""
+    session = await env.sessions.on(step.instance)
+    async with _stopped(step, env, session, _RECEIVER) as channel:
+        if str(channel["Source_Host"]).startswith("//"):
+            # Without GTID the position would be lost with the host's name.
+            position = {} if replicates_by_gtid(session, channel) else _executed_position(channel)
+            await change_source(step, session, step.source, position)
+
+
+def _executed_position(channel: Row) -> dict[str, str]:
+    return at_position(channel["Relay_Source_Log_File"], channel["Exec_Source_Log_Pos"])
+
+
+@contextlib.asynccontextmanager
+async def _stopped(step: Step, env: Environment, session: ActingSession, stops: str) -> AsyncIterator[Row]:
+    """``stops`` is what MySQL needs stopped. ``step.threads`` run afterwards, also if the body fails."""
+    channel = await channel_of(session)
+    if channel is None:
+        raise StepFailedError(step, "it is not a replica")
+    dialect, number = session.dialect, str(step.number)
+    try:
+        if not dialect.mariadb and stops == _APPLIER and channel["Replica_IO_Running"] != "No":
+            await session.act(dialect.stop_applier, step=number, timeout=env.timing.stop)
+        elif not dialect.mariadb and stops == _RECEIVER and channel["Replica_SQL_Running"] == "Yes":
+            await session.act(dialect.stop_receiver, step=number, timeout=env.timing.stop)
+        else:
+            # A stopped SQL thread is not started if the source can send the relay log again.
+            if channel["Replica_SQL_Running"] == "Yes" or await why_not_retrieved_again(env, session):
+                await execute_retrieved(step, env)
+            await session.act(dialect.stop_replica, step=number, timeout=env.timing.stop)
+        yield await channel_of(session) or channel
+    except (StepFailedError, MySQLError):
+        with contextlib.suppress(MySQLError):
+            await _start(step, env, session)
+        raise
+    await _start(step, env, session)
+
+
+async def _start(step: Step, env: Environment, session: ActingSession) -> None:
+    if start := start_statements(
+        session, receiver=_RECEIVER in step.threads, applier=_APPLIER in step.threads
+    ):
+        await session.act(*start, step=str(step.number), timeout=env.timing.stop)

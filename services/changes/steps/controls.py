@@ -1,0 +1,151 @@
+"""What the steps of operations on one server do. Each may be repeated."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+from services.changes.environment import Environment
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.fencing import fence
+from services.changes.steps.relay_logs import channel_of, start_would_discard
+from services.changes.steps.retrieved import execute_retrieved, why_not_retrieved_again
+from services.mysql.connection import Row
+from services.mysql.errors import StatementError
+from services.mysql.literals import quoted_file
+from services.mysql.session import ActingSession
+from services.planning.plan import ENDING_SESSIONS, Step
+
+__all__ = [
+    "close",
+    "flush_logs",
+    "kill_query",
+    "purge_logs",
+    "restart_applier",
+    "restart_receiver",
+    "semi_sync_replica",
+    "semi_sync_source_off",
+    "semi_sync_source_on",
+    "start_replication",
+    "stop_replication",
+]
+
+_UNKNOWN_VARIABLE = 1193
+_RUNNING_SECONDS = 1.0
+_FLUSH_SECONDS = 10.0
+_SOURCE_SIDE = ("rpl_semi_sync_source_enabled", "rpl_semi_sync_master_enabled")
+_REPLICA_SIDE = ("rpl_semi_sync_replica_enabled", "rpl_semi_sync_slave_enabled")
+
+
+async def _set_first_known(session: ActingSession, names: tuple[str, ...], value: int, step: Step) -> None:
+    """Of a variable that has another name in other versions. Where there is none, it is off."""
+    for name in names:
+        try:
+            await session.act(f"SET GLOBAL {name} = {value}", step=str(step.number))
+        except StatementError as error:
+            if error.errno != _UNKNOWN_VARIABLE:
+                raise
+        else:
+            return
+    if value:
+        raise StepFailedError(step, "the semi-sync plugin is not loaded there")
+
+
+async def semi_sync_source_off(step: Step, env: Environment) -> None:
+    """A replica that waited for acknowledgements of what it applies would stand still."""
+    await _set_first_known(await env.sessions.on(step.instance), _SOURCE_SIDE, 0, step)
+
+
+async def semi_sync_source_on(step: Step, env: Environment) -> None:
+    await _set_first_known(await env.sessions.on(step.instance), _SOURCE_SIDE, 1, step)
+
+
+async def semi_sync_replica(step: Step, env: Environment) -> None:
+    """A receiver that runs takes it over when it connects anew."""
+    session = await env.sessions.on(step.instance)
+    await _set_first_known(session, _REPLICA_SIDE, int(step.argument), step)
+
+
+async def start_replication(step: Step, env: Environment) -> None:
+    session = await env.sessions.on(step.instance)
+    await env.sessions.stopped(step.instance)
+    if await start_would_discard(session):  # MariaDB's relay log
+        lost = await why_not_retrieved_again(env, session)
+        if lost:
+            raise StepFailedError(step, f"a start would discard its relay log, but {lost}")
+    await session.act(session.dialect.start_replica, step=str(step.number), timeout=env.timing.stop)
+    await _wait_running(step, env, session, "Replica_IO_Running", "Replica_SQL_Running")
+
+
+async def _wait_running(step: Step, env: Environment, session: ActingSession, *threads: str) -> None:
+    deadline, pause = time.monotonic() + _RUNNING_SECONDS, env.timing.poll
+    while not _runs(channel := await channel_of(session), threads):
+        if time.monotonic() > deadline:
+            error = (channel or {}).get("Last_IO_Error") or (channel or {}).get("Last_SQL_Error")
+            raise StepFailedError(step, f"Replication not running: {error or 'it has not connected yet'}")
+        await asyncio.sleep(pause)
+        pause = min(pause * 1.5, env.timing.poll * 10)
+
+
+def _runs(channel: Row | None, threads: tuple[str, ...]) -> bool:
+    return channel is not None and all(channel[thread] == "Yes" for thread in threads)
+
+
+async def stop_replication(step: Step, env: Environment) -> None:
+    """MariaDB by GTID discards the relay log at the next start, so nothing may exist only there."""
+    session = await env.sessions.on(step.instance)
+    if session.dialect.mariadb and await why_not_retrieved_again(env, session):
+        await execute_retrieved(step, env)
+    await session.act(session.dialect.stop_replica, step=str(step.number), timeout=env.timing.stop)
+
+
+async def restart_receiver(step: Step, env: Environment) -> None:
+    session = await env.sessions.on(step.instance)
+    channel, dialect = await channel_of(session), session.dialect
+    if channel is None:
+        return
+    if dialect.mariadb and channel.get("Using_Gtid") != "No" and channel["Replica_SQL_Running"] != "Yes":
+        lost = await why_not_retrieved_again(env, session)
+        if lost:
+            raise StepFailedError(step, f"a restart of its IO thread would discard its relay log, but {lost}")
+    await session.act(dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
+    await session.act(dialect.start_receiver, step=str(step.number), timeout=env.timing.stop)
+    await _wait_running(step, env, session, "Replica_IO_Running")
+
+
+async def restart_applier(step: Step, env: Environment) -> None:
+    session = await env.sessions.on(step.instance)
+    await session.act(session.dialect.stop_applier, step=str(step.number), timeout=env.timing.stop)
+    await session.act(session.dialect.start_applier, step=str(step.number), timeout=env.timing.stop)
+    await _wait_running(step, env, session, "Replica_SQL_Running")
+
+
+async def close(step: Step, env: Environment) -> None:
+    """``argument``: "all" binds privileged accounts too, where the flavour can."""
+    session = await env.sessions.on(step.instance)
+    if step.argument == ENDING_SESSIONS:
+        await fence(session, step=str(step.number))
+    elif step.argument == "all" or session.dialect.read_only_levels:
+        await session.set_read_only(step=str(step.number))
+    else:
+        await session.act("SET GLOBAL read_only = 1", step=str(step.number))
+
+
+async def flush_logs(step: Step, env: Environment) -> None:
+    session = await env.sessions.on(step.instance)
+    await session.act("FLUSH LOCAL BINARY LOGS", step=str(step.number), timeout=_FLUSH_SECONDS)
+
+
+async def purge_logs(step: Step, env: Environment) -> None:
+    """The server keeps a file that is being read, and all after it."""
+    session = await env.sessions.on(step.instance)
+    purge = f"PURGE BINARY LOGS TO {quoted_file(step.argument)}"
+    rows = await session.act(purge, step=str(step.number), then="SHOW BINARY LOGS", timeout=_FLUSH_SECONDS)
+    first = str(rows[0]["Log_name"]) if rows else ""
+    if first != step.argument:
+        raise StepFailedError(step, f"it kept {first} and what follows: a client still reads that")
+
+
+async def kill_query(step: Step, env: Environment) -> None:
+    session = await env.sessions.on(step.instance)
+    await session.act(f"KILL QUERY {int(step.argument)}", step=str(step.number))

@@ -1,0 +1,59 @@
+"""Detaching a replica as orchestrator does: ``//`` before its source's host.
+
+It cannot connect then, so that it does not follow the old master when that comes back; the place at which it
+goes on stays, and removing the two characters attaches it again. With MySQL's auto-position a running applier
+and the relay log stay too. Everywhere else the change throws the relay log away: there a replica is detached
+only once it has executed what it retrieved.
+"""
+
+from __future__ import annotations
+
+from services.changes.environment import Environment
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.channel_settings import at_position, change_source, start_statements
+from services.changes.steps.relay_logs import channel_of, executed_on, has_backlog
+from services.changes.steps.source_names import source_of
+from services.model.keys import InstanceKey
+from services.mysql.connection import Row
+from services.mysql.session import ActingSession
+from services.planning.plan import Step
+
+__all__ = ["detach"]
+
+
+async def detach(step: Step, env: Environment) -> None:
+    """From ``step.source``. What replicates from another server by now, or is detached, is left as it is."""
+    session = await env.sessions.on(step.instance)
+    channel = await channel_of(session)
+    if channel is None:
+        return
+    if source_of(channel, env) != step.source:
+        return
+    nowhere, number = InstanceKey(f"//{channel['Source_Host']}", step.source.port), str(step.number)
+    has_auto_position = str(channel.get("Auto_Position", 0)) == "1"
+    applies = channel["Replica_SQL_Running"] == "Yes"
+    if not has_auto_position or not applies:
+        await _refuse_backlog(step, session, channel)
+    await session.act(session.dialect.stop_receiver, step=number, timeout=env.timing.stop)
+    if has_auto_position:
+        await change_source(step, session, nowhere, then=[session.dialect.start_receiver])
+        return
+    channel = await channel_of(session) or channel
+    try:
+        await _refuse_backlog(step, session, channel)  # it may have received something meanwhile
+    except StepFailedError:
+        await session.act(session.dialect.start_receiver, step=number)
+        raise
+    await session.act(session.dialect.stop_replica, step=number, timeout=env.timing.stop)
+    uses_gtid = channel.get("Using_Gtid", "No") != "No"
+    # Without GTID the position would be lost with the host's name.
+    position = (
+        {} if uses_gtid else at_position(channel["Relay_Source_Log_File"], channel["Exec_Source_Log_Pos"])
+    )
+    start = start_statements(session, receiver=True, applier=applies)
+    await change_source(step, session, nowhere, position, then=start)
+
+
+async def _refuse_backlog(step: Step, session: ActingSession, channel: Row) -> None:
+    if has_backlog(session, channel, await executed_on(session)):
+        raise StepFailedError(step, "detaching it would discard its unapplied relay log")

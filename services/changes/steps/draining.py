@@ -1,0 +1,73 @@
+"""Waits until a replica has applied given transactions (rule 1 in docs/recovery.md)."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+from services.changes.environment import Environment
+from services.changes.journal.recovery_record import remark
+from services.changes.step_errors import NoProgressError, StepFailedError
+from services.changes.steps.applier_progress import Progress
+from services.changes.steps.appliers import start_without_delay
+from services.changes.steps.by_position import wait_relay_log_executed
+from services.changes.steps.relay_logs import (
+    channel_of,
+    executed_on,
+    read_text,
+)
+from services.mysql.session import ActingSession
+from services.planning.plan import START_APPLIER, Step, StepKind
+
+__all__ = ["drain", "wait_executed"]
+
+
+async def drain(step: Step, env: Environment) -> None:
+    session = await env.sessions.on(step.instance)
+    if step.argument == START_APPLIER:
+        await start_without_delay(step, env, session)
+    if step.by_position:
+        await wait_relay_log_executed(step, env, session)
+    elif step.gtid_set:
+        await wait_executed(step, env, session)
+
+
+async def wait_executed(step: Step, env: Environment, session: ActingSession) -> None:
+    """Until the server has executed ``step.gtid_set``, as long as its applier makes progress (rule 1)."""
+    started, began, pause = False, time.monotonic(), env.timing.poll
+    missing: int | None = None
+    progress = Progress(session, env.timing.no_progress)
+    wanted = read_text(session, step.gtid_set)
+    while True:
+        executed = await executed_on(session)
+        missing = (wanted - executed).count if missing is None else missing
+        if executed >= wanted:
+            remark(
+                f"{missing} transactions were executed" if missing else "its relay log was already applied"
+            )
+            return
+        channel = await channel_of(session)
+        if channel is None:
+            raise StepFailedError(step, "it no longer has a replication channel")
+        covering = step.kind is StepKind.COVER
+        if covering and channel["Replica_IO_Running"] == "No" and int(channel["Last_IO_Errno"]):
+            raise StepFailedError(step, f"it cannot read from {step.source}: {channel['Last_IO_Error']!r}")
+        if int(channel["Last_SQL_Errno"]):
+            raise NoProgressError(step, f"its SQL thread stopped with {channel['Last_SQL_Error']!r}")
+        if channel["Replica_SQL_Running"] != "Yes" and not started:
+            await env.sessions.stopped(step.instance)  # a START waits for a STOP
+            await session.act(session.dialect.start_applier, step=str(step.number))
+            started = True
+        if not covering and time.monotonic() - began > env.timing.drain_within:
+            late = f"its relay log is not consumed after {env.timing.drain_within:g} s"
+            raise NoProgressError(step, f"{late} (FailMasterPromotionIfSQLThreadNotUpToDate)")
+        applied = f"{executed} {channel['Relay_Log_File']}:{channel['Relay_Log_Pos']}"
+        received = f"{channel['Source_Log_File']}:{channel['Read_Source_Log_Pos']}"
+        if await progress.has_ended(f"{applied} {received}"):
+            patience = f"for {env.timing.no_progress:g} s"
+            if covering and channel["Replica_IO_Running"] != "Yes":
+                raise StepFailedError(step, f"it could not connect to {step.source} {patience}")
+            raise NoProgressError(step, f"its SQL thread made no progress {patience}")
+        await env.reconsider(step, time.monotonic() - began)
+        await asyncio.sleep(pause)
+        pause = min(pause * 1.5, env.timing.poll * 10)

@@ -1,0 +1,80 @@
+"""The steps with which a durability policy proves its assumptions and stores its record."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+
+from services.changes.environment import Environment
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.relay_logs import channel_of
+from services.changes.steps.source_names import source_of
+from services.changes.steps.waiting_commits import commit_counters
+from services.model.coordinates import BinlogCoordinates, IncomparableCoordinatesError
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.log_prefix import LogPrefix
+from services.model.records.durability_record import DurabilityRecord
+from services.mysql.errors import MySQLError
+from services.planning.plan import COMMITS_WAIT, Step
+
+__all__ = ["await_replicas", "confirm_blocked", "record_durability"]
+
+_BLOCKED_SECONDS = 1.0
+_STILL_BLOCKED_SECONDS = 0.3
+"""Where a poll has already seen commits wait for a second."""
+_LOOK_SECONDS = 0.02
+
+
+async def record_durability(step: Step, env: Environment) -> None:
+    """``step.source`` is the failed master, if the record is that of its successor."""
+    if step.source == NO_KEY and not await env.is_master(step.instance):
+        raise StepFailedError(step, "it is not the recorded master of its cluster")
+    await env.store_durability(step.instance, DurabilityRecord.from_json(step.argument))
+
+
+async def await_replicas(step: Step, env: Environment) -> None:
+    """Compares positions, because a GTID set lacks commits that are acknowledged but not yet finished."""
+    count, *names = step.argument.split()
+    (row,) = await (await env.sessions.on(step.instance)).binary_log_status()
+    end = BinlogCoordinates(str(row["File"]), int(row["Position"]))
+    tasks = [asyncio.ensure_future(_reaches(InstanceKey.parse(name), end, step, env)) for name in names]
+    began = time.monotonic()
+    try:
+        while sum(task.done() and task.result() for task in tasks) < int(count):
+            waited = time.monotonic() - began
+            if waited > env.timing.switch or all(task.done() for task in tasks):
+                raise StepFailedError(
+                    step, f"too few of {', '.join(names)} have received its binary log up to {end}"
+                )
+            await env.reconsider(step, waited)
+            await asyncio.sleep(env.timing.poll)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def _reaches(replica: InstanceKey, end: BinlogCoordinates, step: Step, env: Environment) -> bool:
+    with suppress(MySQLError, IncomparableCoordinatesError):
+        while channel := await channel_of(await env.sessions.on(replica)):
+            if source_of(channel, env) != step.instance:
+                break
+            read = BinlogCoordinates(str(channel["Source_Log_File"]), int(channel["Read_Source_Log_Pos"]))
+            if channel["Replica_IO_Running"] == "Yes" and LogPrefix.up_to(read) >= LogPrefix.up_to(end):
+                return True
+            await asyncio.sleep(_LOOK_SECONDS)
+    return False
+
+
+async def confirm_blocked(step: Step, env: Environment) -> None:
+    """A replica that merely reconnects, or that only we cannot reach, is no reason to weaken semi-sync."""
+    master, began = await env.sessions.on(step.instance), time.monotonic()
+    _, before = await commit_counters(master)
+    seconds = _STILL_BLOCKED_SECONDS if step.argument == COMMITS_WAIT else _BLOCKED_SECONDS
+    while (waited := time.monotonic() - began) < seconds:
+        await env.reconsider(step, waited)
+        await asyncio.sleep(_LOOK_SECONDS)
+        waiting, acknowledged = await commit_counters(master)
+        if acknowledged != before or (step.argument == COMMITS_WAIT and not waiting):
+            raise StepFailedError(step, "its commits are being acknowledged")

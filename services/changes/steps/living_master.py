@@ -1,0 +1,76 @@
+"""Closing a master that lives, before another server takes its place.
+
+If it cannot be closed, or no replica has all that it has, the recovery ends there and the master is opened
+again: there are never two that take writes, and nothing is lost. One that ends while it is closed, as MySQL
+does if its disk is full, is a dead master from then on, and is judged as one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Sequence
+from dataclasses import replace
+
+from services.changes.environment import Environment
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.promotion import fence_and_read
+from services.model.instance import Instance
+from services.model.log_prefix import LogPrefix
+from services.mysql.errors import LostError, MySQLError
+from services.planning.holdings import executed_by, holdings_of, none_of
+from services.planning.plan import Step
+
+__all__ = ["as_closed", "close_master"]
+
+_DIALS = 3
+
+
+async def close_master(step: Step, env: Environment) -> None:
+    replicas = [one for key, one in env.before.items() if key != step.instance]
+    if isinstance(none_of(Instance(key=step.instance), replicas), LogPrefix):
+        raise StepFailedError(
+            step, "it was not set read-only: without GTID it is unknown which replica has caught up"
+        )
+    for _ in range(_DIALS):
+        try:
+            session = await env.sessions.dial(step.instance)
+            executed = str(await fence_and_read(step, env, session))
+        except LostError:
+            continue
+        except MySQLError as error:
+            raise StepFailedError(step, f"it could not be set read-only: {error.reason}") from None
+        await env.decide(step, executed)
+        missing = await _on_no_replica(as_closed(Instance(key=step.instance), executed), replicas, env)
+        if missing:
+            raise StepFailedError(step, f"no replica has caught up with it: {missing}")
+        await env.journal.note(f"{step.instance} is read-only, and a replica has caught up")
+        return
+    raise StepFailedError(step, "it drops every connection and could not be set read-only")
+
+
+def as_closed(master: Instance, executed: str) -> Instance:
+    """With what it had executed then, as `close_master` has decided."""
+    return replace(master, executed_gtid_set=executed)
+
+
+async def _on_no_replica(master: Instance, replicas: Sequence[Instance], env: Environment) -> str:
+    """What the replica with the most lacks in the end; "" as soon as one has everything."""
+    deadline, none = time.monotonic() + env.timing.switch, none_of(master, replicas)
+    executed = executed_by(master, like=none)
+    while True:
+        reads = await asyncio.gather(*(_read(one, env) for one in replicas), return_exceptions=True)
+        missing = [
+            executed - holdings.executed - holdings.retrieved
+            for holdings in (holdings_of(master, one, none) for one in reads if isinstance(one, Instance))
+        ]
+        if not all(missing):
+            return ""
+        if time.monotonic() > deadline:
+            return str(min(missing, key=lambda one: one.count)) if missing else "none is reachable"
+        await asyncio.sleep(10 * env.timing.poll)
+
+
+async def _read(replica: Instance, env: Environment) -> Instance:
+    session = await env.sessions.on(replica.key)
+    return await session.read_replica(replica, timeout=env.timing.statement)

@@ -1,0 +1,168 @@
+"""Moving a replica that works to another source, by GTID, without losing what it has retrieved.
+
+MySQL keeps the relay log while only the receiver is stopped. MariaDB discards it, and a source refuses a
+replica that is ahead of it. So there the new source first catches up with all that the replica has. A
+replica that cannot follow the new source goes on with its present one, with the threads that ran before.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from dataclasses import dataclass
+
+from services.changes.environment import Environment
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.appliers import refuse_blocked_applier
+from services.changes.steps.channel_settings import (
+    ChannelState,
+    change_source,
+    check_settings,
+    read_channel,
+    start_statements,
+)
+from services.changes.steps.moving_by_position import connect_again
+from services.changes.steps.pointing import point_and_start, wait_receiving
+from services.changes.steps.promotion import semi_sync_replica_on
+from services.changes.steps.relay_logs import (
+    channel_and_executed,
+    channel_of,
+    executed_on,
+    keep_nothing_unexecuted,
+    read_text,
+    replicates_by_gtid,
+    retrieved_by,
+    start_would_discard,
+)
+from services.changes.steps.retrieved import why_not_retrieved_again
+from services.changes.steps.source_names import configured_source, source_of
+from services.model.keys import InstanceKey
+from services.model.mariadb_gtid import MariadbGtidSet
+from services.model.transactions import TransactionSet
+from services.mysql.connection import Row
+from services.mysql.errors import MySQLError
+from services.mysql.session import ActingSession
+from services.planning.plan import Step
+
+__all__ = ["check_source_has_all", "move", "wait_until_source_has"]
+
+AGAIN = "again"
+"""As the step's argument: connect anew, also to the present source. Otherwise it is the present source."""
+
+
+async def move(step: Step, env: Environment) -> None:
+    session = await env.sessions.on(step.instance)
+    if step.semi_sync_replica:
+        await semi_sync_replica_on(step, session)
+    known = await read_channel(session)
+    channel = known.status
+    if channel is None:
+        raise StepFailedError(step, "it is not a replica")
+    is_there = source_of(channel, env) == step.source
+    if is_there and channel["Replica_IO_Running"] == "Yes" and step.argument != AGAIN:
+        return
+    if is_there and not replicates_by_gtid(session, channel):
+        await connect_again(step, env, session)
+        return
+    if session.dialect.mariadb:
+        await refuse_blocked_applier(step, session)
+    try:
+        await _stop_receiver(step, env, session, applies=channel["Replica_SQL_Running"] == "Yes")
+        await point_and_start(step, env, session)
+        if step.starts("receiver"):
+            await wait_receiving(step, env, session)
+        await check_settings(step, session, known)
+    except (StepFailedError, MySQLError) as error:
+        await _go_back(step, env, _Origin.of(step, channel), known, error)
+        raise
+
+
+async def _stop_receiver(step: Step, env: Environment, session: ActingSession, *, applies: bool) -> None:
+    """If the CHANGE will discard the relay log, the new source must be able to send all of it again."""
+    if session.dialect.mariadb or not applies:
+        # Also beforehand: on MariaDB, any START discards the relay log once both threads are stopped.
+        await check_source_has_all(step, env, session)
+    await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
+    await check_source_has_all(step, env, session)
+
+
+@dataclass(frozen=True, slots=True)
+class _Origin:
+    """Where a replica replicated from, and which threads ran."""
+
+    source: InstanceKey
+    receives: bool
+    applies: bool
+
+    @classmethod
+    def of(cls, step: Step, channel: Row) -> _Origin:
+        """An earlier term may have changed its source already: the plan has the one before."""
+        source = configured_source(channel)
+        if source == step.source and step.argument not in ("", AGAIN):
+            return cls(InstanceKey.parse(step.argument), step.starts("receiver"), step.starts("applier"))
+        return cls(source, channel["Replica_IO_Running"] != "No", channel["Replica_SQL_Running"] == "Yes")
+
+
+async def _go_back(
+    step: Step, env: Environment, origin: _Origin, known: ChannelState, error: Exception
+) -> None:
+    """Raises StepFailedError with both reasons if that fails too."""
+    number, timeout = str(step.number), env.timing.stop
+    try:
+        session = await env.sessions.on(step.instance)
+        dialect, channel = session.dialect, await channel_of(session)
+        if channel is None:
+            return
+        if configured_source(channel) != origin.source:
+            stop = dialect.stop_replica if dialect.mariadb or not origin.applies else dialect.stop_receiver
+            await session.act(stop, step=number, timeout=timeout)
+            await change_source(step, session, origin.source, known=known)
+        if (
+            not origin.applies
+            and await start_would_discard(session)
+            and await why_not_retrieved_again(env, session)
+        ):
+            return
+        if start := start_statements(session, receiver=origin.receives, applier=origin.applies):
+            await session.act(*start, step=number, timeout=timeout)
+    except MySQLError as second:
+        raise StepFailedError(
+            step, f"{error}; and it could not resume replication from {origin.source}: {second}"
+        ) from None
+
+
+async def check_source_has_all(step: Step, env: Environment, session: ActingSession) -> None:
+    channel, executed = await channel_and_executed(session)
+    if channel is None:
+        raise StepFailedError(step, "it no longer has a replication channel")
+    retrieved, applies = read_text(session, retrieved_by(channel)), channel["Replica_SQL_Running"] == "Yes"
+    if session.dialect.mariadb:  # which also refuses a replica that is ahead of it
+        variable = "gtid_current_pos" if channel.get("Using_Gtid") == "Current_Pos" else "gtid_slave_pos"
+        (row,) = await session.read(f"SELECT @@global.{variable} AS place")
+        await wait_until_source_has(step, env, retrieved | read_text(session, row["place"]))
+    elif not applies:
+        await wait_until_source_has(step, env, retrieved - executed)
+    if not applies:
+        await keep_nothing_unexecuted(step, env.sessions, session, channel, executed)
+
+
+async def wait_until_source_has(step: Step, env: Environment, held: TransactionSet) -> None:
+    """As long as the new source makes progress."""
+    source = await env.sessions.on(step.source)
+    deadline = time.monotonic() + env.timing.prepare
+    lacking, since, pause = held, time.monotonic(), env.timing.poll
+    while True:
+        theirs = await executed_on(source)
+        now = held - theirs
+        if isinstance(now, MariadbGtidSet) and isinstance(theirs, MariadbGtidSet):
+            now = now.in_domains_of(theirs)  # other domains are those of other sources
+        if not now:
+            return
+        if now != lacking and time.monotonic() < deadline:
+            lacking, since = now, time.monotonic()
+        elif time.monotonic() - since > env.timing.no_progress:
+            late = f"after {env.timing.no_progress:g} s"
+            raise StepFailedError(step, f"it has {lacking}, which {step.source} still lacks {late}")
+        await env.reconsider(step, time.monotonic() - since)
+        await asyncio.sleep(pause)
+        pause = min(pause * 1.5, env.timing.poll * 10)

@@ -1,0 +1,143 @@
+"""Points a replica to another source, without losing transactions that only its relay log has."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from dataclasses import replace
+
+from services.changes.environment import Environment
+from services.changes.journal.recovery_record import remark
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.appliers import pin_relay_log, stop_both_threads
+from services.changes.steps.by_position import stop_for_position
+from services.changes.steps.channel_settings import (
+    ChannelState,
+    at_position,
+    change_source,
+    read_channel,
+    start_statements,
+)
+from services.changes.steps.draining import wait_executed
+from services.changes.steps.relay_logs import (
+    channel_and_executed,
+    channel_of,
+    executed_on,
+    keep_applier_running,
+    keep_nothing_unexecuted,
+    purged_on,
+    read_text,
+    replicates_by_gtid,
+    retrieved_by,
+)
+from services.changes.steps.source_names import configured_source, source_endpoint
+from services.model.coordinates import BinlogCoordinates
+from services.model.transactions import TransactionSet
+from services.mysql.connection import Row
+from services.mysql.session import ActingSession
+from services.planning.plan import DISCARD_SURPLUS, Step, StepKind
+
+__all__ = ["point_and_start", "wait_receiving"]
+
+_STEADY_SECONDS = 0.1
+"""A source that refuses a connected replica does so within this time."""
+
+
+async def point_and_start(
+    step: Step, env: Environment, session: ActingSession, known: ChannelState | None = None
+) -> None:
+    """To ``step.source``. A channel that has auto-position keeps its applier running, and its relay log."""
+    source = await source_endpoint(step, env)
+    await env.sessions.stopped(step.instance)
+    known, dialect = known or await read_channel(session), session.dialect
+    channel = known.status
+    if channel is None:
+        raise StepFailedError(step, "it no longer has a replication channel")
+    start = start_statements(session, receiver=step.starts("receiver"), applier=step.starts("applier"))
+    by_gtid = replicates_by_gtid(session, channel)
+    position = {} if by_gtid else dialect.by_gtid
+    if step.place:
+        if configured_source(channel) == source:  # a second CHANGE would apply transactions twice
+            await session.act(*start, step=str(step.number))
+            return
+        await stop_for_position(step, env, session, channel)
+        place = BinlogCoordinates.parse(step.place)
+        position = at_position(place.log_file, place.log_pos)
+    elif step.argument == DISCARD_SURPLUS:
+        await _stop_before_surplus(step, env, session, channel)
+    elif dialect.mariadb:
+        await _stop_mariadb(step, env, session, channel, known.executed)
+    else:
+        if not by_gtid:
+            await stop_both_threads(step, env, session)
+        elif channel["Replica_IO_Running"] != "No":
+            await session.act(dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
+        if step.kind is StepKind.REPOINT:
+            await keep_nothing_unexecuted(step, env.sessions, session, channel, known.executed)
+    await change_source(step, session, source, position, known=known, then=start)
+
+
+async def _stop_before_surplus(step: Step, env: Environment, session: ActingSession, channel: Row) -> None:
+    """With both threads stopped, the CHANGE discards the relay log. The surplus may have been applied since
+    the plan was made."""
+    await stop_both_threads(step, env, session)
+    source, executed = await env.sessions.on(step.source), await executed_on(session)
+    surplus = read_text(session, step.gtid_set) - await executed_on(source)
+    if surplus & executed:
+        raise StepFailedError(
+            step,
+            f"it has executed {surplus & executed}, which {step.source} lacks: replace its data with "
+            f"`orchestray -c rebuild -i {step.instance} --confirm`",
+        )
+    await keep_nothing_unexecuted(
+        step, env.sessions, session, await channel_of(session) or channel, executed | surplus
+    )
+    remark(f"discarded {surplus} from its relay log: never acknowledged to a client")
+
+
+async def _stop_mariadb(
+    step: Step, env: Environment, session: ActingSession, channel: Row, executed: TransactionSet
+) -> None:
+    """The CHANGE discards the relay log, so the replica first applies what the new source has purged."""
+    if channel["Replica_IO_Running"] != "No":
+        if step.starts("applier"):
+            await keep_applier_running(step, session)
+        await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
+        now, executed = await channel_and_executed(session)
+        channel = now or channel
+    backlog = read_text(session, retrieved_by(channel)) - executed
+    if backlog and channel["Replica_SQL_Running"] == "Yes" and not int(channel["SQL_Delay"]):
+        needed = backlog & await purged_on(await env.sessions.on(step.source))
+        if needed:
+            await wait_executed(replace(step, gtid_set=str(needed)), env, session)
+            executed = await executed_on(session)
+    try:
+        await keep_nothing_unexecuted(step, env.sessions, session, channel, executed)
+    except StepFailedError:
+        if step.kind is StepKind.REPOINT:
+            await pin_relay_log(step, env)
+        raise
+    await stop_both_threads(step, env, session)
+
+
+async def wait_receiving(step: Step, env: Environment, session: ActingSession) -> None:
+    """Until the source has begun to send: it may refuse a replica that is connected already.
+
+    MySQL shows the name of the source's binary log from then on. MariaDB, and a channel without GTID, show
+    one before.
+    """
+    deadline, pause, since = time.monotonic() + env.timing.connect_replica, env.timing.poll, math.inf
+    while True:
+        channel, now = await channel_of(session), time.monotonic()
+        if channel is None:
+            raise StepFailedError(step, "it no longer has a replication channel")
+        state, why = channel["Replica_IO_Running"], channel["Last_IO_Error"]
+        since = min(since, now) if state == "Yes" and channel["Source_Log_File"] else math.inf
+        is_shown_early = session.dialect.mariadb or not replicates_by_gtid(session, channel)
+        if now - since >= (_STEADY_SECONDS if is_shown_early else 0.0):
+            return
+        if (state == "No" and int(channel["Last_IO_Errno"])) or now > deadline:
+            raise StepFailedError(step, f"it does not receive from {step.source}: {why or 'no reason given'}")
+        await asyncio.sleep(pause)
+        pause = min(pause * 1.5, env.timing.poll * 10)

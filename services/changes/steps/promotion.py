@@ -1,0 +1,312 @@
+"""What each kind of step does to its server. Every action may be repeated: a resumed plan does so."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from services.changes.environment import Environment
+from services.changes.journal.recovery_record import remark
+from services.changes.step_errors import MasterAnswersError, StepFailedError
+from services.changes.steps.appliers import abort_applier, pin_relay_log, stop_both_threads
+from services.changes.steps.by_position import see_log_end
+from services.changes.steps.channel_settings import ChannelState, read_channel
+from services.changes.steps.detaching import detach
+from services.changes.steps.draining import drain, wait_executed
+from services.changes.steps.fencing import accounts_not_bound, fence
+from services.changes.steps.pointing import point_and_start, wait_receiving
+from services.changes.steps.receivers import await_stop, issue_stop
+from services.changes.steps.relay_logs import (
+    channel_of,
+    executed_on,
+    has_backlog,
+    keep_applier_running,
+    read_text,
+    replicates_by_gtid,
+    retrieved_by,
+)
+from services.changes.steps.replication_account import ChannelTemplate
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.plurals import many
+from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
+from services.model.transactions import TransactionSet
+from services.mysql.channel_options import options_in
+from services.mysql.column_values import flag
+from services.mysql.errors import ConnectError, LostError, MySQLError, StatementError
+from services.mysql.instance_from_rows import apply_semi_sync
+from services.mysql.poll_queries import SEMI_SYNC_VARIABLES
+from services.mysql.session import ActingSession, MandateOverError
+from services.planning.plan import (
+    EVEN_IF_STALLED,
+    EVEN_IF_WRITABLE,
+    HAS_LOST_DATA,
+    START_APPLIER,
+    SemiSync,
+    Step,
+    StepKind,
+)
+
+__all__ = [
+    "ACTIONS",
+    "apply_semi_sync_source",
+    "fence_and_read",
+    "semi_sync_replica_on",
+]
+
+Action = Callable[[Step, Environment], Awaitable[None]]
+
+_UNKNOWN_VARIABLE = 1193
+_DIALS = 3
+"""A master that accepts the login and loses the connection is dialled so many times."""
+
+
+async def stop_receiver(step: Step, env: Environment) -> None:
+    """Having issued the STOP is enough: a receiver that hangs in a connect cannot acknowledge."""
+    session = await env.sessions.on(step.instance)
+    if step.argument == START_APPLIER:
+        await keep_applier_running(step, session)
+    elif session.dialect.mariadb and step.argument != EVEN_IF_STALLED:
+        channel = await channel_of(session)
+        if (
+            channel is not None
+            and channel["Replica_SQL_Running"] == "No"
+            and replicates_by_gtid(session, channel)
+        ):
+            remark("postponed until a promotion is possible: its SQL thread is stopped")
+            return
+    if step.may_hang:
+        await issue_stop(step, env)
+        return
+    statement, number = session.dialect.stop_receiver, str(step.number)
+    try:
+        if (known := env.ahead.with_stop.pop(step.instance, None)) is None:
+            await session.act(statement, step=number, timeout=env.timing.dial)
+        else:
+            read = await session.act_and_read(statement, known, step=number, timeout=env.timing.dial)
+            env.ahead.put_stopped(read)
+    except LostError as error:
+        if not error.timed_out:
+            raise
+        await await_stop(step, env)
+
+
+async def cover(step: Step, env: Environment) -> None:
+    session = await env.sessions.on(step.instance)
+    await point_and_start(step, env, session)
+    stop = partial(session.act, session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
+    try:
+        await wait_executed(step, env, session)
+    except StepFailedError:
+        await stop()  # it may still be promoted, without these transactions
+        raise
+    await stop()
+
+
+async def dial_old_master(step: Step, env: Environment) -> None:
+    """Rule 12: if it answers, it is fenced first; with more on it than the candidate has, all is undone.
+
+    How it was is journalled before it is fenced, so that every abort, after a crash too, opens it again.
+    """
+    for _ in range(_DIALS):
+        try:
+            session = await env.sessions.dial(step.instance)
+            if step.argument == HAS_LOST_DATA:
+                if not await session.is_read_only():
+                    raise MasterAnswersError(step, "it has been made writable meanwhile")
+                remark("it is read-only")
+                return
+            executed = await fence_and_read(step, env, session)
+        except ConnectError as error:
+            if not error.outcome.is_answer:
+                remark(f"unreachable: {error.text}")
+                return
+            raise MasterAnswersError(step, f"it is reachable: {error.text}") from None
+        except LostError:
+            continue  # it answered a moment ago: it is dead only if it does not answer when dialled again
+        except StatementError as error:
+            raise MasterAnswersError(step, f"it is reachable, but cannot be fenced: {error.text}") from None
+        if step.argument != EVEN_IF_WRITABLE:
+            await env.journal.note(_compared(step, env, session, executed))
+        return
+    raise MasterAnswersError(step, "it is reachable, but drops every connection")
+
+
+def _compared(step: Step, env: Environment, session: ActingSession, executed: TransactionSet) -> str:
+    """Explain why the failover may continue although its old master answers, or raise MasterAnswersError."""
+    is_read_only = env.before[step.instance].read_only
+    if step.by_position and is_read_only:
+        return f"{step.instance} is back, read-only; without GTID, its last transactions are not fetched"
+    if step.by_position:
+        raise MasterAnswersError(
+            step, "it is reachable again, and without GTID its transactions cannot be compared"
+        )
+    kept = read_text(session, step.gtid_set)
+    if kept and executed and not kept & executed:
+        return f"{step.instance} is now a server with unrelated data: it is read-only"
+    if ahead := executed - kept:
+        reason = f"it is reachable again and has {many(ahead.count, 'extra transaction')}: {ahead}"
+        raise MasterAnswersError(step, reason, surplus=str(ahead) if is_read_only else "")
+    return f"{step.instance} is reachable again: it is now read-only and has no extra transactions"
+
+
+async def fence_and_read(step: Step, env: Environment, session: ActingSession) -> TransactionSet:
+    """Close a master. Returns what it has executed then; how it was before is journalled."""
+    variables = session.dialect.variables
+    names = [name for name in ("read_only", "super_read_only") if name in variables]
+    row = (await session.read(f"SELECT {', '.join(f'{variables[name]} AS {name}' for name in names)}"))[0]
+    was = Instance(
+        key=step.instance,
+        read_only=flag(row["read_only"]),
+        super_read_only=flag(row.get("super_read_only", 0)),
+    )
+    semi_sync = await session.read(SEMI_SYNC_VARIABLES)
+    await env.remember(apply_semi_sync(was, semi_sync, status=()), step)
+    await fence(session, step=str(step.number))
+    for finding in await accounts_not_bound(session):
+        await env.journal.note(f"{step.instance}: {finding}")
+    return await executed_on(session)
+
+
+async def semi_sync_source(step: Step, env: Environment) -> None:
+    """Rule 11: on, with the failed master's settings, and seen to be so, before the server is opened."""
+    if step.semi_sync is None:
+        raise StepFailedError(step, "the plan gives no semi-sync settings")
+    session = await env.sessions.on(step.instance)
+    wrong = await apply_semi_sync_source(session, step.semi_sync, enabled=True, step=str(step.number))
+    if wrong:
+        raise StepFailedError(step, f"semi-sync could not be configured: {wrong}")
+
+
+async def apply_semi_sync_source(
+    session: ActingSession, wanted: SemiSync, *, enabled: bool, step: str
+) -> str:
+    """Set the source side. Returns what is not as wanted afterwards, "" if all is."""
+    for names in dict.fromkeys((session.semi_sync_names, NEW_NAMES, OLD_NAMES)):
+        settings = {
+            names.wait_point: wanted.wait_point,
+            names.wait_count: str(wanted.wait_count),
+            names.timeout: str(wanted.timeout_ms),
+            names.wait_no_replica: str(int(wanted.wait_no_replica)),
+            names.source_enabled: str(int(enabled)),
+        }
+        if session.dialect.mariadb:  # which always waits for one
+            del settings[names.wait_count]
+        assignments = ", ".join(f"GLOBAL {name} = {value}" for name, value in settings.items())
+        read_back = ", ".join(f"@@global.{name} AS {name}" for name in settings)
+        try:
+            rows = await session.act(f"SET {assignments}", step=step, then=f"SELECT {read_back}")
+        except StatementError as error:
+            if error.errno != _UNKNOWN_VARIABLE:
+                raise
+            continue  # no such plugin
+        session.semi_sync_names = names
+        found = {name: str(value) for name, value in rows[0].items()}
+        return ", ".join(
+            f"{name} is {found.get(name)}" for name, value in settings.items() if found.get(name) != value
+        )
+    return "the semi-sync source plugin is not loaded there"
+
+
+async def fence_processes(step: Step, env: Environment) -> None:
+    if env.mandate.remaining_seconds() <= 0:
+        raise MandateOverError(f"{step.title}: the leader's lease has ended (term {env.mandate.term})")
+    failure = await env.fence(step.instance, step.source) if env.fence is not None else ""
+    if failure:
+        raise StepFailedError(step, failure)
+
+
+async def depose(step: Step, env: Environment) -> None:
+    await env.depose(step.instance, step.source)
+
+
+async def open_for_writes(step: Step, env: Environment) -> None:
+    session = await env.sessions.on(step.instance)
+    try:
+        await session.prepare_opening(timeout=env.timing.statement)
+    except LostError as error:
+        if error.timed_out:
+            raise
+        # The server ends the session when this process pauses for a second. A newer term refuses the new one.
+        session = await env.sessions.on(step.instance)
+    for key in env.ahead.with_opening:
+        env.ahead.channels[key] = asyncio.ensure_future(_follower_channel(key, env))
+    await session.set_writable(step=str(step.number), timeout=env.timing.statement)
+
+
+async def _follower_channel(key: InstanceKey, env: Environment) -> ChannelState | None:
+    """None unless it is at rest and can be read at once: then the step that needs it reads it again."""
+    if (session := env.sessions.at_hand(key)) is None:
+        return None
+    before = env.before.get(key)
+    names = before.semi_sync_replica_names if before and before.semi_sync_replica_enabled else None
+    try:
+        known = await read_channel(session, names)
+    except MySQLError:
+        return None
+    if known.status is None:
+        return None
+    # MySQL's parallel applier updates its position only at checkpoints, and GTIDs do not depend on it.
+    if not session.dialect.mariadb and replicates_by_gtid(session, known.status):
+        return None if read_text(session, retrieved_by(known.status)) - known.executed else known
+    return None if has_backlog(session, known.status, known.executed) else known
+
+
+async def forget_source(step: Step, env: Environment) -> None:
+    session = await env.sessions.on(step.instance)
+    known = await read_channel(session)
+    if known.status is None:
+        return
+    if step.instance not in env.channels:  # the old master of a pair has no other model when it rejoins
+        template = ChannelTemplate(session.dialect.channel or "", options_in(known.settings))
+        await env.remember_channel(step, step.instance, template)
+    await stop_both_threads(step, env, session)
+    await session.act(session.dialect.reset_replica_all, step=str(step.number), timeout=env.timing.statement)
+
+
+async def repoint(step: Step, env: Environment) -> None:
+    session = await env.sessions.on(step.instance)
+    reading = env.ahead.channels.pop(step.instance, None)
+    known = None if reading is None else await reading
+    if step.semi_sync_replica and not (known is not None and known.is_semi_sync_enabled):
+        await semi_sync_replica_on(step, session)
+    await point_and_start(step, env, session, known)
+    await wait_receiving(step, env, session)
+
+
+async def semi_sync_replica_on(step: Step, session: ActingSession) -> None:
+    try:
+        await session.act(f"SET GLOBAL {NEW_NAMES.replica_enabled} = 1", step=str(step.number))
+    except StatementError as error:
+        if error.errno != _UNKNOWN_VARIABLE:
+            raise
+        await session.act(f"SET GLOBAL {OLD_NAMES.replica_enabled} = 1", step=str(step.number))
+
+
+async def verify(step: Step, env: Environment) -> None:
+    session = await env.sessions.on(step.instance)
+    if step.place:
+        await see_log_end(step, session)
+        return
+    if await session.is_read_only():
+        raise StepFailedError(step, "it is read-only")
+    remark("it takes writes")
+
+
+ACTIONS: dict[StepKind, Action] = {
+    StepKind.STOP_RECEIVER: stop_receiver,
+    StepKind.DRAIN: drain,
+    StepKind.COVER: cover,
+    StepKind.DIAL_OLD_MASTER: dial_old_master,
+    StepKind.SEMI_SYNC_SOURCE: semi_sync_source,
+    StepKind.FENCE: fence_processes,
+    StepKind.DEPOSE: depose,
+    StepKind.OPEN: open_for_writes,
+    StepKind.DETACH: detach,
+    StepKind.FORGET_SOURCE: forget_source,
+    StepKind.REPOINT: repoint,
+    StepKind.VERIFY: verify,
+    StepKind.KEEP_RELAY_LOG: pin_relay_log,
+    StepKind.ABORT_APPLIER: abort_applier,
+}

@@ -1,0 +1,208 @@
+"""Copies a donor's data to a server, by CLONE or by a hook, and waits for that server's restart."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from contextlib import suppress
+
+from services.changes.environment import Environment
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.relay_logs import executed_on, read_text
+from services.model.keys import InstanceKey
+from services.model.mariadb_gtid import MariadbGtidSet
+from services.model.transactions import TransactionSet
+from services.mysql.connection import Connection, Row
+from services.mysql.errors import LostError, MySQLError, StatementError, secret_statement
+from services.mysql.literals import quoted_host, quoted_text
+from services.mysql.privileges import SHOW_GRANTS, Ability, is_granted, missing_privileges
+from services.planning.plan import Step
+from services.planning.rejoin.rebuild import BY_HOOK, MUST_BE_EMPTY
+
+__all__ = ["await_restart", "check_rebuild", "copy_data"]
+
+_NOT_SUPERVISED = 3707  # the clone is complete, and the server shuts down instead of restarting
+_LOOK_SECONDS = 0.2
+_READ_SECONDS = 5.0
+_PROGRESS_SECONDS = 2.0
+_PROGRESS = "SELECT SUM(DATA) AS copied, SUM(ESTIMATE) AS total FROM performance_schema.clone_progress"
+_STATUS = "SELECT STATE AS state FROM performance_schema.clone_status WHERE BEGIN_TIME >= "
+_DONORS = "SHOW GLOBAL VARIABLES LIKE 'clone_valid_donor_list'"
+_PLUGINS = "SELECT PLUGIN_NAME AS name FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'ACTIVE'"
+_MUST_MATCH = (
+    "SELECT @@version_compile_os, @@version_compile_machine, @@innodb_page_size, @@innodb_data_file_path, "
+    "@@global.character_set_server, @@global.collation_server"
+)
+_SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "information_schema", "performance_schema"})
+_SHOW_ALL_SCHEMAS = ("SHOW DATABASES", "SELECT", "EVENT")
+_MARKER = "restart-pending.invalid:1"
+"""Added to the list of allowed donors, from which only a restart removes it."""
+
+
+async def _read(env: Environment, key: InstanceKey, *statements: str) -> list[list[Row]]:
+    """Without an acting session, which would end that of a failover on the donor."""
+    connection = await Connection.open(key, env.login, timeout=_READ_SECONDS)
+    try:
+        return await connection.query("; ".join(statements), timeout=_READ_SECONDS)
+    finally:
+        await connection.close()
+
+
+async def check_rebuild(step: Step, env: Environment) -> None:
+    if MUST_BE_EMPTY in step.argument:
+        await _check_empty(step, env)
+    if BY_HOOK in step.argument:
+        return
+    plugins, settings, problems = {}, {}, []
+    for key, ability in ((step.instance, Ability.CLONE), (step.source, Ability.DONATE)):
+        active, (settings[key],), grants, (row,) = await _read(
+            env, key, _PLUGINS, _MUST_MATCH, SHOW_GRANTS, "SELECT @@version AS version"
+        )
+        plugins[key] = {one["name"] for one in active}
+        if "clone" not in plugins[key]:
+            problems.append(
+                f"{key} lacks the clone plugin: add plugin-load-add = mysql_clone.so to its option file"
+            )
+        if missing := missing_privileges(row["version"], grants, [ability]):
+            problems.append(f"on {key}, orchestray's account lacks {missing}")
+    if lacking := plugins[step.source] - plugins[step.instance] - {"clone"}:
+        problems.append(
+            f"CLONE needs the donor's plugins on {step.instance} too: load {', '.join(sorted(lacking))}"
+        )
+    problems += [
+        f"CLONE needs {name} on {step.instance} to be {value}, as on the donor"
+        for name, value in settings[step.source].items()
+        if settings[step.instance][name] != value
+    ]
+    if problems:
+        raise StepFailedError(step, "; ".join(problems))
+
+
+async def _check_empty(step: Step, env: Environment) -> None:
+    """An account may not see the tables of a schema, so any schema counts as data."""
+    grants, rows = await _read(env, step.instance, SHOW_GRANTS, "SHOW DATABASES")
+    if schemas := sorted({row["Database"] for row in rows} - _SYSTEM_SCHEMAS):
+        raise StepFailedError(
+            step,
+            f"{step.instance} is not in this cluster and not empty: if its databases are not needed, drop "
+            f"them first ({', '.join(schemas[:10])})",
+        )
+    if not any(is_granted(name, grants) for name in _SHOW_ALL_SCHEMAS):
+        raise StepFailedError(
+            step,
+            f"whether {step.instance} is empty is unknown: grant SHOW DATABASES ON *.* to orchestray's "
+            "account there",
+        )
+
+
+async def copy_data(step: Step, env: Environment) -> None:
+    if step.argument != BY_HOOK:
+        await _clone(step, env)
+        return
+    await env.sessions.close()
+    assert env.copy_by_hook is not None
+    if failure := await env.copy_by_hook(step):
+        raise StepFailedError(step, failure)
+
+
+async def _clone(step: Step, env: Environment) -> None:
+    session, donor, number = await env.sessions.on(step.instance), step.source, str(step.number)
+    (clock,) = await session.act(
+        f"SET GLOBAL clone_valid_donor_list = {quoted_text(f'{donor},{_MARKER}')}",
+        session.dialect.allow_privileged_writes,  # super_read_only refuses CLONE
+        "SET SESSION lock_wait_timeout = 60, sql_mode = ''",
+        step=number,
+        then="SELECT CAST(NOW(3) AS CHAR) AS now",
+    )
+    clone = (
+        f"CLONE INSTANCE FROM {quoted_text(env.login.user)}@{quoted_host(donor.hostname)}:{donor.port} "
+        f"IDENTIFIED BY {quoted_text(env.login.password)}{' REQUIRE SSL' if env.login.tls_always else ''}"
+    )
+    cloning = asyncio.ensure_future(session.act(clone, step=number, timeout=env.timing.copy))
+    try:
+        await _follow(step, env, cloning)
+        with secret_statement():
+            cloning.result()
+    except StatementError as error:
+        if error.errno != _NOT_SUPERVISED:
+            raise
+    except LostError as error:
+        if error.timed_out or not await _has_completed(step, env, since=clock["now"]):
+            raise
+    finally:
+        cloning.cancel()
+
+
+async def _follow(step: Step, env: Environment, cloning: asyncio.Task[list[Row]]) -> None:
+    """Journals the progress, each percent once at most."""
+    began = read_at = time.monotonic()
+    reported = -1
+    while not (await asyncio.wait({cloning}, timeout=_LOOK_SECONDS))[0]:
+        await env.reconsider(step, time.monotonic() - began)
+        if time.monotonic() - read_at < _PROGRESS_SECONDS:
+            continue
+        read_at = time.monotonic()
+        with suppress(MySQLError):  # the table needs performance_schema and a grant
+            ((row,),) = await _read(env, step.instance, _PROGRESS)
+            copied, total = int(row["copied"] or 0), int(row["total"] or 0)
+            if total and (percent := min(100, 100 * copied // total)) > reported:
+                reported, text = percent, f"{step.what}: {percent}% of {total >> 20} MiB"
+                await env.journal.write([env.entry(step.kind.value, text, step.number, step.instance)])
+
+
+async def _has_completed(step: Step, env: Environment, *, since: str) -> bool:
+    """The restart can close the connection before the statement's reply is sent.
+
+    A server that crashed during the clone shows it in progress for ever, which only its restart reveals.
+    """
+    query = _STATUS + quoted_text(since)
+    began, restarted_at = time.monotonic(), math.inf
+    while (waited := time.monotonic() - began) < env.timing.copy:
+        try:
+            _, rows, donors = await _read(env, step.instance, "SET time_zone = '+00:00'", query, _DONORS)
+            if not rows or rows[0]["state"] != "In Progress":
+                return bool(rows) and rows[0]["state"] == "Completed"
+            if _has_restarted(donors):
+                restarted_at = min(restarted_at, waited)
+            if waited > restarted_at + _READ_SECONDS:
+                break
+        except StatementError:
+            break
+        except MySQLError:
+            pass  # it is restarting
+        await env.reconsider(step, waited)
+        await asyncio.sleep(_LOOK_SECONDS)
+    return False
+
+
+def _has_restarted(donors: list[Row]) -> bool:
+    return not any(_MARKER in row["Value"] for row in donors)
+
+
+async def await_restart(step: Step, env: Environment) -> None:
+    """``gtid_set`` is what the donor had before the copy."""
+    began, why = time.monotonic(), "it has not restarted"
+    while (waited := time.monotonic() - began) < env.timing.copy:
+        try:
+            session = await env.sessions.on(step.instance)
+            # Until it shuts down, the server still answers, with its old GTIDs.
+            if _has_restarted(await session.read(_DONORS)):
+                _check_copied(step, read_text(session, step.gtid_set), await executed_on(session))
+                return
+        except MySQLError as error:
+            why = str(error)
+        await env.reconsider(step, waited)
+        await asyncio.sleep(_LOOK_SECONDS)
+    raise StepFailedError(step, f"it is not up after RebuildTimeoutSeconds: {why}")
+
+
+def _check_copied(step: Step, wanted: TransactionSet, executed: TransactionSet) -> None:
+    if isinstance(wanted, MariadbGtidSet):  # a backup has only the last GTID of each domain
+        executed = MariadbGtidSet.reached(str(executed), MariadbGtidSet.parse(f"{wanted},{executed}"))
+    if missing := wanted - executed:
+        raise StepFailedError(
+            step,
+            f"it lacks {missing} after the copy: RebuildProcesses must restore the data and its GTID "
+            "position",
+        )

@@ -1,0 +1,101 @@
+"""What a replica has retrieved and not executed, before something discards its relay log.
+
+It is executed first. Where the applier cannot do that (it stopped with an error, or has to wait), the relay
+log may go only if the source still has all that is in it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import replace
+
+from services.changes.environment import Environment
+from services.changes.step_errors import NoProgressError, StepFailedError
+from services.changes.steps.by_position import wait_relay_log_executed
+from services.changes.steps.draining import wait_executed
+from services.changes.steps.relay_logs import (
+    channel_and_executed,
+    channel_of,
+    executed_on,
+    is_torn,
+    keep_applier_running,
+    read_text,
+    replicates_by_gtid,
+    retrieved_by,
+)
+from services.changes.steps.source_names import source_of
+from services.model.keys import InstanceKey
+from services.mysql.errors import MySQLError
+from services.mysql.session import ActingSession
+from services.planning.plan import Step
+
+__all__ = ["execute_retrieved", "why_not_retrieved_again"]
+
+ALL = "all"
+"""As the step's argument: all is executed, also if the source still has it."""
+
+
+async def execute_retrieved(step: Step, env: Environment) -> None:
+    """Stop the receiver, and wait until all that it retrieved is executed. If that fails, it runs again."""
+    session = await env.sessions.on(step.instance)
+    await env.sessions.stopped(step.instance)
+    channel = await channel_of(session)
+    if channel is None:
+        return
+    number = str(step.number)
+    if channel["Replica_IO_Running"] != "No":
+        await keep_applier_running(step, session)
+        await session.act(session.dialect.stop_receiver, step=number, timeout=env.timing.stop)
+    try:
+        await _wait(step, env, session)
+    except (StepFailedError, MySQLError) as error:
+        reason = error.reason
+        if step.argument != ALL and isinstance(error, NoProgressError):
+            lost = await why_not_retrieved_again(env, session)
+            if not lost:
+                return
+            reason = f"{reason}, and its relay log would be discarded, but {lost}"
+        if channel["Replica_IO_Running"] != "No":
+            with contextlib.suppress(MySQLError):
+                await session.act(session.dialect.start_receiver, step=number, timeout=env.timing.stop)
+        raise StepFailedError(step, reason) from None
+
+
+async def _wait(step: Step, env: Environment, session: ActingSession) -> None:
+    channel, executed = await channel_and_executed(session)
+    if channel is None:
+        return
+    if not replicates_by_gtid(session, channel):
+        await wait_relay_log_executed(step, env, session)
+        return
+    retrieved = read_text(session, retrieved_by(channel))
+    if retrieved <= executed:
+        return
+    if int(channel.get("SQL_Delay") or 0) and step.argument != ALL:
+        raise NoProgressError(step, f"it is delayed by {channel['SQL_Delay']} s")
+    if step.argument != ALL:  # one that lags far behind is not waited for
+        env = replace(env, timing=replace(env.timing, drain_within=env.timing.no_progress))
+    await wait_executed(replace(step, gtid_set=str(retrieved)), env, session)
+
+
+async def why_not_retrieved_again(env: Environment, session: ActingSession) -> str:
+    """Why a part of the relay log would be lost: "" if all is executed, or its source still has it."""
+    channel, executed = await channel_and_executed(session)
+    if channel is None:
+        return ""
+    by_gtid = replicates_by_gtid(session, channel)
+    left = read_text(session, retrieved_by(channel)) - executed
+    if not left and (by_gtid or not is_torn(channel)):
+        return ""
+    source = source_of(channel, env)
+    source = InstanceKey(source.hostname.lstrip("/"), source.port)
+    try:
+        there = await env.sessions.on(source)
+        lacking = left - await executed_on(there)
+        logs = {str(row["Log_name"]) for row in await there.read("SHOW BINARY LOGS")}
+    except MySQLError as error:
+        return f"whether its source still has that is not known: {error}"
+    if lacking:
+        return f"{source} does not have {lacking}"
+    file = str(channel["Relay_Source_Log_File"] or "")
+    return f"{source} has purged {file}" if file and file not in logs else ""

@@ -1,0 +1,115 @@
+"""Starts and stops the event scheduler, and enables or disables events."""
+
+from __future__ import annotations
+
+import json
+
+from services.changes.environment import Environment
+from services.changes.step_errors import StepFailedError
+from services.model.versions import Version
+from services.mysql.connection import Row
+from services.mysql.errors import StatementError
+from services.mysql.session import ActingSession
+from services.planning.plan import Step
+
+__all__ = ["disable_events", "enable_events", "set_scheduler", "start_scheduler", "stop_scheduler"]
+
+_EVENTS = (
+    "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer, STATUS AS status, "
+    "CHARACTER_SET_CLIENT AS charset, COLLATION_CONNECTION AS collation FROM information_schema.EVENTS"
+)
+
+
+async def set_scheduler(session: ActingSession, state: str, *, step: str) -> None:
+    """On MariaDB a change needs SUPER, so none is made without need."""
+    (row,) = await session.read("SELECT @@global.event_scheduler AS state")
+    if (row["state"] == "ON") != (state == "ON"):
+        await session.act(f"SET GLOBAL event_scheduler = {state}", step=step)
+
+
+async def start_scheduler(step: Step, env: Environment) -> None:
+    await set_scheduler(await env.sessions.on(step.instance), "ON", step=str(step.number))
+
+
+async def stop_scheduler(step: Step, env: Environment) -> None:
+    await set_scheduler(await env.sessions.on(step.instance), "OFF", step=str(step.number))
+
+
+async def enable_events(step: Step, env: Environment) -> None:
+    """The statements are replicated, which disables the events on the old master when it follows."""
+    session, failures = await env.sessions.on(step.instance), []
+    wanted = {(schema, name) for schema, name in json.loads(step.argument)}
+    (scheduler,), events = await session.read_all("SELECT @@global.event_scheduler AS state", _EVENTS)
+    for event in events:
+        is_wanted = (event["db"], event["name"]) in wanted
+        if is_wanted and (why := await _alter(step, session, event, "ENABLE")):
+            failures.append(f"event {event['db']}.{event['name']} was not enabled: {why}")
+    dormant = [
+        f"{one['db']}.{one['name']}"
+        for one in events
+        if one["status"] == "ENABLED" and (one["db"], one["name"]) not in wanted
+    ]
+    if dormant and scheduler["state"] != "ON":
+        failures.append(
+            f"the event scheduler stays off, because it would also run {', '.join(dormant)}: disable or drop "
+            "that, then SET GLOBAL event_scheduler = ON"
+        )
+    else:
+        await start_scheduler(step, env)
+    for schema, name in sorted(wanted - {(one["db"], one["name"]) for one in events}):
+        await env.journal.note(
+            f"event {schema}.{name} has been dropped, or the account lacks EVENT on {step.instance}"
+        )
+    if failures:
+        raise StepFailedError(step, "; ".join(failures))
+
+
+async def disable_events(step: Step, env: Environment) -> None:
+    """Give the events of a rebuilt server the status that they have on any replica, without a GTID."""
+    session, number = await env.sessions.on(step.instance), str(step.number)
+    (server,), events = await session.read_all("SELECT @@version AS version", _EVENTS)
+    enabled = [event for event in events if event["status"] == "ENABLED"]
+    if not enabled:
+        return
+    is_old = session.dialect.mariadb or Version.parse(server["version"]).numbers < (8, 2)
+    status = f"DISABLE ON {'SLAVE' if is_old else 'REPLICA'}"
+    try:
+        await session.read("SET SESSION sql_log_bin = 0")
+        if not session.dialect.mariadb:
+            await session.act(session.dialect.allow_privileged_writes, step=number)
+        failures = [why for event in enabled if (why := await _alter(step, session, event, status))]
+    except StatementError as error:
+        failures = [error.reason]
+    finally:
+        await session.set_read_only(step=number)
+    if failures:
+        await env.journal.note(
+            f"events are still enabled on {step.instance}, so its scheduler is stopped: {failures[0]}"
+        )
+        await stop_scheduler(step, env)
+
+
+async def _alter(step: Step, session: ActingSession, event: Row, status: str) -> str:
+    """ALTER EVENT replaces the definer and the character set with those of the session. Returns an error."""
+    user, _, host = event["definer"].rpartition("@")
+    definer = f"{_quoted(user)}@{_quoted(host)}" if host else _quoted(user)
+    alter = f"ALTER DEFINER = {definer} EVENT {_quoted(event['db'])}.{_quoted(event['name'])} {status}"
+    if not alter.isascii() and not event["charset"].startswith("utf8"):
+        return f"its name is not ASCII, so run {alter} in a {event['charset']} session"
+    names = (
+        f"SET character_set_client = {_quoted(event['charset'])}, collation_connection = "
+        f"{_quoted(event['collation'])}"
+    )
+    try:
+        await session.read(names)
+        await session.act(alter, step=str(step.number))
+    except StatementError as error:
+        return error.reason
+    finally:
+        if not session.closed:
+            await session.read("SET NAMES utf8mb4")
+    return ""
+
+
+def _quoted(identifier: str) -> str:
+    return "`" + identifier.replace("`", "``") + "`"

@@ -1,0 +1,74 @@
+"""The names of sources: those that replicas use for them, and those that replicas are configured with.
+
+A server has one name here; replicas may use another. The source that they report is translated before it is
+compared. If a name is registered for a host (``register-hostname-unresolve``), replicas are configured with
+that one, provided that it leads to the same server.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from dataclasses import replace
+
+from services.changes.environment import Environment
+from services.changes.step_errors import StepFailedError
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.mysql.connection import Row
+from services.mysql.literals import quoted_host
+from services.mysql.server_identity import is_same_server
+from services.planning.plan import Step
+
+__all__ = ["configured_source", "named_as_known", "names_of", "source_endpoint", "source_of"]
+
+
+def names_of(instances: Iterable[Instance]) -> dict[InstanceKey, InstanceKey]:
+    """For ``Environment.names``."""
+    return {name: instance.key for instance in instances for name in instance.also_known_as}
+
+
+def named_as_known(read: Instance, env: Environment) -> Instance:
+    """What was read of a replica, with its source under the name that it has here."""
+    known = env.names.get(read.master_key)
+    return read if known is None else replace(read, master_key=known)
+
+
+def configured_source(channel: Row) -> InstanceKey:
+    return InstanceKey(str(channel["Source_Host"]), int(channel["Source_Port"]))
+
+
+def source_of(channel: Row, env: Environment) -> InstanceKey:
+    """The server that a channel replicates from."""
+    key = configured_source(channel)
+    return env.names.get(key, key)
+
+
+async def source_endpoint(step: Step, env: Environment) -> InstanceKey:
+    """The source to configure on the step's instance. Raises StepFailedError for an invalid host name."""
+    host = await _source_host(step, env)
+    try:
+        quoted_host(host)
+    except ValueError as error:
+        raise StepFailedError(step, str(error)) from None
+    return InstanceKey(host, step.source.port)
+
+
+async def _source_host(step: Step, env: Environment) -> str:
+    """The name registered for the source if it leads to that server, else the one that orchestray uses."""
+    if not step.source_name or step.source_name == step.source.hostname:
+        return step.source.hostname
+    named = InstanceKey(step.source_name, step.source.port)
+    pair = named, step.source
+    if pair not in env.same:  # all replicas need the same comparison
+        comparing = is_same_server(named, step.source, env.login, timeout=env.timing.statement)
+        env.same[pair] = asyncio.ensure_future(comparing)
+    is_same = await asyncio.shield(env.same[pair])
+    if is_same:
+        return step.source_name
+    why = "leads to another server" if is_same is False else "cannot be reached"
+    await env.journal.note(
+        f"{step.instance} is pointed to {step.source.hostname}, because the registered name {named} {why}; "
+        f"remove it with `orchestray -c deregister-hostname-unresolve -i {step.source}`"
+    )
+    return step.source.hostname

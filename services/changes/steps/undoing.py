@@ -1,0 +1,95 @@
+"""The actions of a rollback. Each restores one aspect of a server from ``Environment.before``."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from services.changes.environment import Environment
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.channel_settings import change_source
+from services.changes.steps.controls import restart_receiver, semi_sync_replica, semi_sync_source_off
+from services.changes.steps.promotion import apply_semi_sync_source
+from services.changes.steps.relay_logs import start_would_discard
+from services.changes.steps.retrieved import why_not_retrieved_again
+from services.model.instance import ThreadState
+from services.model.keys import InstanceKey
+from services.mysql.errors import StatementError
+from services.planning.plan import START_APPLIER, SemiSync, Step
+
+__all__ = [
+    "restore_semi_sync_replica",
+    "restore_semi_sync_source",
+    "restore_source",
+    "restore_threads",
+    "restore_writes",
+]
+
+_NOT_A_REPLICA = frozenset({1200, 3074, 1617})
+"""It has no source; it has no such channel, on MySQL and on MariaDB."""
+
+
+def _label(step: Step) -> str:
+    return f"{step.number}-undo"
+
+
+async def restore_writes(step: Step, env: Environment) -> None:
+    """Of a master that was set read-only, and was not replaced."""
+    session, before = await env.sessions.on(step.instance), env.before[step.instance]
+    if before.semi_sync_master_enabled:  # fencing or a restart may have disabled it
+        await restore_semi_sync_source(step, env)
+    if not before.read_only:
+        if await session.is_read_only():
+            if why := await env.why_not_reopen(step.instance):
+                raise StepFailedError(step, f"it stays read-only: {why}")
+            await session.set_writable(step=_label(step))
+    elif not before.super_read_only and session.dialect.allow_privileged_writes:
+        await session.act(session.dialect.allow_privileged_writes, step=_label(step))
+
+
+async def restore_semi_sync_source(step: Step, env: Environment) -> None:
+    session, before = await env.sessions.on(step.instance), env.before[step.instance]
+    if not before.semi_sync_master_wait_point:  # no plugin, or its settings were not journalled
+        await semi_sync_source_off(step, env)
+        return
+    enabled = before.semi_sync_master_enabled
+    wrong = await apply_semi_sync_source(session, SemiSync.of(before), enabled=enabled, step=_label(step))
+    if wrong and enabled:
+        raise StepFailedError(step, f"semi-sync could not be restored: {wrong}")
+
+
+async def restore_semi_sync_replica(step: Step, env: Environment) -> None:
+    before = env.before[step.instance]
+    await semi_sync_replica(replace(step, argument=str(int(before.semi_sync_replica_enabled))), env)
+    if before.receiver_state is ThreadState.RUNNING:
+        await restart_receiver(step, env)
+
+
+async def restore_source(step: Step, env: Environment) -> None:
+    session, before = await env.sessions.on(step.instance), env.before[step.instance]
+    await session.act(session.dialect.stop_replica, step=_label(step), timeout=env.timing.stop)
+    source = InstanceKey(before.source_host or before.master_key.hostname, before.master_key.port)
+    await change_source(step, session, source)
+
+
+async def restore_threads(step: Step, env: Environment) -> None:
+    """An SQL thread is stopped again only if the change may have started it (``START_APPLIER``)."""
+    session, before = await env.sessions.on(step.instance), env.before[step.instance]
+    dialect, label = session.dialect, _label(step)
+    await env.sessions.stopped(before.key)
+    starts = before.receiver_state is not ThreadState.STOPPED or before.applier_state is ThreadState.RUNNING
+    held = await start_would_discard(session) if starts else ""
+    if held and await why_not_retrieved_again(env, session):
+        raise StepFailedError(
+            step, f"both its threads are stopped, and a start would discard its relay log: {held}"
+        )
+    try:
+        if before.receiver_state is not ThreadState.STOPPED:
+            # It waits for a STOP that an earlier term issued.
+            await session.act(dialect.start_receiver, step=label, timeout=env.timing.stop)
+        if before.applier_state is ThreadState.RUNNING:
+            await session.act(dialect.start_applier, step=label)
+        elif before.applier_state is ThreadState.STOPPED and step.argument == START_APPLIER:
+            await session.act(dialect.stop_applier, step=label)
+    except StatementError as error:
+        if error.errno not in _NOT_A_REPLICA:  # it is no replica any more: nothing to start
+            raise

@@ -1,0 +1,82 @@
+"""Releases commits that were already waiting when a replica began to acknowledge.
+
+A replica does not acknowledge what it received earlier, but each acknowledgement covers all before it. So a
+statement that changes no data is written to the binary log.
+
+On MariaDB a second waiting commit holds the lock of the binary log, and nothing can be written. There the
+replica reconnects by file and position for a moment: the master counts that position as acknowledged.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from dataclasses import replace
+
+from services.changes.environment import Environment
+from services.changes.steps.channel_changes import use_gtid, use_position
+from services.changes.steps.pointing import wait_receiving
+from services.changes.steps.relay_logs import channel_of
+from services.model.keys import NO_KEY
+from services.mysql.session import ActingSession
+from services.planning.plan import Step
+
+__all__ = ["commit_counters", "release_writes"]
+
+_STUCK_SECONDS = 0.2
+_COUNTERS = (
+    r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_wait\_sessions'",
+    r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_yes\_tx'",
+)
+
+
+async def release_writes(step: Step, env: Environment) -> None:
+    """``step.source`` is a replica that acknowledges now."""
+    master = await env.sessions.on(step.instance)
+    on_replica = replace(step, instance=step.source, source=step.instance, threads="receiver applier")
+    if step.number in env.decided:  # interrupted while it replicated by position
+        await use_gtid(on_replica, env)
+    if await master.is_read_only() or not await _is_stuck(env, master):
+        return
+    if master.dialect.mariadb and await _can_reconnect(on_replica, env):
+        await env.decide(step, "by position")
+        try:
+            await use_position(on_replica, env)
+            await wait_receiving(on_replica, env, await env.sessions.on(step.source))
+        finally:
+            await use_gtid(on_replica, env)
+        await wait_receiving(on_replica, env, await env.sessions.on(step.source))
+    else:
+        what = "QUERY CACHE" if master.dialect.mariadb else "OPTIMIZER_COSTS"
+        await master.act(f"FLUSH {what}", step=str(step.number))
+
+
+async def commit_counters(master: ActingSession) -> tuple[int, int]:
+    """How many sessions wait for an acknowledgement, and how many commits have had one."""
+    waiting, acknowledged = (
+        sum(int(row["Value"]) for row in rows) for rows in await master.read_all(*_COUNTERS)
+    )
+    return waiting, acknowledged
+
+
+async def _is_stuck(env: Environment, master: ActingSession) -> bool:
+    deadline, first = time.monotonic() + _STUCK_SECONDS, None
+    while True:
+        waiting, acknowledged = await commit_counters(master)
+        first = acknowledged if first is None else first
+        if acknowledged != first or not waiting:
+            return False
+        if time.monotonic() > deadline:
+            return True
+        await asyncio.sleep(10 * env.timing.poll)
+
+
+async def _can_reconnect(step: Step, env: Environment) -> bool:
+    """That discards its relay log, so it has to apply it first."""
+    if step.instance == NO_KEY:
+        return False
+    replica = await env.sessions.on(step.instance)
+    channel = await channel_of(replica)
+    if channel is None or replica.several_sources or channel["Using_Gtid"] != "Slave_Pos":
+        return False
+    return channel["Replica_SQL_Running"] == "Yes" and not int(channel["SQL_Delay"])

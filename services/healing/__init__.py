@@ -1,0 +1,1 @@
+"""Restores a cluster's redundancy: durability policies, rejoins and rebuilds."""

@@ -1,0 +1,358 @@
+"""Collects the evidence for the delete gate from the servers and the store, and saves extra transactions."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from services.changes.cluster_view import ClusterView
+from services.changes.errors import ChangeRefusedError
+from services.changes.runner import ChangeRunner
+from services.changes.steps.replication_account import ReplicationAccount
+from services.healing.failover_history import FailoverRecord, promotions_since, read_failover
+from services.healing.lost_servers import Loss, read_proof
+from services.healing.saved_transactions import Saved, SaveError, TransactionSaver
+from services.host.times import seconds_until, utc_now
+from services.model.gtid_text import parse_gtids
+from services.model.instance import Instance
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import AuditEntry
+from services.model.transactions import TransactionSet
+from services.mysql.binlog_gtids import read_log_starts
+from services.mysql.catalog import read_catalog
+from services.mysql.connection import Login
+from services.mysql.errors import MySQLError
+from services.operations.progress import requested_by
+from services.planning.rejoin.copy_checks import clone_problems, hook_problems, local_tables, uncloned_tables
+from services.planning.rejoin.delete_evidence import (
+    as_recorded_replica,
+    identity_of,
+    manual_changes,
+    operator_pauses,
+    since_restore,
+    special_role,
+    with_reuse,
+)
+from services.planning.rejoin.delete_gate import Condition, DeleteFacts, Verdict, Writes, delete_gate
+from services.planning.rejoin.rebuild import REBUILD
+from services.planning.rejoin.rejoin import extra_transactions, without_relay_log
+from services.planning.reused_gtids import orphaned_on, purged_on
+from services.policies.polling import login
+
+__all__ = ["BY_POLICY", "Deletion", "Deletions", "Evidence", "HeldBackError", "UnclonableError"]
+
+BY_POLICY = "RejoinPolicy"
+"""The requester of automatic rejoins and rebuilds."""
+_MEMBERS_READ = 5
+
+
+class HeldBackError(ChangeRefusedError):
+    """A pause or the limit on concurrent rebuilds applies. The rebuild is tried again soon."""
+
+
+class UnclonableError(ChangeRefusedError):
+    """CLONE would leave tables empty, so only a request with ``--accept-loss`` rebuilds the server."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Deletion:
+    """The intent to delete the data or the relay log of ``target``."""
+
+    target: InstanceKey
+    cluster_id: str
+    is_automatic: bool
+    donor: InstanceKey = NO_KEY
+    """The donor that the request names."""
+    accepts_loss: bool = False
+    loss: Loss | None = None
+    """How the server was left behind."""
+    has_begun: bool = False
+    """An earlier attempt has passed the gate and may have deleted the data."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Evidence:
+    facts: DeleteFacts
+    files: tuple[str, ...] = ()
+    uncloned: tuple[str, ...] | None = ()
+    """The tables that the copy will leave empty; None if that is unknown."""
+
+
+class Deletions:
+    """Belongs to the leader's event loop. Its methods raise StoreError and ChangeRefusedError."""
+
+    def __init__(self, runner: ChangeRunner) -> None:
+        self._runner, self._store, self._saver = runner, runner.store, TransactionSaver()
+
+    async def pauses(self, cluster_id: str, server: Instance, master: Instance) -> list[str]:
+        """Return the downtimes, maintenance and recovery switches that apply."""
+        switches = await self._store.registrations.recoveries_off(utc_now())
+        is_off = any(switch.cluster_id in ("", cluster_id) for switch in switches)
+        return [*operator_pauses(server, master), *(["recoveries are disabled"] if is_off else [])]
+
+    async def check_pauses(self, deletion: Deletion, view: ClusterView) -> None:
+        """Raise HeldBackError if a pause applies, before any slower evidence is collected."""
+        refused = delete_gate(await self._current_facts(deletion, view)).refused
+        if Condition.NOT_PAUSED in refused:
+            raise HeldBackError(refused[Condition.NOT_PAUSED])
+
+    async def decide(self, deletion: Deletion, view: ClusterView, evidence: Evidence) -> Verdict:
+        """Run the gate on the evidence and the latest polls. Raises if it refuses."""
+        verdict = delete_gate(await self._current_facts(deletion, view, evidence.facts))
+        refused = verdict.refused
+        if deletion.has_begun:
+            still_matter = refused.keys() & {Condition.COMPLETE_COPY, Condition.NOT_PAUSED}
+            refused = {condition: refused[condition] for condition in still_matter}
+        if not refused:
+            return verdict
+        reasons = [
+            *refused.values(),
+            *(f"its extra transactions are saved in {file}" for file in evidence.files),
+        ]
+        if not deletion.is_automatic:
+            donor = f" -d {deletion.donor}" if deletion.donor != NO_KEY else ""
+            command = f"orchestray -c rebuild -i {deletion.target}{donor} --confirm --accept-loss"
+            reasons.append(f"to rebuild it regardless, add --accept-loss (?accept-loss=true): `{command}`")
+        elif evidence.uncloned and Condition.COMPLETE_COPY in refused:
+            raise UnclonableError("; ".join(reasons))
+        raise (HeldBackError if set(refused) == {Condition.NOT_PAUSED} else ChangeRefusedError)(
+            "; ".join(reasons)
+        )
+
+    async def examine(
+        self,
+        deletion: Deletion,
+        view: ClusterView,
+        donor: InstanceKey,
+        account: ReplicationAccount | None,
+        *,
+        dry_run: bool = False,
+    ) -> Evidence:
+        """Save the extra transactions and read the servers. With NO_KEY as donor, only the relay log goes."""
+        evidence = Evidence(facts=await self._current_facts(deletion, view))
+        if not deletion.has_begun:
+            failover = await read_failover(self._store, deletion.loss)
+            evidence = await self._with_history(evidence, deletion, view, failover)
+            evidence = await self._with_saved(evidence, deletion, view, failover, account, dry_run=dry_run)
+        if donor == NO_KEY:
+            facts = replace(evidence.facts, local_tables=(), has_binlog_filter=False, copy_problems=())
+            return replace(evidence, facts=facts)
+        try:
+            return await self._with_catalogs(evidence, deletion, view, donor)
+        except MySQLError as error:
+            problem = f"it is unknown whether the copy would be complete: {error}"
+            return Evidence(
+                facts=replace(evidence.facts, copy_problems=(problem,)), files=evidence.files, uncloned=None
+            )
+
+    async def _current_facts(
+        self, deletion: Deletion, view: ClusterView, earlier: DeleteFacts | None = None
+    ) -> DeleteFacts:
+        target, master = _target_and_master(deletion, view)
+        settings, pauses = (
+            self._runner.settings_of(view),
+            await self.pauses(deletion.cluster_id, target, master),
+        )
+        if not deletion.has_begun:
+            has_only_relay_log = extra_transactions(target, master) and not extra_transactions(
+                without_relay_log(target), master
+            )
+            pauses += [*manual_changes(target), *(() if has_only_relay_log else special_role(target))]
+            if settings.RejoinPolicy != "rebuild":
+                pauses.append(f"RejoinPolicy is {settings.RejoinPolicy}")
+        facts = DeleteFacts(
+            is_automatic=deletion.is_automatic,
+            accepts_loss=deletion.accepts_loss,
+            server=identity_of(target),
+            master_executed=identity_of(master).executed,
+            extra=extra_transactions(target, master),
+        )
+        return replace(
+            earlier or facts,
+            server=facts.server,
+            master_executed=facts.master_executed,
+            extra=facts.extra,
+            pauses=tuple(pauses),
+            running_rebuilds=0 if deletion.has_begun else await self._rebuilds_before(target.key),
+            max_rebuilds=settings.RebuildConcurrencyMax,
+        )
+
+    async def _rebuilds_before(self, key: InstanceKey) -> int:
+        """Count the running automatic rebuilds of all clusters that began before this server's."""
+        running = [
+            found.recovery.analysis_entry.analyzed_instance_key
+            for found in await self._store.journal.open_recoveries()
+            if found.recovery.type == REBUILD and requested_by(found.journal) in (BY_POLICY, None)
+        ]
+        return running.index(key) if key in running else len(running)
+
+    async def _with_history(
+        self, evidence: Evidence, deletion: Deletion, view: ClusterView, failover: FailoverRecord | None
+    ) -> Evidence:
+        (target, master), facts = _target_and_master(deletion, view), evidence.facts
+        recorded = failover.server(target.key) if failover is not None else None
+        recorded = recorded or as_recorded_replica(target, master)
+        if recorded is not None and recorded.is_mariadb == target.is_mariadb:
+            facts = replace(facts, recorded=identity_of(recorded))
+        facts = replace(
+            facts, has_binlog_filter=bool(target.binlog_filters or (recorded or target).binlog_filters)
+        )
+        facts = with_reuse(facts, target, master, failover.decision.frozen if failover else None)
+        if failover is None or not facts.extra:
+            return replace(evidence, facts=facts)
+        proof = await read_proof(self._store, failover.recovery.uid)
+        facts = replace(
+            facts,
+            blocked=None if proof.why_not else parse_gtids(proof.blocked, mariadb=target.is_mariadb),
+            why_not_blocked=proof.why_not,
+            seen_waiting=parse_gtids(proof.waiting, mariadb=target.is_mariadb),
+            max_waiting=proof.max_waiting,
+            promotions=await promotions_since(
+                self._store, failover.recovery, master.key, facts.master_executed
+            ),
+        )
+        return replace(evidence, facts=facts)
+
+    async def _with_saved(
+        self,
+        evidence: Evidence,
+        deletion: Deletion,
+        view: ClusterView,
+        failover: FailoverRecord | None,
+        account: ReplicationAccount | None,
+        *,
+        dry_run: bool,
+    ) -> Evidence:
+        (target, master), facts = _target_and_master(deletion, view), evidence.facts
+        if facts.may_hide_extra:
+            facts = await _with_restore_point(facts, target, master, login(self._runner.settings_of(view)))
+        wanted = facts.extra | facts.reused if facts.reused else facts.extra
+        uid, executed = deletion.loss.recovery_uid if deletion.loss else "", wanted & facts.server.executed
+        parts, error = list[Saved](), ""
+
+        async def save(server: Instance, wanted: TransactionSet) -> Saved:
+            settings = self._runner.settings_of(view)
+            directory = None if dry_run else settings.saved_transactions_directory()
+            saved = await self._saver.save(
+                server, wanted, failover_uid=uid, directory=directory, login=login(settings), account=account
+            )
+            await self._report(saved, target, view)
+            return saved
+
+        async def save_own(gtids: TransactionSet) -> None:
+            parts.append(self._saver.find(gtids, uid, target) or await save(target, gtids))
+
+        try:
+            if executed:
+                await save_own(executed)
+            if received := wanted - executed:
+                # A server does not send its relay log, so these come from the old master that wrote them.
+                has_author = not received & (orphaned_on(target, master) & facts.master_executed)
+                found = self._saver.find(received, uid) if uid and has_author else None
+                parts.append(found or await save(_old_master(failover if has_author else None), received))
+        except SaveError as failure:
+            error = str(failure)
+        if error and not parts and executed and executed > (logged := executed - purged_on(target)):
+            executed = logged
+            with suppress(SaveError):
+                if logged:
+                    await save_own(logged)
+        facts = replace(facts, saved=executed if parts else None, save_error=error)
+        if parts and not error:
+            began = time.time() + (
+                seconds_until(failover.recovery.recovery_start_timestamp) if failover else 0
+            )
+            writes = Writes(
+                count=sum(part.dumped.count for part in parts),
+                seconds_after_failover=max(part.dumped.last_written_at for part in parts) - began,
+                share_a_connection=any(part.dumped.share_a_connection for part in parts),
+            )
+            facts = replace(facts, saved=wanted, writes=writes)
+        return replace(evidence, facts=facts, files=tuple(str(part.path) for part in parts if part.path))
+
+    async def _report(self, saved: Saved, target: Instance, view: ClusterView) -> None:
+        if saved.path is None:
+            return
+        gtids = str(saved.gtids).replace("\n", "")[:1000]
+        message = f"saved the extra transactions of {target.key} to {saved.path} on {self._runner.hostname}"
+        message += f": {gtids}"
+        await self._store.audit.add(
+            AuditEntry(at=utc_now(), type="save-transactions", instance=target.key, message=message)
+        )
+        self._runner.observer.event("operation", message, target.key, view.cluster.name)
+
+    async def _with_catalogs(
+        self, evidence: Evidence, deletion: Deletion, view: ClusterView, donor_key: InstanceKey
+    ) -> Evidence:
+        settings = self._runner.settings_of(view)
+        by_clone, credentials = not settings.RebuildProcesses, login(settings)
+        target = await read_catalog(deletion.target, credentials, for_clone=by_clone)
+        donor = await read_catalog(donor_key, credentials, for_clone=by_clone)
+        uncloned = uncloned_tables(donor) if by_clone else ()
+        if uncloned is None:
+            uncloned = await _uncloned_on_others(view, {deletion.target, donor_key}, credentials)
+        if uncloned is None and deletion.has_begun and not deletion.accepts_loss:
+            uncloned = ()  # the first attempt has checked this
+        is_master = donor_key == view.cluster.master_key
+        problems = (
+            clone_problems(target, donor, uncloned, is_donor_master=is_master)
+            if by_clone
+            else hook_problems(target, donor)
+        )
+        facts = replace(
+            evidence.facts, local_tables=local_tables(target, donor), copy_problems=tuple(problems)
+        )
+        return replace(evidence, facts=facts, uncloned=uncloned)
+
+
+async def _with_restore_point(
+    facts: DeleteFacts, target: Instance, master: Instance, credentials: Login
+) -> DeleteFacts:
+    """Find out from the master's binary logs which GTIDs it can have reused."""
+    try:
+        found = since_restore(target, master, await read_log_starts(master, credentials))
+    except MySQLError:
+        return facts
+    if found is None:
+        return facts
+    reused = found & facts.master_executed
+    return replace(facts, reused=reused | facts.reused if facts.reused else reused, may_hide_extra=False)
+
+
+async def _uncloned_on_others(
+    view: ClusterView, skipped: set[InstanceKey], credentials: Login
+) -> tuple[str, ...] | None:
+    """Ask other members that have all replicated tables, since one that has run for longer knows more."""
+    members = [
+        server
+        for server in sorted(view.instances, key=lambda server: server.replication_depth)
+        if server.key not in skipped
+        and server.is_last_check_valid
+        and server.cluster_name == view.cluster.name
+        and not special_role(server)
+        and not server.has_incomplete_copy
+        and (server.replication_running or server.key == view.cluster.master_key)
+    ]
+    for member in members[:_MEMBERS_READ]:
+        with suppress(MySQLError):
+            found = uncloned_tables(await read_catalog(member.key, credentials, for_clone=True))
+            if found is not None:
+                return found
+    return None
+
+
+def _target_and_master(deletion: Deletion, view: ClusterView) -> tuple[Instance, Instance]:
+    target, master = view.instance(deletion.target), view.instance(view.cluster.master_key)
+    if target is None or master is None:
+        raise ChangeRefusedError(f"{deletion.target} or its master is no longer known")
+    needs_polls = deletion.is_automatic and not deletion.has_begun
+    if needs_polls and not (target.is_last_check_valid and master.is_last_check_valid):
+        raise ChangeRefusedError(f"{target.key} or its master is unreachable")
+    return target, master
+
+
+def _old_master(failover: FailoverRecord | None) -> Instance:
+    if failover is None:
+        raise SaveError("some are only in its relay log: start its SQL thread to apply them")
+    return failover.decision.frozen.failed

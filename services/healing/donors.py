@@ -1,0 +1,50 @@
+"""Makes a server available as the donor of a rebuild."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+from services.healing.durability_keeper import DurabilityKeeper
+from services.model.keys import InstanceKey
+from services.model.request_errors import NodeError
+from services.mysql.session import Mandate
+from services.store.errors import StoreError
+
+__all__ = ["Donors"]
+
+_LOOK_SECONDS = 2.0
+
+
+class Donors:
+    """Belongs to the leader's event loop."""
+
+    def __init__(self, keeper: DurabilityKeeper) -> None:
+        self._keeper = keeper
+        self._busy: set[InstanceKey] = set()
+
+    def is_busy(self, donor: InstanceKey) -> bool:
+        """MySQL serves one CLONE at a time."""
+        return donor in self._busy
+
+    @asynccontextmanager
+    async def using(self, donor: InstanceKey, mandate: Mandate) -> AsyncIterator[None]:
+        """The donor may become the master, and a master's commits may begin to wait, during the copy."""
+        self._busy.add(donor)
+        watching = asyncio.ensure_future(self._keep_unblocked(donor, mandate))
+        try:
+            yield
+        finally:
+            self._busy.discard(donor)
+            watching.cancel()
+
+    async def _keep_unblocked(self, master: InstanceKey, mandate: Mandate) -> None:
+        while True:
+            with suppress(StoreError, NodeError):
+                await self.unblock(master, mandate)
+            await asyncio.sleep(_LOOK_SECONDS)
+
+    async def unblock(self, master: InstanceKey, mandate: Mandate) -> None:
+        """Ends commits that wait for the very replica that needs the master in order to return."""
+        await self._keeper.make_available(master, mandate)

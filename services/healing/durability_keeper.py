@@ -1,0 +1,114 @@
+"""Runs the plans of `services.planning.semi_sync.policy_changes` as operations, one after another, until none is due."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from services.changes.cluster_states import State
+from services.changes.cluster_view import ClusterView
+from services.changes.errors import ChangeRefusedError
+from services.changes.reasons import only_observed
+from services.healing.attempts import Attempts
+from services.model.durability_policy import awaits_reopening
+from services.model.keys import InstanceKey
+from services.mysql.session import Mandate
+from services.operations.service import OperationService
+from services.planning.operation import OperationPlan
+from services.planning.operations.request import OperationRequest
+from services.planning.semi_sync.policy_changes import due_plans
+from services.planning.write_gate import Claim, write_gate
+from services.policies.analysis import durability_policy
+from services.recovery.coordinator import Coordinator
+from services.recovery.reason_events import NotRecovered
+
+__all__ = ["DurabilityKeeper"]
+
+_PLANS_IN_A_ROW = 50
+_LONGEST_PAUSE_SECONDS = 10.0
+
+
+class DurabilityKeeper:
+    """Belongs to the leader's event loop."""
+
+    def __init__(self, coordinator: Coordinator, operations: OperationService, attempts: Attempts) -> None:
+        self._coordinator, self._runner = coordinator, coordinator.runner
+        self._operations, self._attempts = operations, attempts
+        self._observed: dict[str, str] = {}
+
+    def consider(self, view: ClusterView, mandate: Mandate) -> NotRecovered:
+        """Returns at once, with the reason why a restarted master stays read-only."""
+        plan = self._next_plan(view)
+        if self._runner.observes_only:
+            self._report_observed(view, plan)
+        elif plan is not None:
+            self._attempts.start(view.cluster.id, lambda: self._converge(view, mandate))
+        master = view.instance(view.cluster.master_key)
+        if master is None or not master.is_last_check_valid or not awaits_reopening(master):
+            return ()
+        why = write_gate(Claim.RESTARTED, master, master, view.with_strays).refusal
+        return ((master.key, f"it stays read-only: {why}"),) if why else ()
+
+    def _report_observed(self, view: ClusterView, plan: OperationPlan | None) -> None:
+        before = self._observed.pop(view.cluster.id, "")
+        if plan is not None:
+            self._observed[view.cluster.id] = plan.id
+            if plan.id != before:
+                message = f"DurabilityPolicy: {only_observed(plan.summary)}"
+                self._runner.observer.event("observe", message, plan.subject, view.cluster.name)
+
+    async def make_available(self, master: InstanceKey, mandate: Mandate) -> None:
+        """Before a server copies or reads a master whose commits may be waiting for it."""
+        view = await self._runner.observer.fresh_view_of(master)
+        if view.cluster.master_key == master:
+            await self._converge(view, mandate, is_needed=True)
+
+    def _next_plan(self, view: ClusterView, *, is_needed: bool = False) -> OperationPlan | None:
+        cluster, master = view.cluster, view.instance(view.cluster.master_key)
+        if (
+            master is None
+            or cluster.is_fragment
+            or view.unread
+            or not self._coordinator.knows_switches(cluster.id)
+        ):
+            return None
+        if not self._runner.locks.is_free(cluster.id, State.OPERATING):
+            return None
+        policy = durability_policy(self._runner.settings_of(view))
+        policy = replace(policy, is_paused=not self._coordinator.may_heal(cluster.id))
+        plans = due_plans(master, view.with_strays, policy, is_needed=is_needed)
+        return next((plan for plan in plans if self._attempts.is_due(plan.id)), None)
+
+    async def _converge(self, view: ClusterView, mandate: Mandate, *, is_needed: bool = False) -> None:
+        cluster, store = view.cluster, self._runner.store
+
+        async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
+            nonlocal view
+            records = await store.durability.of_cluster(cluster.id)
+            # A recorded replica that has left the cluster may have been promoted by hand.
+            recorded = records[cluster.master_key].replicas if cluster.master_key in records else ()
+            polled = await self._runner.observer.fresh_view_of(cluster.master_key, (*others, *recorded))
+            view = polled.with_durability(records)
+            if polled.cluster.master_key != cluster.master_key or polled.cluster.is_fragment:
+                view = replace(view, instances=(), strays=())  # nothing can be planned for a former master
+            return view
+
+        view = view.with_durability(await store.durability.of_cluster(cluster.id))
+        for _ in range(_PLANS_IN_A_ROW):
+            plan = self._next_plan(view, is_needed=is_needed)
+            if plan is None:
+                return
+            request = OperationRequest(
+                name=plan.name,
+                key=plan.subject,
+                argument=plan.id,
+                by="DurabilityPolicy",
+                is_paused=not self._coordinator.may_heal(cluster.id),
+            )
+            try:
+                await self._operations.run_planned(request, plan, view, view_of, mandate)
+            except ChangeRefusedError:  # the runner has reported it
+                self._attempts.postpone(plan.id, _LONGEST_PAUSE_SECONDS)
+            else:
+                again = self._next_plan(view, is_needed=is_needed)
+                if again is not None and again.steps == plan.steps:  # it had no effect, or none yet
+                    self._attempts.postpone(plan.id, _LONGEST_PAUSE_SECONDS)

@@ -1,0 +1,100 @@
+"""Reads from the store what the delete gate must know about a failover and the promotions since."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from services.changes.journal.explanation import RecordedDecision, record_from
+from services.healing.lost_servers import Loss
+from services.host.times import seconds_between, utc_now
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.lossless import lossless_settings
+from services.model.records.recoveries import Recovery
+from services.model.transactions import TransactionSet
+from services.planning.operations.request import FORCED_TAKEOVERS, TAKEOVERS
+from services.planning.rejoin.delete_evidence import as_known_to, may_have_lost_relay_log, was_undone
+from services.planning.rejoin.delete_gate import Promotion
+from services.store.recoveries import RecoveryFilter
+from services.store.store import Store
+
+__all__ = ["FailoverRecord", "promotions_since", "read_failover"]
+
+_PAGES = 50
+_ROUNDING_SECONDS = 1
+
+
+@dataclass(frozen=True, slots=True)
+class FailoverRecord:
+    recovery: Recovery
+    decision: RecordedDecision
+
+    def server(self, key: InstanceKey) -> Instance | None:
+        """Return the server as the failover knew it."""
+        return as_known_to(self.decision.frozen, key)
+
+
+async def read_failover(store: Store, loss: Loss | None) -> FailoverRecord | None:
+    """Return None if the failover left no record, or the record has been purged."""
+    if loss is None or not loss.recovery_uid:
+        return None
+    found = await store.recoveries.page(RecoveryFilter(uid=loss.recovery_uid), now=utc_now())
+    return await _with_decision(store, found[0]) if found else None
+
+
+async def _with_decision(store: Store, recovery: Recovery) -> FailoverRecord | None:
+    decisions = record_from(await store.journal.entries(recovery.uid)).decisions
+    return FailoverRecord(recovery, decisions[-1]) if decisions else None
+
+
+async def promotions_since(
+    store: Store, first: Recovery, master: InstanceKey, master_executed: TransactionSet
+) -> tuple[Promotion, ...] | None:
+    """Return the promotions from ``first`` to ``master``, or None if one of them left no record."""
+    which, later = RecoveryFilter(cluster_id=first.analysis_entry.cluster_id), list[Recovery]()
+    for number in range(_PAGES):
+        page = await store.recoveries.page(which, page=number, now=utc_now())
+        later += (recovery for recovery in page if recovery.id >= first.id)
+        if not page or page[-1].id <= first.id:
+            break
+    current, promotions = first.analysis_entry.analyzed_instance_key, []
+    for recovery in reversed(later):
+        if recovery.analysis_entry.analyzed_instance_key != current:
+            continue
+        if recovery.successor_key.names_a_server and recovery.successor_key != current:
+            title = (
+                "the failover" if recovery.id == first.id else f"the promotion of {recovery.successor_key}"
+            )
+            promotion = await _promotion(store, recovery, title, master_executed)
+            if promotion is None:
+                return None
+            current = recovery.successor_key
+            promotions.append(promotion)
+    return tuple(promotions) if promotions and current == master else None
+
+
+async def _promotion(
+    store: Store, recovery: Recovery, title: str, master_executed: TransactionSet
+) -> Promotion | None:
+    record = await _with_decision(store, recovery)
+    if record is None:
+        if recovery.type not in TAKEOVERS:
+            return None
+        return Promotion(title=title, is_forced=recovery.type in FORCED_TAKEOVERS, is_lossless=True)
+    frozen = record.decision.frozen
+    restarted = {replica.key for replica in frozen.reachable if _started_after_poll(replica, frozen.failed)}
+    return Promotion(
+        title=title,
+        is_forced=record.decision.policy.forced,
+        is_lossless=not lossless_settings(frozen.failed),
+        may_have_lost_relay_log=may_have_lost_relay_log(frozen, restarted, master_executed),
+        was_undone=was_undone(frozen, recovery.successor_key, master_executed),
+    )
+
+
+def _started_after_poll(replica: Instance, master: Instance) -> bool:
+    """Both times are from the leader's clock, because those of two servers may differ."""
+    if not master.last_seen_timestamp or not replica.last_seen_timestamp:
+        return True
+    between_polls = seconds_between(master.last_seen_timestamp, replica.last_seen_timestamp)
+    return replica.uptime_seconds + _ROUNDING_SECONDS < between_polls

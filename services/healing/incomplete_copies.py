@@ -1,0 +1,57 @@
+"""Tags a server while its copy may be incomplete, so that it is neither promoted nor used as a donor."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.records.registrations import InstanceTag
+from services.model.tags import INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS, TagTerm
+from services.mysql.catalog import read_emptied_tables
+from services.mysql.connection import Login
+from services.mysql.errors import MySQLError
+from services.store.store import Store
+
+__all__ = ["mark_incomplete", "note_uncloned", "trust_data", "verify_copy"]
+
+_COPYING, _UNVERIFIED, _EMPTY_TABLES = "copying", "unverified", "empty-tables"
+
+
+async def mark_incomplete(store: Store, key: InstanceKey, uncloned: tuple[str, ...] | None) -> None:
+    """``uncloned`` are the tables that the copy will leave empty, or None if that is unknown."""
+    value = _UNVERIFIED if uncloned is None else _EMPTY_TABLES if uncloned else _COPYING
+    await store.tags.put(InstanceTag(key=key, name=INCOMPLETE_COPY, value=value))
+    await store.tags.remove(TagTerm(NEEDS_ACCEPT_LOSS), key=key)
+
+
+async def note_uncloned(store: Store, server: Instance, uncloned: tuple[str, ...] | None) -> None:
+    """Let findings, which know no tables, advise the form of the command that the delete gate accepts."""
+    if uncloned and not server.needs_accept_loss:
+        await store.tags.put(InstanceTag(key=server.key, name=NEEDS_ACCEPT_LOSS, value=""))
+    elif uncloned == () and server.needs_accept_loss:
+        await store.tags.remove(TagTerm(NEEDS_ACCEPT_LOSS), key=server.key)
+
+
+async def trust_data(store: Store, key: InstanceKey) -> None:
+    """Remove the tag of an unfinished copy. One that stands for empty tables stays."""
+    if any((tag.name, tag.value) == (INCOMPLETE_COPY, _COPYING) for tag in await store.tags.tags(key)):
+        await store.tags.remove(TagTerm(INCOMPLETE_COPY), key=key)
+
+
+async def verify_copy(store: Store, key: InstanceKey, login: Login, *, is_clone: bool) -> str:
+    """Remove the tag if the copy is complete. Otherwise return a message for the operator."""
+    value = next((tag.value for tag in await store.tags.tags(key) if tag.name == INCOMPLETE_COPY), _COPYING)
+    emptied: tuple[str, ...] | None = None if is_clone else ()
+    if is_clone:
+        with suppress(MySQLError):
+            emptied = await read_emptied_tables(key, login)
+    if not emptied and (value == _COPYING or (value == _UNVERIFIED and emptied is not None)):
+        await store.tags.remove(TagTerm(INCOMPLETE_COPY), key=key)
+        return ""
+    if emptied:
+        await mark_incomplete(store, key, emptied)
+    return (
+        f"the tables on {key} that are not InnoDB may be empty, so it is never promoted and never a donor: "
+        f"reload them, then run `orchestray -c untag -i {key} --tag {INCOMPLETE_COPY}`"
+    )

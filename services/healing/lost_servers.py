@@ -1,0 +1,192 @@
+"""What the store knows about a server that a failover left behind: a deposed master or its replica."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from services.changes.cluster_view import FreshViews
+from services.changes.journal.explanation import record_from
+from services.changes.steps.relay_logs import executed_on, read_text
+from services.host.times import utc_now
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.records.cluster_record import Membership
+from services.model.records.recoveries import MASTER_RECOVERY, JournalEntry, JournalPhase
+from services.model.topology.aliases import LOST_IN_RECOVERY
+from services.mysql.errors import StatementError
+from services.mysql.literals import quoted_file
+from services.mysql.session import ActingSession
+from services.planning.failover.frozen_cluster import Frozen
+from services.planning.lost_data import is_recorded_server
+from services.planning.rejoin.delete_evidence import has_restarted_since, why_not_blocked
+from services.store.recoveries import RecoveryFilter
+from services.store.store import Store
+
+__all__ = ["Loss", "Proof", "find_former_cluster", "find_loss", "read_proof", "record_proof"]
+
+_RECORD_SECONDS = 10.0
+_PROOF_KIND = "unacknowledged"
+"""Kind of an entry in a failover's journal. DONE has a GTID set, of which the successor has all that was
+confirmed to a client. FAILED has the reason why that cannot be proved."""
+_WAITING_KIND = "waiting-commits"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Proof:
+    """What the first contact with a deposed master showed. `DeleteFacts` describes the fields."""
+
+    blocked: str = ""
+    why_not: str = ""
+    waiting: str = ""
+    max_waiting: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Loss:
+    cluster_id: str
+    master: InstanceKey
+    """The cluster's master now."""
+    recovery_uid: str
+    """Empty if no failover of ours left the server behind."""
+    at: str
+    had: str = ""
+    """Of a deposed master: its GTID set at its last poll as the master."""
+
+
+async def find_loss(store: Store, server: Instance) -> Loss | None:
+    """None also for a replica that has since been given another source. Raises StoreError."""
+    masters = {one.id: one.master_key for one in await store.clusters.load()}
+    deposed = await store.clusters.deposed_masters()
+    for one in reversed(deposed):
+        if one.key == server.key and one.cluster_id in masters:
+            return Loss(
+                cluster_id=one.cluster_id,
+                master=masters[one.cluster_id],
+                recovery_uid=one.recovery_uid,
+                at=one.deposed_at,
+                had=one.executed_gtid_set,
+            )
+    source = InstanceKey(server.master_key.hostname.removeprefix("//"), server.master_key.port)
+    for failover in await store.recoveries.page(RecoveryFilter(instance=source), now=utc_now()):
+        cluster_id = failover.analysis_entry.cluster_id
+        if (
+            failover.type == MASTER_RECOVERY
+            and server.key in failover.lost_replicas
+            and cluster_id in masters
+        ):
+            return Loss(
+                cluster_id=cluster_id,
+                master=masters[cluster_id],
+                recovery_uid=failover.uid,
+                at=failover.recovery_start_timestamp,
+            )
+    for one in deposed:  # a promotion by hand, or by another tool, lists no lost replicas
+        if one.key == source and not one.recovery_uid and one.cluster_id in masters:
+            return Loss(
+                cluster_id=one.cluster_id, master=masters[one.cluster_id], recovery_uid="", at=one.deposed_at
+            )
+    return None
+
+
+async def find_former_cluster(store: Store, server: Instance) -> Loss | None:
+    """Like `find_loss`, but also for the servers that return only on request.
+
+    Those are a recorded member without a source, and a lost replica that has been given another source.
+    """
+    if (loss := await find_loss(store, server)) is not None or not server.read_only:
+        return loss
+    masters = {one.id: one.master_key for one in await store.clusters.load()}
+    if server.is_replica:
+        master = masters.get(server.cluster_id, server.key)
+        if server.downtime_reason != LOST_IN_RECOVERY or master == server.key:
+            return None
+        return Loss(cluster_id=server.cluster_id, master=master, recovery_uid="", at="")
+    for cluster_id, text in (await store.memberships.load()).items():
+        if masters.get(cluster_id, server.key) != server.key and server.key.hostname in text:
+            with suppress(ValueError):
+                record = Membership.from_json(text)
+                if (member := record.member(server.key)) and is_recorded_server(server, member, record):
+                    return Loss(cluster_id=cluster_id, master=masters[cluster_id], recovery_uid="", at="")
+    return None
+
+
+async def read_proof(store: Store, failover_uid: str) -> Proof:
+    entries = {entry.kind: entry for entry in await store.journal.entries(failover_uid)}
+    if _PROOF_KIND not in entries:
+        return Proof(why_not="the old master has not been examined")
+    if entries[_PROOF_KIND].phase is not JournalPhase.DONE:
+        return Proof(why_not=entries[_PROOF_KIND].detail)
+    if _WAITING_KIND not in entries:
+        return Proof(why_not="the old master was examined by an earlier release")
+    waiting, max_waiting = json.loads(entries[_WAITING_KIND].detail)
+    return Proof(blocked=entries[_PROOF_KIND].detail, waiting=waiting, max_waiting=max_waiting)
+
+
+async def record_proof(
+    store: Store, returned: Instance, term: int, session: ActingSession, uid: str, *, views: FreshViews
+) -> None:
+    """At the first contact with a deposed master, once it is fenced. ``returned`` is the poll before that."""
+    deadline = time.monotonic() + _RECORD_SECONDS
+    while time.monotonic() < deadline:
+        if all(one.recovery.uid != uid for one in await store.journal.open_recoveries()):
+            break
+        await asyncio.sleep(0.1)  # the failover writes its record last
+    entries = await store.journal.entries(uid)
+    if not entries:
+        return  # the failover has been purged
+    proof = Proof(why_not="the failover left no record")
+    if decisions := record_from(entries).decisions:
+        frozen = decisions[-1].frozen
+        absent = tuple(one.key for one in frozen.unreachable if entries[0].term == term)
+        polled = (await views.fresh_view_of(returned.key, absent)).instances if absent else ()
+        proof = await _examine(session, frozen, returned, polled)
+    entry = JournalEntry(
+        recovery_uid=uid,
+        term=term,
+        step_no=0,
+        kind=_PROOF_KIND,
+        instance=returned.key,
+        phase=JournalPhase.FAILED if proof.why_not else JournalPhase.DONE,
+        detail=proof.why_not or proof.blocked,
+        at=utc_now(),
+    )
+    await store.journal.write(
+        entry, replace(entry, kind=_WAITING_KIND, detail=json.dumps([proof.waiting, proof.max_waiting]))
+    )
+
+
+async def _examine(
+    session: ActingSession, frozen: Frozen, returned: Instance, absent: Sequence[Instance]
+) -> Proof:
+    if why := why_not_blocked(frozen, returned, absent):
+        return Proof(why_not=why)
+    (limit,), (used,) = await session.read_all(
+        "SELECT @@global.max_connections + 1 AS connections", "SHOW GLOBAL STATUS LIKE 'Max_used_connections'"
+    )
+    if has_restarted_since(frozen.failed, returned):
+        gtids = await _written_until(session, frozen.failed.self_coordinates.log_file)
+        why = "" if gtids else "its binary log from before the restart cannot be read"
+        return Proof(blocked=gtids, why_not=why, max_waiting=int(limit["connections"]))
+    # MySQL does not count a waiting commit as executed. MariaDB does, so there only the number is checked.
+    executed = await executed_on(session)
+    waiting = executed - read_text(session, returned.executed_gtid_set)
+    return Proof(blocked=str(executed), waiting=str(waiting), max_waiting=int(used["Value"]))
+
+
+async def _written_until(session: ActingSession, file: str) -> str:
+    """A restart begins a new binary log, whose header has all GTIDs before it."""
+    base, _, number = file.rpartition(".")
+    try:
+        following = quoted_file(f"{base}.{int(number) + 1:06d}")
+        events = await session.read(f"SHOW BINLOG EVENTS IN {following} LIMIT 3")
+    except (StatementError, ValueError):
+        return ""
+    return next(
+        (row["Info"].strip("[]") for row in events if row["Event_type"] in ("Previous_gtids", "Gtid_list")),
+        "",
+    )

@@ -1,0 +1,105 @@
+"""Polls a server and its cluster for `services.planning.rejoin.rebuild`, whenever a rebuild needs a current plan."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Sequence
+from dataclasses import replace
+
+from services.changes.cluster_view import ClusterView
+from services.changes.errors import ChangeRefusedError
+from services.changes.runner import ChangeRunner
+from services.changes.steps.replication_account import ReplicationAccount
+from services.healing.deletions import Deletion
+from services.model.keys import InstanceKey
+from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.operations.move_checks import RefusedError
+from services.planning.plan import Step
+from services.planning.rejoin.rebuild import REBUILD, RebuildRequest, plan_rebuild, steps_after_copy
+from services.policies.operations import operation_policy
+
+__all__ = ["RebuildPlanner", "cluster_of_slot", "slot_of"]
+
+_POLLS = 20
+_PAUSE_SECONDS = 0.25
+
+
+def slot_of(cluster_id: str, target: InstanceKey) -> str:
+    """What a rebuild locks in place of its cluster. It fits the store's column for cluster ids."""
+    return f"{cluster_id}/{hashlib.sha256(str(target).encode()).hexdigest()[:16]}"
+
+
+def cluster_of_slot(slot: str) -> str:
+    return slot.rpartition("/")[0]
+
+
+class RebuildPlanner:
+    """Its methods raise ChangeRefusedError. ``is_former``: the store knows the target as a lost member."""
+
+    view: ClusterView
+    account: ReplicationAccount | None = None
+    """The account with which the server will replicate, once it has been read."""
+
+    def __init__(self, runner: ChangeRunner, deletion: Deletion, *, is_former: bool) -> None:
+        self.deletion, self.cluster_id, self.target = deletion, deletion.cluster_id, deletion.target
+        self.plan = OperationPlan(name=REBUILD, subject=self.target, steps=())
+        self._runner, self._is_former = runner, is_former
+
+    async def make_plan(self) -> None:
+        self.plan = await self._plan_from(self.deletion.donor)
+
+    async def confirm_plan(self) -> None:
+        """Poll again, and check that the server may still be rebuilt from the plan's donor."""
+        await self._plan_from(self.plan.successor)
+
+    async def _plan_from(self, donor: InstanceKey) -> OperationPlan:
+        deletion = self.deletion
+        self._is_former = self._is_former or deletion.has_begun
+        await self.poll()
+        settings = self._runner.settings_of(self.view)
+        request = RebuildRequest(
+            target=self.target,
+            master=self.view.cluster.master_key,
+            donor=donor,
+            has_hook=bool(settings.RebuildProcesses),
+            is_automatic=deletion.is_automatic and not deletion.has_begun,
+            accepts_loss=deletion.accepts_loss,
+        )
+        policy = operation_policy(settings, REBUILD)
+        plan = plan_rebuild(request, policy.servers(self.view.instances), policy.rejoin)
+        if isinstance(plan, OperationRefusal):
+            raise ChangeRefusedError(plan.reason)
+        return plan
+
+    async def await_poll(self) -> None:
+        """Until the target is seen again after its restart; if it is not, the next plan says so."""
+        for _ in range(_POLLS):
+            target = (await self._runner.observer.fresh_view_of(self.target)).instance(self.target)
+            if target is None or target.is_last_check_valid:
+                return
+            await asyncio.sleep(_PAUSE_SECONDS)
+
+    async def steps_after_copy(self, delay_seconds: int) -> Sequence[Step]:
+        await self.poll()
+        policy = operation_policy(self._runner.settings_of(self.view), REBUILD)
+        servers = policy.servers(self.view.instances)
+        try:
+            target, master = servers.server(self.target), servers.server(self.view.cluster.master_key)
+            return steps_after_copy(target, master, servers, policy.rejoin, delay_seconds)
+        except RefusedError as error:
+            raise ChangeRefusedError(str(error)) from None
+
+    async def poll(self) -> None:
+        masters = {one.id: one.master_key for one in await self._runner.store.clusters.load()}
+        if self.cluster_id not in masters:
+            raise ChangeRefusedError(f"no cluster is known for {self.target}: name a donor with -d")
+        view = await self._runner.observer.fresh_view_of(masters[self.cluster_id], (self.target,))
+        # A former member that is writable, or follows another source, may be in use elsewhere.
+        servers = (
+            replace(one, cluster_id=self.cluster_id)
+            if one.key == self.target and self._is_former and one.read_only and not one.replication_running
+            else one
+            for one in view.instances
+        )
+        self.view = replace(view, instances=tuple(servers))

@@ -1,0 +1,304 @@
+"""Carries out a rebuild, and resumes one that was interrupted.
+
+The copy can take hours, so a rebuild is registered under a slot of its own. It holds the cluster only while
+the server leaves it and while it joins again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+
+from services.changes.change import ChangeRun
+from services.changes.cluster_locks import ClusterLock
+from services.changes.cluster_states import State
+from services.changes.errors import ChangeRefusedError
+from services.changes.executor import Executor
+from services.changes.hooks import while_leading
+from services.changes.journal.plans import plan_entry, restore_environment
+from services.changes.results import OperationOutcome
+from services.changes.runner import ChangeRunner
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.source_names import names_of
+from services.healing.deletions import Deletions, Evidence, HeldBackError
+from services.healing.donors import Donors
+from services.healing.incomplete_copies import mark_incomplete, verify_copy
+from services.healing.rebuild_planner import RebuildPlanner
+from services.host.times import utc_now
+from services.model.instance import Instance
+from services.model.records.recoveries import AuditEntry, JournalEntry, JournalPhase
+from services.model.rejoin_state import rebuild_command
+from services.model.topology.aliases import REBUILDING
+from services.mysql.errors import MySQLError
+from services.mysql.session import MandateOverError
+from services.planning.operation import OperationPlan
+from services.planning.plan import Step, StepKind, in_sequence
+from services.planning.rejoin.delete_gate import Verdict
+from services.planning.rejoin.rebuild import ACCEPTS_LOSS, BY_HOOK, REBUILD
+from services.recovery.downtimes import begin_downtime, end_downtime
+
+__all__ = ["REPEATABLE_KIND", "RebuildRun"]
+
+REPEATABLE_KIND = "repeatable"
+"""Kind of the journal entry of a rebuild that deleted nothing, and was neither vetoed nor cancelled."""
+_EVIDENCE_SECONDS = 2.0
+_ATTEMPTS = 3
+_PAUSE_SECONDS = 1.0
+_RESTART_SECONDS = 60.0
+_LOOK_SECONDS = 0.05
+_FAILOVER_SECONDS = 1.0
+"""A failover that takes longer may be waiting for the donor, so the copy is stopped and begun again later."""
+
+
+class RebuildRun:
+    def __init__(
+        self,
+        runner: ChangeRunner,
+        run: ChangeRun,
+        planner: RebuildPlanner,
+        donors: Donors,
+        deletions: Deletions,
+    ) -> None:
+        self._runner, self._run, self._planner, self._donors = runner, run, planner, donors
+        self._deletions = deletions
+        self._env = replace(run.env, reconsider=self._check_stop, copy_by_hook=self._copy_by_hook)
+        self._executor = Executor(self._env)
+        self._cluster_lock: ClusterLock | None = None
+        self._term_is_over = while_leading(run.env.mandate, lambda: "")
+        self._calm_at = time.monotonic()
+        self._is_copied = False
+        self._delay_seconds = 0
+        self.remarks: list[str] = []
+        """Additions to the summary: the saved files, and whether the copy is incomplete."""
+
+    @property
+    def _has_left(self) -> bool:
+        return self._planner.deletion.has_begun
+
+    async def run(self) -> OperationOutcome:
+        """Raises MandateOverError or a journal's error: then it must be resumed."""
+        key, why = self._planner.target, ""
+        for _ in range(_ATTEMPTS):
+            try:
+                await self._attempt()
+            except (StepFailedError, ChangeRefusedError) as error:
+                if self._term_is_over():
+                    raise MandateOverError(self._term_is_over()) from None
+                why = str(error)
+                await self._run.journal.note(why)
+            else:
+                return await self._finish()
+            if not self._has_left:
+                return await self._unchanged(f"{why}; its data is unchanged")
+            await self._stop_copy()
+            if self._run.lock.stop_reason():
+                break
+            await asyncio.sleep(_PAUSE_SECONDS)
+        command = rebuild_command(Instance(key=key, needs_accept_loss=self._planner.deletion.accepts_loss))
+        return OperationOutcome(
+            error=f"{why}; {key} may have incomplete data and stays downtimed: remove the cause, then run "
+            f"{command}"
+        )
+
+    async def resume(self, entries: Sequence[JournalEntry]) -> OperationOutcome:
+        """A copy that is not known to be complete begins again."""
+        plans = restore_environment(self._env, entries)
+        phases = {(entry.kind, entry.phase) for entry in entries}
+        if (StepKind.FORGET_SOURCE, JournalPhase.INTENT) not in phases:
+            return await self._unchanged("it was interrupted before it changed any data")
+        self._planner.plan = plans[-1]
+        accepts_loss = ACCEPTS_LOSS in self._step(StepKind.CHECK_REBUILD).argument
+        self._planner.deletion = replace(self._planner.deletion, has_begun=True, accepts_loss=accepts_loss)
+        self._is_copied = (StepKind.COPY_DATA, JournalPhase.DONE) in phases
+        self._remember_delay(plans[0])
+        await self._stop_copy()
+        return await self.run()
+
+    async def _unchanged(self, why: str) -> OperationOutcome:
+        if not self._run.lock.stop_reason():
+            await self._env.journal.write([self._env.entry(REPEATABLE_KIND, why, phase=JournalPhase.DONE)])
+        return OperationOutcome(error=why)
+
+    async def _finish(self) -> OperationOutcome:
+        store, key = self._runner.store, self._planner.target
+        is_clone = self._step(StepKind.COPY_DATA).argument != BY_HOOK
+        incomplete = await verify_copy(store, key, self._env.login, is_clone=is_clone)
+        await end_downtime(store.registrations, key, "it was rebuilt")
+        if incomplete and not self._planner.deletion.accepts_loss:
+            return OperationOutcome(error=incomplete)
+        self.remarks += filter(None, [incomplete])
+        return OperationOutcome()
+
+    def _remember_delay(self, plan: OperationPlan) -> None:
+        delays = (int(one.argument) for one in plan.steps if one.kind is StepKind.SET_DELAY)
+        self._delay_seconds = max((self._delay_seconds, *delays))
+
+    async def _attempt(self) -> None:
+        if not self._is_copied:
+            if self._has_left and self._step(StepKind.COPY_DATA).argument != BY_HOOK:
+                await self._await_target()
+            await self._await_end_of_pause()
+            await self._await_donor()  # while it still replicates
+            async with self._holding_cluster():
+                await self._prepare()
+            await self._await_donor()  # the plan may name another one now
+            async with self._donors.using(self._planner.plan.successor, self._env.mandate):
+                await self._pass_gate()
+                self._calm_at = time.monotonic()
+                await self._through([self._step(StepKind.COPY_DATA)])
+            self._is_copied = True
+        await self._through([self._step(StepKind.AWAIT_RESTART)])
+        await self._planner.await_poll()
+        async with self._holding_cluster():
+            await self._join()
+
+    async def _await_target(self) -> None:
+        """A clone that was completed unnoticed restarts its server. If it stays down, the plan says so."""
+        deadline = time.monotonic() + _RESTART_SECONDS
+        while time.monotonic() < deadline:
+            if why := self._run.lock.stop_reason() or self._term_is_over():
+                raise ChangeRefusedError(why)
+            with suppress(MySQLError):
+                await self._env.sessions.close()
+                await self._env.sessions.on(self._planner.target)
+                await self._planner.await_poll()
+                return
+            await asyncio.sleep(_PAUSE_SECONDS)
+
+    async def _await_donor(self) -> None:
+        """The copy that it waits for has a time limit."""
+        donor = self._planner.plan.successor
+        if self._donors.is_busy(donor):
+            await self._run.journal.note(f"waiting for another copy from {donor} to end")
+        while self._donors.is_busy(donor):
+            if why := self._run.lock.stop_reason() or self._term_is_over():
+                raise ChangeRefusedError(why)
+            await asyncio.sleep(_LOOK_SECONDS)
+
+    async def _await_end_of_pause(self) -> None:
+        """A rebuild that may have deleted data cannot just end, so its next attempt waits."""
+        planner, deadline = self._planner, time.monotonic() + self._env.timing.copy
+        while self._has_left and time.monotonic() < deadline:
+            await planner.poll()
+            try:
+                return await self._deletions.check_pauses(planner.deletion, planner.view)
+            except HeldBackError:
+                if why := self._run.lock.stop_reason() or self._term_is_over():
+                    raise ChangeRefusedError(why) from None
+            await asyncio.sleep(_PAUSE_SECONDS)
+
+    async def _prepare(self) -> None:
+        """Run the steps that delete nothing."""
+        planner = self._planner
+        await planner.make_plan()
+        await self._deletions.check_pauses(planner.deletion, planner.view)
+        self._remember_delay(planner.plan)
+        self._announce()
+        steps = planner.plan.steps[: self._step(StepKind.FORGET_SOURCE).number - 1]
+        await self._through([step for step in steps if step.kind is not StepKind.CHECK_NO_EXTRA])
+
+    async def _pass_gate(self) -> None:
+        """Saving can be slow, so it does not hold the cluster. It is repeated after a wait for the lock."""
+        planner, deletions = self._planner, self._deletions
+        for _ in range(_ATTEMPTS):
+            await planner.poll()
+            evidence = await deletions.examine(
+                planner.deletion, planner.view, planner.plan.successor, planner.account
+            )
+            examined_at = time.monotonic()
+            async with self._holding_cluster():
+                if time.monotonic() - examined_at < _EVIDENCE_SECONDS:
+                    await planner.confirm_plan()
+                    await self._leave(
+                        evidence, await deletions.decide(planner.deletion, planner.view, evidence)
+                    )
+                    return
+        raise ChangeRefusedError("its cluster stays busy")
+
+    async def _leave(self, evidence: Evidence, verdict: Verdict) -> None:
+        store, planner, key = self._runner.store, self._planner, self._planner.target
+        if not self._has_left:
+            self.remarks += (f"its extra transactions are saved in {file}" for file in evidence.files)
+            for text in (*self.remarks, *verdict.stated.values()):
+                await self._run.journal.note(text)
+            if verdict.stated:
+                message = f"rebuilding {key} on request, although {'; '.join(verdict.stated.values())}"
+                await store.audit.add(AuditEntry(at=utc_now(), type=REBUILD, instance=key, message=message))
+        checks = (step for step in planner.plan.steps if step.kind is StepKind.CHECK_NO_EXTRA)
+        await self._through([replace(step, gtid_set=str(evidence.facts.saved or "")) for step in checks])
+        await mark_incomplete(store, key, evidence.uncloned)
+        await begin_downtime(store.registrations, key, self._runner.hostname, REBUILDING)
+        self._runner.observer.changed((key,))
+        planner.deletion = replace(planner.deletion, has_begun=True)
+        await self._through([self._step(StepKind.FORGET_SOURCE)])
+
+    async def _join(self) -> None:
+        plan, done = self._planner.plan, self._step(StepKind.AWAIT_RESTART).number
+        steps = in_sequence(await self._planner.steps_after_copy(self._delay_seconds), done + 1)
+        self._planner.plan = replace(plan, steps=(*plan.steps[:done], *steps))
+        self._announce()
+        await self._through(steps)
+
+    def _announce(self) -> None:
+        servers = self._planner.view.instances
+        self._env.names.update(names_of(servers))
+        self._env.sessions.know(servers)
+        self._executor.announce(plan_entry(self._env, self._planner.plan))
+
+    def _step(self, kind: StepKind) -> Step:
+        return next(one for one in self._planner.plan.steps if one.kind is kind)
+
+    async def _through(self, steps: Sequence[Step]) -> None:
+        for step in steps:
+            await self._check_stop(step, 0.0)
+            await self._executor.run([step])
+        await self._executor.flush()
+
+    @asynccontextmanager
+    async def _holding_cluster(self) -> AsyncIterator[None]:
+        locks, cluster_id = self._runner.locks, self._planner.cluster_id
+        deadline = time.monotonic() + self._env.timing.prepare
+        while not (await self._is_cluster_idle() and locks.is_free(cluster_id, State.OPERATING)):
+            if why := self._run.lock.stop_reason() or (
+                "its cluster stays busy" if time.monotonic() > deadline else ""
+            ):
+                raise ChangeRefusedError(why)
+            await asyncio.sleep(_LOOK_SECONDS)
+        with locks.hold(cluster_id, f"the rebuild of {self._planner.target}") as lock:
+            self._cluster_lock = lock
+            try:
+                yield
+            finally:
+                self._cluster_lock = None
+                await self._env.sessions.close()
+                self._runner.observer.changed((self._planner.target,))
+
+    async def _is_cluster_idle(self) -> bool:
+        """An interrupted change holds its cluster in the store only."""
+        found = await self._runner.store.journal.open_recoveries()
+        return all(one.recovery.analysis_entry.cluster_id != self._planner.cluster_id for one in found)
+
+    def _stop_reason(self) -> str:
+        if self._is_copied or self._runner.states.of(self._planner.cluster_id) is not State.CHANGING:
+            self._calm_at = time.monotonic()
+        if time.monotonic() - self._calm_at > _FAILOVER_SECONDS:
+            return "it gives way to a failover"
+        held = self._cluster_lock.stop_reason() if self._cluster_lock is not None else ""
+        return self._run.lock.stop_reason() or held or self._term_is_over()
+
+    async def _check_stop(self, step: Step, _waited: float) -> None:
+        if reason := self._stop_reason():
+            raise StepFailedError(step, reason)
+
+    async def _copy_by_hook(self, step: Step) -> str:
+        assert self._run.hooks is not None
+        return await self._run.hooks.copy(step.source, self._stop_reason)
+
+    async def _stop_copy(self) -> None:
+        """A new acting session kills the one that runs CLONE."""
+        await self._env.sessions.close()
+        with suppress(MySQLError):
+            await self._env.sessions.on(self._planner.target)

@@ -1,0 +1,271 @@
+"""The Leader's entry point for rebuilds, and the rebuild as a change for the runner."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
+from dataclasses import replace
+
+from services.changes.change import Change, ChangeRun, Conclusion, Registration
+from services.changes.cluster_states import State
+from services.changes.environments import dry_run_environment
+from services.changes.errors import ChangeRefusedError
+from services.changes.results import OperationOutcome
+from services.changes.runner import ActiveChange, ChangeRunner
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.following import copy_channel
+from services.changes.steps.rebuilding import check_rebuild
+from services.healing.deletions import BY_POLICY, Deletion, Deletions
+from services.healing.donors import Donors
+from services.healing.durability_keeper import DurabilityKeeper
+from services.healing.incomplete_copies import note_uncloned, trust_data
+from services.healing.lost_servers import find_former_cluster, find_loss
+from services.healing.rebuild_planner import RebuildPlanner, cluster_of_slot, slot_of
+from services.healing.rebuild_run import REPEATABLE_KIND, RebuildRun
+from services.host.times import utc_now
+from services.integrations.publish.hook_context import HookContext
+from services.integrations.publish.hooks import HookKind
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEntry, JournalEntry, Recovery
+from services.model.topology.aliases import REBUILDING
+from services.mysql.errors import MySQLError
+from services.mysql.session import Mandate
+from services.operations.operation_change import conclusion_of, recall_channels
+from services.operations.progress import request_entry, requested_by
+from services.operations.takeover_hooks import context_of
+from services.planning.operation import PLAN_CHANGED, OperationResult
+from services.planning.operations.request import OperationRequest
+from services.planning.plan import StepKind
+from services.planning.rejoin.rebuild import ACCEPTS_LOSS, REBUILD, is_master_again
+from services.planning.rejoin.rejoin import extra_transactions
+from services.recovery.coordinator import Coordinator
+from services.recovery.downtimes import end_downtime
+
+__all__ = ["Rebuilds"]
+
+_LOOK_SECONDS = 0.01
+
+
+class Rebuilds:
+    """Belongs to the leader's event loop."""
+
+    def __init__(self, coordinator: Coordinator, keeper: DurabilityKeeper) -> None:
+        self._runner, self.donors = coordinator.runner, Donors(keeper)
+        self.deletions, self._registering = Deletions(self._runner), asyncio.Lock()
+        coordinator.resumption.kinds[REBUILD] = self._resume
+
+    async def is_running(self, key: InstanceKey) -> bool:
+        last = await self._runner.store.operations.latest(REBUILD, key)
+        return last is not None and last.is_running
+
+    async def is_repeatable(self, key: InstanceKey, since: str) -> bool:
+        """Return False if a rebuild since that time was vetoed or cancelled, or failed during its copy."""
+        last = await self._runner.store.operations.latest(REBUILD, key)
+        if last is None or last.is_successful or last.recovery_start_timestamp < since:
+            return True
+        return any(
+            entry.kind == REPEATABLE_KIND for entry in await self._runner.store.journal.entries(last.uid)
+        )
+
+    async def abandon(self, key: InstanceKey) -> None:
+        """Lift the downtime and the tag that a failed rebuild left on a server which is the master again."""
+        runner = self._runner
+        if runner.observes_only or await self.is_running(key):
+            return
+        view = await runner.observer.fresh_view_of(key)
+        if (master := view.instance(key)) is not None and is_master_again(master, view.instances):
+            why = f"{key} is the writable master again, so its failed rebuild no longer matters"
+            await trust_data(runner.store, key)
+            await end_downtime(runner.store.registrations, key, why)
+            runner.observer.event("downtime", why, key, view.cluster.name)
+            runner.observer.changed((key,))
+
+    async def request(
+        self,
+        request: OperationRequest,
+        mandate: Mandate,
+        *,
+        dry_run: bool = False,
+        is_automatic: bool = False,
+    ) -> OperationResult:
+        """Returns once it is registered, and goes on in the background. Raises ChangeRefusedError.
+
+        ``request.other`` is the donor, if one is named. ``request.force`` or a plan's id is the confirmation.
+        """
+        key = request.key
+        if await self.is_running(key):
+            raise ChangeRefusedError(f"{key} is being rebuilt already: see `orchestray -c operations`")
+        planner = await self._planner(request, is_automatic=is_automatic)
+        await planner.poll()
+        master = planner.view.instance(planner.view.cluster.master_key)
+        if master is not None and master.may_await_acknowledgement and request.force and not dry_run:
+            await self.donors.unblock(master.key, mandate)
+        await planner.make_plan()
+        await self.deletions.check_pauses(planner.deletion, planner.view)
+        await self._check(planner, mandate)
+        await self._ask_gate(planner, dry_run=dry_run)
+        if dry_run:
+            return OperationResult(plan=planner.plan)
+        if request.plan and request.plan != planner.plan.id:
+            raise ChangeRefusedError(PLAN_CHANGED)
+        if not request.force and not request.plan:
+            raise ChangeRefusedError(
+                f"a rebuild deletes all data on {key}: review it with --dry-run, then add --confirm "
+                f"(?confirm=true){f'; note that {planner.plan.warning}' if planner.plan.warning else ''}"
+            )
+        plan, change = planner.plan, _RebuildChange(self._runner, planner, self, request)
+        async with self._registering:  # so that two rebuilds do not both take the last free place
+            await self.deletions.check_pauses(planner.deletion, planner.view)
+            recovery = await _registration_of(self._runner.start(change, mandate))
+        return OperationResult(plan=plan, recovery=recovery, instances=planner.view.instances)
+
+    async def _ask_gate(self, planner: RebuildPlanner, *, dry_run: bool) -> None:
+        """Refuse early, and add to the plan what the operator must be told."""
+        deletion, view, plan = planner.deletion, planner.view, planner.plan
+        evidence = await self.deletions.examine(
+            deletion, view, plan.successor, planner.account, dry_run=not deletion.is_automatic
+        )
+        if not dry_run and (target := view.instance(planner.target)) is not None:
+            await note_uncloned(self._runner.store, target, evidence.uncloned)
+        stated = tuple((await self.deletions.decide(deletion, view, evidence)).stated.values())
+        directory = self._runner.settings_of(view).saved_transactions_directory()
+        saving = [f"they are saved first, in {directory} on {self._runner.hostname}"] * bool(
+            evidence.facts.saved
+        )
+        planner.plan = replace(plan, notes=(*plan.notes, *saving, *stated), warning="; ".join(stated))
+
+    async def _planner(self, request: OperationRequest, *, is_automatic: bool) -> RebuildPlanner:
+        key, store, view_of = request.key, self._runner.store, self._runner.observer.fresh_view_of
+        view = await view_of(key)
+        target, last = view.instance(key), await store.operations.latest(REBUILD, key)
+        find = find_loss if is_automatic else find_former_cluster
+        loss = await find(store, target) if target is not None else None
+        former = loss.cluster_id if loss is not None else ""
+        if last is not None and target is not None and target.downtime_reason == REBUILDING:
+            former = cluster_of_slot(last.analysis_entry.cluster_id)
+        cluster_id = (
+            former or view.cluster.id
+            if request.other == NO_KEY
+            else (await view_of(request.other)).cluster.id
+        )
+        deletion = Deletion(
+            target=key,
+            cluster_id=cluster_id,
+            is_automatic=is_automatic,
+            donor=request.other,
+            accepts_loss=request.argument == ACCEPTS_LOSS,
+            loss=loss,
+        )
+        return RebuildPlanner(self._runner, deletion, is_former=former == cluster_id)
+
+    async def _check(self, planner: RebuildPlanner, mandate: Mandate) -> None:
+        """Plugins, grants and the replication account, while nothing has been changed."""
+        env = dry_run_environment(self._runner.settings_of(planner.view), mandate)
+        env.sessions.know(planner.view.instances)
+        join = next(one for one in planner.plan.steps if one.kind is StepKind.REJOIN)
+        try:
+            await check_rebuild(planner.plan.steps[0], env)
+            channel = await copy_channel(join, env, InstanceKey.parse(join.argument), planner.target)
+            planner.account = channel.account
+        except (StepFailedError, MySQLError) as error:
+            raise ChangeRefusedError(error.reason) from None
+        finally:
+            await env.sessions.close()
+
+    async def _resume(self, run: ChangeRun, entries: Sequence[JournalEntry]) -> Conclusion:
+        cluster_id, run.is_cancellable = cluster_of_slot(run.recovery.analysis_entry.cluster_id), True
+        deletion = Deletion(
+            target=run.subject, cluster_id=cluster_id, is_automatic=requested_by(entries) == BY_POLICY
+        )
+        planner = RebuildPlanner(self._runner, deletion, is_former=True)
+        await recall_channels(self._runner.store, run, cluster_id)
+        rebuild = RebuildRun(self._runner, run, planner, self.donors, self.deletions)
+        return _conclusion(self._runner, run, planner, await rebuild.resume(entries), rebuild.remarks)
+
+
+async def _registration_of(active: ActiveChange) -> Recovery:
+    active.task.add_done_callback(lambda done: done.cancelled() or done.exception())  # the audit has it
+    while active.run is None and not active.task.done():  # bounded by the store's time limit
+        await asyncio.wait({active.task}, timeout=_LOOK_SECONDS)
+    return active.run.recovery if active.run is not None else await active.result()
+
+
+def _conclusion(
+    runner: ChangeRunner,
+    run: ChangeRun,
+    planner: RebuildPlanner,
+    outcome: OperationOutcome,
+    remarks: Sequence[str] = (),
+) -> Conclusion:
+    conclusion = conclusion_of(runner.store, run, planner.plan, outcome)
+    return replace(conclusion, summary="; ".join((conclusion.summary, *remarks)), for_hooks=None)
+
+
+class _RebuildChange(Change):
+    state = State.OPERATING
+    hooks_before = (HookKind.PRE_REBUILD,)
+
+    def __init__(
+        self, runner: ChangeRunner, planner: RebuildPlanner, rebuilds: Rebuilds, request: OperationRequest
+    ) -> None:
+        super().__init__(planner.view, request.key, str(request))
+        self._runner, self._planner, self._rebuilds, self._by = runner, planner, rebuilds, request.by
+
+    @property
+    def cluster_ids(self) -> Sequence[str]:
+        return [slot_of(self._planner.cluster_id, self.subject)]
+
+    def scope(self) -> AbstractAsyncContextManager[None]:
+        return nullcontext()
+
+    async def confirm(self) -> Registration:
+        entry = AnalysisEntry(
+            analyzed_instance_key=self.subject,
+            analysis=REBUILD,
+            cluster_name=self.view.cluster.name,
+            cluster_alias=self.view.cluster.alias,
+            cluster_id=self.cluster_ids[0],
+        )
+        return Registration(entry, REBUILD, OPERATION)
+
+    def hook_facts(self, recovery: Recovery) -> HookContext:
+        plan, view = self._planner.plan, self.view
+        target, master = view.instance(self.subject), view.instance(view.cluster.master_key)
+        assert target is not None and master is not None
+        facts = replace(
+            context_of(plan, view, uid=recovery.uid, hostname=self._runner.hostname),
+            failure_type="Rebuild",
+            failure_description="rebuild",
+            instance_type="replica",
+            is_master=False,
+            more={
+                "ORC_REBUILD_HOST": self.subject.hostname,
+                "ORC_REBUILD_PORT": str(self.subject.port),
+                "ORC_EXTRA_GTIDS": str(extra_transactions(target, master)).replace("\n", ""),
+            },
+        )
+        return facts.with_donor(plan.successor.hostname, plan.successor.port)
+
+    async def begin(self, run: ChangeRun) -> None:
+        plan, run.is_cancellable = self._planner.plan, True
+        await self._runner.store.journal.write(request_entry(run.recovery, plan, self._by))
+        message = f"{self.title}, from {plan.successor}: {'; '.join(plan.notes)}"
+        await self._runner.store.audit.add(
+            AuditEntry(at=utc_now(), type=REBUILD, instance=self.subject, message=message)
+        )
+        await run.journal.note(message)
+        self._runner.observer.event("operation", message, self.subject, self.view.cluster.name)
+
+    async def refresh(self, run: ChangeRun, hook_seconds: float) -> None:
+        """`RebuildRun` plans again in any case."""
+
+    async def execute(self, run: ChangeRun) -> Conclusion:
+        await recall_channels(self._runner.store, run, self._planner.cluster_id)
+        rebuild = RebuildRun(
+            self._runner, run, self._planner, self._rebuilds.donors, self._rebuilds.deletions
+        )
+        return _conclusion(self._runner, run, self._planner, await rebuild.run(), rebuild.remarks)
+
+    def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
+        return _conclusion(self._runner, run, self._planner, OperationOutcome(error=why))

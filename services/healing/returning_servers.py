@@ -1,0 +1,272 @@
+"""Servers that are back after a failover: a deposed master is fenced, then ``RejoinPolicy`` applies."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+
+from services.changes.cluster_view import ClusterView
+from services.changes.environments import dry_run_environment
+from services.changes.errors import ChangeRefusedError
+from services.changes.failover.deposed import fence_deposed
+from services.changes.reasons import only_observed
+from services.changes.runner import ChangeRunner
+from services.changes.steps.fencing import is_fenced
+from services.changes.steps.replication_account import ReplicationAccount
+from services.config import Settings
+from services.config.settings import values_in_use
+from services.healing.attempts import Attempts
+from services.healing.deletions import BY_POLICY, Deletion, HeldBackError, UnclonableError
+from services.healing.lost_servers import Loss, find_former_cluster, find_loss, record_proof
+from services.healing.rebuilds import Rebuilds
+from services.host.times import utc_now
+from services.model.instance import Instance
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import AuditEntry
+from services.model.rejoin_state import (
+    needs_purged_logs,
+    purged_advice,
+    rebuild_advice,
+    way_back,
+    why_not_comparable,
+)
+from services.model.topology.aliases import LOST_IN_RECOVERY
+from services.monitoring.external_changes import is_failed_back
+from services.mysql.errors import MySQLError
+from services.mysql.session import Mandate
+from services.operations.service import OperationService
+from services.planning.operation import OperationResult
+from services.planning.operations.request import OperationRequest
+from services.planning.rejoin.delete_evidence import manual_changes
+from services.planning.rejoin.rebuild import REBUILD
+from services.planning.rejoin.rejoin import REJOIN, extra_transactions, stranded_replicas, without_relay_log
+from services.policies.polling import login
+from services.recovery.downtimes import end_downtime
+
+__all__ = ["ReturningServers"]
+
+_HELD_BACK_SECONDS = 4.0
+_AUTOMATIC = frozenset({"auto", "rebuild"})
+_OF_ERRANT = frozenset({"gtid-errant-inject-empty", "gtid-errant-reset-master"})
+
+
+class ReturningServers:
+    """Belongs to the leader's event loop. Its methods raise StoreError."""
+
+    def __init__(
+        self,
+        runner: ChangeRunner,
+        settings: Callable[[], Settings],
+        operations: OperationService,
+        rebuilds: Rebuilds,
+        attempts: Attempts,
+    ) -> None:
+        self._runner, self._store, self._observer = runner, runner.store, runner.observer
+        self._settings, self._operations, self._rebuilds, self._attempts = (
+            settings,
+            operations,
+            rebuilds,
+            attempts,
+        )
+        self._fencing: set[InstanceKey] = set()
+        self._reported: dict[InstanceKey, str] = {}
+
+    async def answered(self, instance: Instance, mandate: Mandate) -> None:
+        """Make a deposed master read-only, first of all (rule 12 of docs/recovery.md)."""
+        key = instance.key
+        if self._runner.observes_only:
+            await self._observe(instance)
+            return
+        if key in self._fencing:
+            return
+        self._fencing.add(key)
+        try:
+            if instance.read_only and await self._rebuilds.is_running(key):
+                return  # CLONE needs super_read_only off
+            if not instance.read_only and await self._accept_failback(instance, mandate):
+                return
+            examine = partial(record_proof, self._store, instance, mandate.term, views=self._observer)
+            message = await fence_deposed(instance, login(self._settings()), mandate, self._store, examine)
+        finally:
+            self._fencing.discard(key)
+        if message:
+            self._observer.event("deposed", message, key, "")
+            self._observer.changed((key,))
+        elif is_fenced(instance) and not instance.is_replica and self._policies != {"none"}:
+            self._attempts.start(key, partial(self._return, instance, mandate))
+
+    async def _accept_failback(self, instance: Instance, mandate: Mandate) -> bool:
+        """End the deposal after a failback by hand that no leader saw: the fence would stop all writes."""
+        clusters, key = self._store.clusters, instance.key
+        deposals = [one for one in await clusters.deposed_masters() if one.key == key]
+        if not instance.registered_replicas or len(deposals) != 1 or deposals[0].term == mandate.term:
+            return False
+        if (loss := await find_loss(self._store, instance)) is None:
+            return False
+        view = await self._observer.fresh_view_of(key, (loss.master,))
+        if not is_failed_back({one.key: one for one in view.instances}, key, loss.master):
+            return False
+        await clusters.rejoined(loss.cluster_id, key)
+        await self._say(
+            f"{key} is no longer deposed: it is writable, and {loss.master} is its replica", key, ""
+        )
+        self._observer.changed((key,))
+        return True
+
+    async def _observe(self, instance: Instance) -> None:
+        for one in await self._store.clusters.deposed_masters():
+            if one.key == instance.key and not one.seen_again_at:
+                await self._store.clusters.seen_again(one.cluster_id, one.key, utc_now())
+                what = only_observed("make sure that it is read-only, and apply RejoinPolicy")
+                self._observer.event("observe", f"the deposed master {one.key} is back: {what}", one.key, "")
+
+    def consider(self, view: ClusterView, mandate: Mandate) -> None:
+        """For replicas that missed a failover. Returns at once."""
+        for replica in stranded_replicas(view.cluster, view.instances) if self._policies & _AUTOMATIC else ():
+            purged = None
+            if not view.cluster.is_fragment and purged_advice(replica, view.instance(replica.master_key)):
+                purged = Loss(
+                    cluster_id=view.cluster.id, master=view.cluster.master_key, recovery_uid="", at=""
+                )
+            self._attempts.start(replica.key, partial(self._return, replica, mandate, purged))
+
+    @property
+    def _policies(self) -> set[str]:
+        return values_in_use(self._settings(), "RejoinPolicy")
+
+    async def _return(self, seen: Instance, mandate: Mandate, purged: Loss | None = None) -> None:
+        """``purged`` stands in for the failover if the server's source has purged logs that it needs."""
+        key, loss = seen.key, await find_loss(self._store, seen) or purged
+        longest_pause = float(self._settings().RecoveryRetryMaxSeconds)
+        try:
+            if loss is not None and await self._apply_policy(seen, loss, mandate):
+                self._reported.pop(key, None)
+        except ChangeRefusedError as error:
+            if isinstance(error, HeldBackError):
+                longest_pause = min(longest_pause, _HELD_BACK_SECONDS)
+            now = (await self._observer.fresh_view_of(key)).instance(key)
+            if now is None or now.master_key == seen.master_key:  # else a DBA or an earlier term was faster
+                await self._say(f"{key} does not rejoin by itself: {error}", key, "")
+        finally:
+            self._attempts.postpone(key, longest_pause)
+
+    async def _apply_policy(self, seen: Instance, loss: Loss, mandate: Mandate) -> bool:
+        """Returns whether it has rejoined, or is being rebuilt."""
+        view = await self._observer.fresh_view_of(loss.master, (seen.key,))
+        server, master = view.instance(seen.key), view.instance(loss.master)
+        if server is None or master is None or server.master_key != seen.master_key:
+            return False
+        policy = self._runner.settings_of(view).RejoinPolicy
+        if self._runner.observes_only:
+            await self._say(
+                f"{server.key}: {only_observed('apply RejoinPolicy')}", server.key, view.cluster.name
+            )
+            return False
+        if policy in _AUTOMATIC and server.is_last_check_valid and master.may_await_acknowledgement:
+            await self._rebuilds.donors.unblock(master.key, mandate)  # the next attempt can read it
+        if policy == "none" or not server.is_last_check_valid or not master.is_last_check_valid:
+            return False
+        return await self._bring_back(server, master, view, loss, mandate)
+
+    async def _bring_back(
+        self, server: Instance, master: Instance, view: ClusterView, loss: Loss, mandate: Mandate
+    ) -> bool:
+        policy = self._runner.settings_of(view).RejoinPolicy
+        purged = purged_advice(server, view.instance(server.master_key))
+        advice, is_comparable = purged or way_back(server, master), not why_not_comparable(server, master)
+        if not purged and server.replication_running and server.cluster_name == master.cluster_name:
+            return False  # it has been repaired meanwhile
+        if policy in _AUTOMATIC and is_comparable:
+            pauses = await self._rebuilds.deletions.pauses(loss.cluster_id, server, master)
+            if pauses := [*pauses, *manual_changes(server)]:
+                raise HeldBackError(f"{'; '.join(pauses)}; {advice}")
+            extra = extra_transactions(server, master)
+            if policy == "rebuild" and (extra or purged or needs_purged_logs(server, master)):
+                try:
+                    await self._delete_and_rejoin(server, master, view, loss, mandate)
+                except ChangeRefusedError as error:
+                    known = replace(server, needs_accept_loss=isinstance(error, UnclonableError))
+                    advice = way_back(known, master) if extra else rebuild_advice(known)
+                    raise type(error)(f"{error}; {advice}") from None
+                return True
+            if not extra and not purged:
+                await self.rejoin(OperationRequest(name=REJOIN, key=server.key, by=BY_POLICY), mandate)
+                self._attempts.succeeded(server.key)
+                return True
+        await self._say(advice, server.key, view.cluster.name)
+        return False
+
+    async def _delete_and_rejoin(
+        self, server: Instance, master: Instance, view: ClusterView, loss: Loss, mandate: Mandate
+    ) -> None:
+        """Rebuild the server, or only discard its relay log if that is enough. Both pass the delete gate."""
+        key, deletions = server.key, self._rebuilds.deletions
+        if await self._rebuilds.is_running(key):
+            return
+        if not await self._rebuilds.is_repeatable(key, loss.at):
+            raise ChangeRefusedError("its rebuild failed or was vetoed, and is not repeated")
+        applied = without_relay_log(server)
+        if not loss.recovery_uid or extra_transactions(applied, master) or needs_purged_logs(applied, master):
+            request = OperationRequest(name=REBUILD, key=key, force=True, by=BY_POLICY)
+            await self._rebuilds.request(request, mandate, is_automatic=True)
+            return
+        deletion = Deletion(target=key, cluster_id=loss.cluster_id, is_automatic=True, loss=loss)
+        evidence = await deletions.examine(
+            deletion, view, NO_KEY, await self._replication_account(view, mandate)
+        )
+        await deletions.decide(deletion, await self._observer.fresh_view_of(loss.master, (key,)), evidence)
+        request = OperationRequest(
+            name=REJOIN, key=key, argument=str(evidence.facts.saved or ""), by=BY_POLICY
+        )
+        await self.rejoin(request, mandate)
+
+    async def _replication_account(self, view: ClusterView, mandate: Mandate) -> ReplicationAccount | None:
+        env = dry_run_environment(self._runner.settings_of(view), mandate)
+        try:
+            return await env.replication_account(await env.sessions.on(view.cluster.master_key))
+        except MySQLError:
+            return None
+        finally:
+            await env.sessions.close()
+
+    async def _say(self, text: str, key: InstanceKey, cluster: str) -> None:
+        """Once, and again when it changes."""
+        if text == self._reported.get(key):
+            return
+        self._reported[key] = text
+        await self._store.audit.add(AuditEntry(at=utc_now(), type="deposed", instance=key, message=text))
+        self._observer.event("deposed", text, key, cluster)
+
+    async def is_about_one(self, request: OperationRequest) -> bool:
+        """Whether ``rejoin`` carries it out, and not ``OperationService`` alone."""
+        if request.name not in _OF_ERRANT:
+            return request.name == REJOIN
+        return any(one.key == request.key for one in await self._store.clusters.deposed_masters())
+
+    async def rejoin(
+        self, request: OperationRequest, mandate: Mandate, *, dry_run: bool = False
+    ) -> OperationResult:
+        """Make it a replica of its cluster's master, or fix its errant GTIDs. Raises ChangeRefusedError."""
+        key = request.key
+        server = (await self._observer.fresh_view_of(key)).instance(key) or Instance(key=key)
+        loss = await find_former_cluster(self._store, server)
+        if loss is None:
+            raise ChangeRefusedError(
+                f"{key} is neither a deposed master nor a read-only former member, and did not miss a "
+                "failover: `orchestray -c relocate` moves a replica"
+            )
+
+        async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
+            return await self._observer.fresh_view_of(loss.master, (key, *others))
+
+        if request.name == REJOIN and not dry_run:
+            master = (await self._observer.fresh_view_of(loss.master)).instance(loss.master)
+            if master is not None and master.may_await_acknowledgement:
+                await self._rebuilds.donors.unblock(master.key, mandate)
+        named = replace(request, other=loss.master, argument=request.argument or loss.had)
+        result = await self._operations.run(named, mandate, view_of, dry_run=dry_run)
+        if request.name == REJOIN and not dry_run and server.downtime_reason == LOST_IN_RECOVERY:
+            await end_downtime(self._store.registrations, key, "it has rejoined its cluster")
+            self._observer.changed((key,))
+        return result

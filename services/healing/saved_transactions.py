@@ -1,0 +1,156 @@
+"""Saves the transactions that a rebuild would delete to a binary log file on the leader's host."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import secrets
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from services.changes.steps.replication_account import ReplicationAccount
+from services.host.times import utc_now
+from services.model.instance import Instance
+from services.model.transactions import TransactionSet
+from services.mysql.binlog_dump import Dumped, DumpError, dump_transactions, prepare_dump
+from services.mysql.connection import Connection, Login
+from services.mysql.errors import ConnectError, MySQLError
+from services.mysql.privileges import SHOW_GRANTS, is_granted
+from services.planning.rejoin.delete_evidence import has_restarted_since
+
+__all__ = ["SaveError", "Saved", "TransactionSaver"]
+
+_MAX_BYTES = 256 * 2**20
+_CONNECT_SECONDS = 5.0
+_SAVE_SECONDS = 600.0
+_DRY_RUN_SECONDS = 10.0
+_REMEMBERED = 200
+
+
+class SaveError(Exception):
+    """The message says why the transactions were not saved."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Saved:
+    server: Instance
+    """The server from whose binary logs they were read."""
+    failover_uid: str
+    gtids: TransactionSet
+    dumped: Dumped
+    path: Path | None
+    """None in a dry run."""
+
+
+class TransactionSaver:
+    """Remembers its files, so that a rebuild that is refused again and again does not fill the disk."""
+
+    def __init__(self) -> None:
+        self._saved: deque[Saved] = deque(maxlen=_REMEMBERED)
+
+    def find(self, wanted: TransactionSet, failover_uid: str, server: Instance | None = None) -> Saved | None:
+        """Return an existing file with these transactions: from ``server``, or from any of that failover."""
+        for saved in reversed(self._saved):
+            is_same = server is None or (
+                saved.server.key == server.key and not has_restarted_since(saved.server, server)
+            )
+            has_all = type(saved.gtids) is type(wanted) and saved.gtids >= wanted
+            if (
+                is_same
+                and saved.failover_uid == failover_uid
+                and has_all
+                and saved.path
+                and saved.path.exists()
+            ):
+                return saved
+        return None
+
+    async def save(
+        self,
+        server: Instance,
+        wanted: TransactionSet,
+        *,
+        failover_uid: str,
+        directory: Path | None,
+        login: Login,
+        account: ReplicationAccount | None,
+    ) -> Saved:
+        """Write a new file. Without a ``directory``, only read the transactions. Raises SaveError."""
+        path = None
+        try:
+            if directory is None:
+                dumped = await _dump(server, wanted, (login, account), len, _DRY_RUN_SECONDS)
+            else:
+                name = re.sub(r"[^\w.-]", "_", f"{server.key}-{re.sub('[-:]', '', utc_now())}")
+                path = directory / f"{name}-{secrets.token_hex(2)}.binlog"
+                dumped = await _dump_to_file(server, wanted, (login, account), path)
+        except (MySQLError, DumpError) as error:
+            raise SaveError(str(error)) from None
+        except OSError as error:
+            raise SaveError(f"SavedTransactionsDirectory: {directory}: {error.strerror}") from None
+        saved = Saved(server=server, failover_uid=failover_uid, gtids=wanted, dumped=dumped, path=path)
+        if path is not None:
+            self._saved.append(saved)
+        return saved
+
+
+_Accounts = tuple[Login, ReplicationAccount | None]
+
+
+async def _dump_to_file(server: Instance, wanted: TransactionSet, accounts: _Accounts, path: Path) -> Dumped:
+    """The file gets its name only once it is complete and synced."""
+    partial = path.with_suffix(".partial")
+    await asyncio.to_thread(path.parent.mkdir, mode=0o700, parents=True, exist_ok=True)
+    try:
+        with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+            dumped = await _dump(server, wanted, accounts, file.write, _SAVE_SECONDS)
+        await asyncio.to_thread(_publish, partial, path)
+    finally:
+        with suppress(OSError):
+            partial.unlink()
+    return dumped
+
+
+def _publish(partial: Path, path: Path) -> None:
+    _sync(partial)
+    partial.rename(path)
+    _sync(path.parent)
+
+
+def _sync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+async def _dump(
+    server: Instance,
+    wanted: TransactionSet,
+    accounts: _Accounts,
+    write: Callable[[bytes], object],
+    seconds: float,
+) -> Dumped:
+    login, account = accounts
+    connection = await Connection.open(server.key, login, timeout=_CONNECT_SECONDS)
+    try:
+        request = await prepare_dump(connection, wanted)
+        (grants,) = await connection.query(SHOW_GRANTS, timeout=_CONNECT_SECONDS)
+        # On MariaDB, monitoring and failovers do not need this privilege, so the account often lacks it.
+        if account is not None and not is_granted("REPLICATION SLAVE", grants):
+            await connection.close()
+            try:
+                login = replace(login, user=account.user, password=account.password)
+                connection = await Connection.open(server.key, login, timeout=_CONNECT_SECONDS)
+            except ConnectError:
+                raise DumpError("GRANT REPLICATION SLAVE ON *.* to orchestray's account") from None
+        return await dump_transactions(
+            connection, request, wanted, write, max_bytes=_MAX_BYTES, timeout=seconds
+        )
+    finally:
+        connection.abort()

@@ -1,0 +1,52 @@
+"""Wires up the operations that restore a cluster's redundancy."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any
+
+from services.changes.cluster_view import ClusterView
+from services.config import Settings
+from services.healing.attempts import Attempts
+from services.healing.durability_keeper import DurabilityKeeper
+from services.healing.rebuilds import Rebuilds
+from services.healing.returning_servers import ReturningServers
+from services.model.keys import InstanceKey
+from services.mysql.session import Mandate
+from services.operations.service import OperationService
+from services.planning.rejoin.rebuild import REBUILD, is_master_again
+from services.recovery.coordinator import Coordinator
+from services.recovery.reason_events import NotRecovered
+
+__all__ = ["SelfHealing"]
+
+_RETRY_SECONDS = 10.0
+
+
+class SelfHealing:
+    """Belongs to the leader's event loop. ``spawn`` runs a task in the background."""
+
+    def __init__(
+        self,
+        coordinator: Coordinator,
+        settings: Callable[[], Settings],
+        operations: OperationService,
+        spawn: Callable[[Coroutine[Any, Any, None]], None],
+    ) -> None:
+        self._attempts = attempts = Attempts(spawn)
+        self._keeper = DurabilityKeeper(coordinator, operations, attempts)
+        self.rebuilds = Rebuilds(coordinator, self._keeper)
+        self.returning = ReturningServers(coordinator.runner, settings, operations, self.rebuilds, attempts)
+
+    def consider(self, view: ClusterView, mandate: Mandate) -> NotRecovered:
+        """Call it after the coordinator has seen the view: recoveries go first."""
+        self.returning.consider(view, mandate)
+        master = view.instance(view.cluster.master_key)
+        if master is not None and not view.cluster.is_fragment and is_master_again(master, view.instances):
+            self._attempts.start((REBUILD, master.key), partial(self._abandon_rebuild, master.key))
+        return self._keeper.consider(view, mandate)
+
+    async def _abandon_rebuild(self, key: InstanceKey) -> None:
+        self._attempts.postpone((REBUILD, key), _RETRY_SECONDS)
+        await self.rebuilds.abandon(key)

@@ -1,0 +1,1 @@
+"""Notifies external systems: hooks, webhooks, key-value stores and proxies."""

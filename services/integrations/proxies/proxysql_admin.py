@@ -1,0 +1,179 @@
+"""The admin interface of one ProxySQL: MySQL's protocol in front of SQLite, one statement at a time.
+
+Changes are made in ``mysql_servers``, and take effect all at once when that is loaded to the runtime.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from services.config import Settings
+from services.integrations.proxies.hostgroups import Hostgroups, ServerRow, as_configured
+from services.model.instance import CheckOutcome
+from services.model.keys import InstanceKey
+from services.mysql.connection import Connection, Login, Row, TlsFiles
+from services.mysql.errors import ConnectError, LostError, MySQLError, StatementError
+from services.mysql.server_socket import Threads
+
+__all__ = ["Monitored", "ProxySQLAdmin", "ProxySQLError"]
+
+_CALL_SECONDS = 2.0
+_MONITORS = ("replication", "group_replication", "galera", "aws_aurora")
+_NAMED = ("hostgroup_id", "hostname", "port", "status", "weight", "comment")
+
+
+class ProxySQLError(Exception):
+    """The text says what failed, and follows the proxy's name."""
+
+
+@dataclass(frozen=True, slots=True)
+class Monitored:
+    """Hostgroups between which ProxySQL moves servers itself."""
+
+    tables: Mapping[int, str]
+    """Each with the table that says so."""
+    pairs: Mapping[int, Hostgroups]
+    """Those that follow ``read_only``, by their writer."""
+
+
+class _ProxyConnection(Connection):
+    threads = Threads("proxysql")
+
+
+class ProxySQLAdmin:
+    """Keeps its connection; not for concurrent use. Calls are bounded in time and raise ProxySQLError."""
+
+    def __init__(self, address: InstanceKey, settings: Callable[[], Settings]) -> None:
+        self.name = f"ProxySQL {address}"
+        self._address, self._settings = address, settings
+        self._connection: Connection | None = None
+
+    async def servers(self, table: str = "runtime_mysql_servers") -> list[ServerRow]:
+        """What is in force."""
+        rows = await self._run(f"SELECT * FROM {table}")
+        try:
+            return [_server_of(row) for row in rows]
+        except (KeyError, TypeError, ValueError):
+            raise ProxySQLError(f"has unknown columns in {table}: is this ProxySQL?") from None
+
+    async def configured(self) -> list[ServerRow]:
+        return as_configured(await self.servers(), await self.servers("mysql_servers"))
+
+    async def monitored(self) -> Monitored:
+        tables: dict[int, str] = {}
+        pairs: dict[int, Hostgroups] = {}
+        for table in (f"mysql_{kind}_hostgroups" for kind in _MONITORS):
+            for row in await self._run(f"SELECT * FROM runtime_{table}", may_be_missing=True):
+                if str(row.get("active", 1)) != "0":
+                    tables |= {
+                        int(value): table for name, value in row.items() if name.endswith("_hostgroup")
+                    }
+                if table == "mysql_replication_hostgroups":
+                    writer = int(row["writer_hostgroup"])
+                    pairs[writer] = Hostgroups(writer, int(row["reader_hostgroup"]), is_monitored=True)
+        return Monitored(tables, pairs)
+
+    async def variable(self, name: str) -> str:
+        """Empty if there is no such variable."""
+        sql = f"SELECT variable_value FROM runtime_global_variables WHERE variable_name IN {_quoted(name)}"
+        return next((str(row["variable_value"]) for row in await self._run(sql, may_be_missing=True)), "")
+
+    async def cluster_members(self) -> list[InstanceKey]:
+        rows = await self._run("SELECT hostname, port FROM runtime_proxysql_servers", may_be_missing=True)
+        return [InstanceKey(str(row["hostname"]), int(row["port"])) for row in rows]
+
+    async def connections_in_use(self, hostgroups: Collection[int]) -> int:
+        rows = await self._run("SELECT hostgroup, ConnUsed FROM stats_mysql_connection_pool")
+        return sum(int(row["ConnUsed"]) for row in rows if int(row["hostgroup"]) in hostgroups)
+
+    async def prepare(self, rows: Sequence[ServerRow], hostgroups: Collection[int]) -> None:
+        """Have these hostgroups as in ``rows``, whatever an earlier attempt has left; not in force yet."""
+        for statement in _replacing(rows, hostgroups):
+            await self._run(statement)
+
+    async def load(self) -> None:
+        await self._run("LOAD MYSQL SERVERS TO RUNTIME")
+
+    async def save(self) -> None:
+        await self._run("SAVE MYSQL SERVERS TO DISK")
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._connection.abort()
+
+    async def _run(self, sql: str, *, may_be_missing: bool = False) -> list[Row]:
+        if self._settings().ObserveOnly and not sql.startswith("SELECT"):
+            raise ProxySQLError("is not changed: ObserveOnly is set")
+        is_kept = True
+        try:
+            if self._connection is None or self._connection.closed:
+                is_kept = False
+                self._connection = await _ProxyConnection.open(
+                    self._address, self._login(), timeout=_CALL_SECONDS
+                )
+            return (await self._connection.query(sql, timeout=_CALL_SECONDS))[0]
+        except StatementError as error:
+            if may_be_missing and "no such table" in error.text:  # all of its errors have one number
+                return []
+            raise ProxySQLError(f"refused {sql[:40]!r}: {error.text}") from None
+        except MySQLError as error:
+            if isinstance(error, LostError) and is_kept and not error.timed_out and sql.startswith("SELECT"):
+                return await self._run(sql, may_be_missing=may_be_missing)  # it was restarted
+            raise ProxySQLError(_why_not_reached(error)) from None
+        except OSError as error:
+            raise ProxySQLError(f"is not reached: {error} (ProxySQLAdminSSLCAFile)") from None
+
+    def _login(self) -> Login:
+        settings = self._settings()
+        tls = TlsFiles(ca=settings.ProxySQLAdminSSLCAFile) if settings.ProxySQLAdminUseTLS else None
+        return Login(
+            settings.ProxySQLAdminUser, settings.ProxySQLAdminPassword.reveal(), tls, tls_always=True
+        )
+
+
+def _why_not_reached(error: MySQLError) -> str:
+    if isinstance(error, ConnectError) and error.outcome in (CheckOutcome.DENIED, CheckOutcome.REJECTED):
+        return (
+            f"refuses the login: {error.text}; check ProxySQLAdminUser and ProxySQLAdminPassword "
+            "(the user admin may log in from the proxy's own host only)"
+        )
+    return f"is not reached: {error.text}"
+
+
+def _server_of(row: Row) -> ServerRow:
+    return ServerRow(
+        hostgroup=int(row["hostgroup_id"]),
+        key=InstanceKey(str(row["hostname"]), int(row["port"])),
+        status=str(row["status"]).upper(),
+        weight=int(row["weight"]),
+        comment=str(row["comment"] or ""),
+        others={
+            name: str(value) for name, value in row.items() if name not in _NAMED and name.isidentifier()
+        },
+    )
+
+
+def _replacing(rows: Sequence[ServerRow], hostgroups: Collection[int]) -> Iterator[str]:
+    """In this order, so that an interruption leaves no hostgroup empty for whoever loads next."""
+    kept = [row for row in rows if row.hostgroup in hostgroups]
+    others = tuple(kept[0].others)
+    values = ", ".join(_values(row, others) for row in kept)
+    yield f"REPLACE INTO mysql_servers ({', '.join((*_NAMED, *others))}) VALUES {values}"
+    # An administrator may have set these statuses since the rows were read.
+    yield (
+        f"DELETE FROM mysql_servers WHERE hostgroup_id IN ({', '.join(map(str, sorted(hostgroups)))}) "
+        "AND UPPER(status) NOT IN ('OFFLINE_HARD', 'SHUNNED') "
+        "AND hostgroup_id || ':' || hostname || ':' || port NOT IN "
+        + _quoted(*(f"{row.hostgroup}:{row.key.hostname}:{row.key.port}" for row in kept))
+    )
+
+
+def _values(row: ServerRow, others: Sequence[str]) -> str:
+    named = (row.hostgroup, row.key.hostname, row.key.port, row.status, row.weight, row.comment)
+    return _quoted(*named, *(row.others[name] for name in others))
+
+
+def _quoted(*values: object) -> str:
+    """SQLite knows no escapes but the doubled quote, and converts texts for columns of numbers."""
+    return "('" + "', '".join(str(value).replace("'", "''") for value in values) + "')"

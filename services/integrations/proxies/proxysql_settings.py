@@ -1,0 +1,40 @@
+"""The proxies and hostgroups that settings name."""
+
+from __future__ import annotations
+
+from services.config import Settings
+from services.integrations.proxies.hostgroups import Hostgroups
+from services.model.keys import InstanceKey
+
+__all__ = ["all_proxies", "hostgroups_of", "proxies_of", "uses_proxysql"]
+
+
+def uses_proxysql(settings: Settings) -> bool:
+    return any(_all_addresses(settings))
+
+
+def all_proxies(settings: Settings) -> list[InstanceKey]:
+    return _parsed(",".join(_all_addresses(settings)), settings.ProxySQLAdminPort)
+
+
+def proxies_of(settings: Settings) -> list[InstanceKey]:
+    """``settings`` are those of a cluster."""
+    return _parsed(settings.ProxySQLAdminAddress, settings.ProxySQLAdminPort)
+
+
+def hostgroups_of(settings: Settings) -> tuple[Hostgroups, ...]:
+    """``settings`` are those of a cluster."""
+    if settings.ProxySQLHostgroups:
+        pairs = (pair.partition("/") for pair in settings.ProxySQLHostgroups)
+        return tuple(Hostgroups(int(writer), int(reader) if reader else None) for writer, _, reader in pairs)
+    writer, reader = settings.ProxySQLWriterHostgroup, settings.ProxySQLReaderHostgroup
+    return (Hostgroups(writer, None if reader in (0, writer) else reader),) if writer else ()
+
+
+def _all_addresses(settings: Settings) -> tuple[str, ...]:
+    of_clusters = (values.get("ProxySQLAdminAddress", "") for values in settings.ClusterSettings.values())
+    return settings.ProxySQLAdminAddress, *of_clusters
+
+
+def _parsed(addresses: str, port: int) -> list[InstanceKey]:
+    return sorted({InstanceKey.parse(one, port) for one in addresses.replace(",", " ").split()})

@@ -1,0 +1,116 @@
+"""Consul's key-value store, by its HTTP API: the pairs of a cluster in one transaction."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+from collections.abc import Mapping
+from typing import Any
+from urllib.parse import quote
+
+from services.integrations.publish.key_values import NO_TLS_FILES, KeyValueError, StoreTls, call_json
+
+__all__ = ["Consul", "OtherDataCenters"]
+
+
+class Consul:
+    """``url`` is ``scheme://host:port``. Belongs to one event loop. Without ``data_center`` its own."""
+
+    def __init__(self, url: str, token: str, data_center: str = "", tls: StoreTls = NO_TLS_FILES) -> None:
+        self._tls = tls
+        self.name = f"Consul ({data_center})" if data_center else "Consul"
+        self._url, self._token = url.rstrip("/"), token
+        self._where = {"dc": data_center} if data_center else {}
+        self._session: Any = None
+
+    async def _call(self, method: str, path: str, missing: Any = None, **more: Any) -> Any:
+        import aiohttp
+
+        from services.host.http_connector import http_connector
+
+        if self._session is None:
+            headers = {"X-Consul-Token": self._token} if self._token else {}
+            self._session = aiohttp.ClientSession(connector=http_connector("consul"), headers=headers)
+        params = {**self._where, **more.pop("params", {})}
+        return await call_json(
+            self._session,
+            method,
+            f"{self._url}/v1/{path}",
+            missing=missing,
+            params=params,
+            ssl=self._tls.context(),
+            **more,
+        )
+
+    async def read(self, prefix: str) -> Mapping[str, str]:
+        found = await self._call("GET", f"kv/{quote(prefix)}", missing=[], params={"recurse": "true"})
+        with contextlib.suppress(TypeError, KeyError, ValueError):
+            return {
+                one["Key"]: base64.b64decode(one["Value"] or "").decode(errors="replace") for one in found
+            }
+        raise KeyValueError("sent no list of keys: is this Consul?")
+
+    async def write(self, pairs: Mapping[str, str]) -> None:
+        sets = [
+            {"KV": {"Verb": "set", "Key": key, "Value": base64.b64encode(value.encode()).decode()}}
+            for key, value in pairs.items()
+        ]
+        await self._call("PUT", "txn", json=sets)
+
+    async def data_centers(self) -> tuple[str, ...]:
+        """With its own: to find out which that is would need rights on the agent."""
+        return tuple(map(str, await self._call("GET", "catalog/datacenters")))
+
+    async def close(self) -> None:
+        if self._session is not None:
+            await self._session.close()
+
+
+class OtherDataCenters:
+    """The key-value stores of all data centres that a Consul knows, if there are several."""
+
+    name = "Consul of other data centres"
+
+    def __init__(self, url: str, token: str, tls: StoreTls = NO_TLS_FILES) -> None:
+        self._own = Consul(url, token, tls=tls)
+        self._url, self._token, self._tls = url, token, tls
+        self._others: dict[str, Consul] = {}
+        self._written: dict[str, str] = {}
+
+    async def read(self, prefix: str) -> Mapping[str, str]:
+        """What all of them have. One that cannot be read has nothing, and is written."""
+        await self._look_up()
+        if not self._others:  # nothing to distribute
+            return dict(self._written)
+        found: list[Mapping[str, str]] = []
+        for other in self._others.values():
+            try:
+                found.append(await other.read(prefix))
+            except KeyValueError:
+                found.append({})
+        first, *more = found
+        return {key: value for key, value in first.items() if all(one.get(key) == value for one in more)}
+
+    async def write(self, pairs: Mapping[str, str]) -> None:
+        if not self._others:
+            await self._look_up()
+        self._written.update(pairs)
+        failures = []
+        for name, other in self._others.items():
+            try:
+                await other.write(pairs)
+            except KeyValueError as error:
+                failures.append(f"{name} {error}")
+        if failures:
+            raise KeyValueError("; ".join(failures))
+
+    async def _look_up(self) -> None:
+        names = await self._own.data_centers()
+        names = names if len(names) > 1 else ()
+        self._others = {
+            name: self._others.get(name) or Consul(self._url, self._token, name, self._tls) for name in names
+        }
+
+    async def close(self) -> None:
+        for one in (self._own, *self._others.values()):
+            await one.close()

@@ -1,0 +1,159 @@
+"""What all parts of raft share: the state of one member, and the rules for terms and roles."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from random import Random
+
+from services.leadership.consensus.leader_state import LeaderState
+from services.leadership.consensus.learners import Inquiries
+from services.leadership.consensus.log import Log
+from services.leadership.consensus.messages import Envelope, Message, Snapshot
+from services.leadership.consensus.state import LEARNER, HardState, Role, Stored, Timing
+
+__all__ = ["MemberState"]
+
+
+class MemberState:
+    """``members`` are those in this member's configuration file; ``stored`` is what is on its disk;
+    ``random`` spreads the time-outs and gives the nonce of its inquiries.
+
+    ``configured`` are the members that it sends to: the log's list, unless there is none with this member
+    yet, or the file has been edited. An edit is a proposal, and ends with the next committed list.
+    """
+
+    def __init__(
+        self,
+        node_id: str,
+        members: Iterable[str],
+        stored: Stored,
+        now: float,
+        *,
+        random: Random,
+        timing: Timing | None = None,
+    ) -> None:
+        everybody = frozenset(members)
+        if node_id not in everybody:
+            raise ValueError(f"{node_id} is not among the members {', '.join(sorted(everybody))}")
+        self.node_id = node_id
+        self._listed, self._saved_listed = everybody, stored.listed
+        self.is_edited = bool(stored.listed) and stored.listed != everybody
+        self._founders = stored.founders or everybody
+        self.timing = timing or Timing()
+        self.log = Log(stored)
+        self.hard = stored.hard
+        self.role = Role.FOLLOWER
+        self.leader: str | None = None
+        self.commit_index = self.applied_index = self.log.snapshot.index
+        self.leader_commit = 0
+        self._edited_from = self.log.member_history.newest[1] or stored.listed
+        self.configured = self._members_to_follow()
+        self.peers = tuple(sorted(self.configured - {node_id}))
+        self.inquiries = Inquiries(random.getrandbits(63), self.peers)
+        self._random = random
+        self._now = now
+        self._saved_hard = stored.hard
+        self._outbox: list[Envelope] = []
+        self._handed_out = self.commit_index  # entries up to here were returned by ``ready``
+        self._restore: Snapshot | None = None
+        self._verified = 0  # this log is equal to the current leader's up to here
+        self._votes: set[str] = set()
+        self._leading: LeaderState | None = None
+        self._inquire_at = now
+        self._started_at = now
+        self._extension = 0.0
+        self._extends_leases = self._saved_extends_leases = stored.extends_leases
+        self._leader_seen_at = self._leader_seen_before_start(now)
+        self._election_at = self._next_election()
+
+    @property
+    def voters(self) -> frozenset[str]:
+        """The members of which a majority elects and commits."""
+        agreed = self._agreed_voters
+        # Of two, neither decides without the other. One that is configured to go on alone needs no majority.
+        return self.configured if len(agreed) == 2 and len(self.configured) == 1 else agreed
+
+    @property
+    def _agreed_voters(self) -> frozenset[str]:
+        return self.log.voter_history.newest[1] or self._founders
+
+    @property
+    def is_learner(self) -> bool:
+        return self.hard.votes_after == LEARNER
+
+    # The members
+
+    @property
+    def members_stamp(self) -> tuple[int, int]:
+        """Term and index of the log's list of members, by which lists are ordered; zeros if there is none."""
+        index, members = self.log.member_history.newest
+        return (self.log.term_at(index) or 0, index) if members else (0, 0)
+
+    def _members_to_follow(self) -> frozenset[str]:
+        recorded = self.log.member_history.newest[1]
+        return self._listed if self.is_edited or not recorded or self.node_id not in recorded else recorded
+
+    def _follow_members(self) -> None:
+        index, recorded = self.log.member_history.newest
+        if self.is_edited and recorded and index <= self.commit_index:
+            self.is_edited = recorded == self._edited_from != self._listed
+        elif self.is_edited and not recorded and self.log.voter_history.newest[0] <= self.commit_index:
+            self.is_edited = self._agreed_voters != self._listed
+        members = self._members_to_follow()
+        if members == self.configured:
+            return
+        self.configured, self.peers = members, tuple(sorted(members - {self.node_id}))
+        self.inquiries = Inquiries(self._random.getrandbits(63), self.peers)
+        if self._leading is not None:
+            self._leading.replicate_to(self.peers, self.log.last_index)
+
+    # Time and messages
+
+    def _advance(self, now: float) -> None:
+        self._now = max(self._now, now)
+
+    def _leader_seen_before_start(self, now: float) -> float:
+        """It may have answered a leader just before it stopped, and that leader's lease relies on the
+        answer."""
+        return now + (self.timing.extension_max if self._extends_leases else 0.0)
+
+    def _stay_loyal(self, as_of: float) -> None:
+        """Neither vote nor campaign, as if a leader were seen at that time, which may be in the future."""
+        self._leader_seen_at = max(self._leader_seen_at, self._now, as_of)
+        self._election_at = self._next_election()
+
+    def _next_election(self) -> float:
+        # Distant members need longer for an election, and a wider spread to avoid split votes.
+        spread = self._random.uniform(self.timing.election_min, self.timing.election_max + self._extension)
+        return max(self._now + self._extension, self._leader_seen_at) + spread
+
+    def _send(self, to: str, message: Message) -> None:
+        self._outbox.append(Envelope(to, message))
+
+    # Terms and roles
+
+    def _has_recent_leader(self) -> bool:
+        """If so, this member refuses its vote. For a leader: whether a majority answers it."""
+        leading = self._leading
+        seen_at = self._leader_seen_at if leading is None else leading.majority_contact_or_start(self._now)
+        return self._now - seen_at < self.timing.election_min
+
+    def _become_follower(self, term: int, leader: str | None = None) -> None:
+        if self._leading is not None:
+            # The lease that it had relies on this member as on any other of the majority: no vote until it
+            # ends.
+            self._stay_loyal(self._leading.extended_until)
+            self._leading = None
+        self.role = Role.FOLLOWER
+        if term > self.hard.term:
+            self.hard = HardState(term, None, self.hard.votes_after)
+            self._verified = 0
+        self.leader = leader
+
+    def _consider_vote(self) -> None:
+        """Give a learner its vote when the rules in ``learners`` allow it."""
+        after = self.inquiries.votes_after(self.hard, self.leader, self._verified)
+        if after != self.hard.votes_after:
+            self.hard = HardState(self.hard.term, self.hard.voted_for, after)
+            if after > 0:  # it may have granted an extension before it lost its disk
+                self._stay_loyal(self._started_at + self.timing.extension_max)

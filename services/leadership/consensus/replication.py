@@ -1,0 +1,102 @@
+"""Replication of the log (sections 5.3, 5.4 and 7 of the raft paper): appending, committing, snapshots."""
+
+from __future__ import annotations
+
+from services.leadership.consensus.leader_state import LeaderState
+from services.leadership.consensus.member_state import MemberState
+from services.leadership.consensus.messages import AppendEntries, AppendReply, InstallSnapshot, TimeoutNow
+from services.leadership.consensus.state import ConsensusError
+
+__all__ = ["Replication"]
+
+
+class Replication(MemberState):
+    """A follower makes its log equal to the leader's; a leader commits the entries that a majority has."""
+
+    # As a follower
+
+    def _follow(self, sender: str, term: int, extension: float = 0.0) -> bool:
+        """Recognise the sender as the leader. False if its term is over."""
+        if term < self.hard.term:
+            return False
+        if term == self.hard.term and self._leading is not None:
+            raise ConsensusError(f"{sender} leads in term {term}, and so does this member")
+        self._become_follower(term, sender)
+        self._extends_leases |= extension > 0
+        self._stay_loyal(self._now + extension)
+        return True
+
+    def _on_append(self, sender: str, append: AppendEntries) -> None:
+        extension = min(append.extension, self.timing.extension_max)
+        if not self._follow(sender, append.term, extension):
+            self._reply(sender, append.seq, accepted=False, index=self.log.last_index)
+            return
+        verified = append.previous_index + len(append.entries)
+        if append.previous_index < self.commit_index:
+            # Committed entries are in every leader's log; in this log a snapshot may have replaced them.
+            new = tuple(entry for entry in append.entries if entry.index > self.commit_index)
+            verified = max(verified, self.commit_index)
+        elif self.log.term_at(append.previous_index) == append.previous_term:
+            new = append.entries
+        else:
+            agrees = self.log.conflict_before(append.previous_index, self.commit_index)
+            self._reply(sender, append.seq, accepted=False, index=agrees, extension=extension)
+            return
+        self.log.merge(new, self.commit_index)
+        self._accept(sender, append.seq, verified, append.commit, extension)
+
+    def _on_install(self, sender: str, install: InstallSnapshot) -> None:
+        if not self._follow(sender, install.term):
+            self._reply(sender, install.seq, accepted=False, index=self.log.last_index)
+            return
+        snapshot = install.snapshot
+        if snapshot.index > self.commit_index:
+            self.log.install(snapshot)
+            self.commit_index = self._handed_out = snapshot.index
+            self._restore = snapshot
+        self._accept(sender, install.seq, max(snapshot.index, self.commit_index), snapshot.index)
+
+    def _accept(self, sender: str, seq: int, verified: int, commit: int, extension: float = 0.0) -> None:
+        """This log is equal to the leader's up to ``verified``: no later entry may be committed here."""
+        self._verified, self.leader_commit = max(self._verified, verified), commit
+        self._follow_commit(commit, verified)
+        self._consider_vote()
+        self._reply(sender, seq, accepted=True, index=verified, extension=extension)
+
+    def _follow_commit(self, commit: int, verified: int) -> None:
+        self.commit_index = max(self.commit_index, min(commit, verified))
+
+    def _reply(self, sender: str, seq: int, *, accepted: bool, index: int, extension: float = 0.0) -> None:
+        self._send(sender, AppendReply(self.hard.term, seq, accepted, index, not self.is_learner, extension))
+
+    # As a leader
+
+    def _tick_as_leader(self, leading: LeaderState) -> None:
+        if self._now - leading.majority_contact_or_start(self._now) >= self.timing.election_max:
+            self._become_follower(self.hard.term)
+            return
+        if leading.handing_over_failed(self._now):
+            self._become_follower(self.hard.term)
+            return
+        leading.tick(self._now)
+
+    def _on_reply(self, sender: str, reply: AppendReply) -> None:
+        if reply.term > self.hard.term:
+            self._become_follower(reply.term)
+            return
+        if self._leading is None or reply.term < self.hard.term:
+            return  # a late answer to an earlier term of this member
+        if reply.accepted and reply.index > self.log.last_index:
+            raise ConsensusError(f"{sender} has entry {reply.index} of this leader, which has not written it")
+        self._leading.answered(sender, reply, self._now)
+        self._advance_commit(self._leading)
+        if self._leading.successor_is_due(sender, self.log.last_index, self._now):
+            self._send(sender, TimeoutNow(self.hard.term))
+
+    def _advance_commit(self, leading: LeaderState) -> None:
+        """Commits no entry of an older term by itself: it could be replaced although a majority has it
+        (figure 8 of the raft paper)."""
+        index = leading.index_of_majority(self.log.last_index)
+        if index > self.commit_index and self.log.term_at(index) == self.hard.term:
+            self.commit_index = index
+            leading.announce_commit()

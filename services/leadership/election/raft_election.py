@@ -1,0 +1,190 @@
+"""The election of a raft member: it may act when raft says so, and all members know its term.
+
+* A new leader first proposes the beginning of the log, if it is the first leader of all, and then its term.
+  When that is applied here, so is everything that was committed before. Then the node's own picture is
+  brought up to date (``prepare``), and only then the member acts.
+* After a restart a member is a follower: it acts only in a term that it has won since.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import structlog
+
+from services.host import round_trips
+from services.host.timeouts import wait_for
+from services.leadership.consensus.state import Role
+from services.leadership.election.election import Holder, Leadership
+from services.leadership.election.raft_status import status_of
+from services.leadership.raft.config import RaftConfig
+from services.leadership.raft.errors import CommitUnconfirmedError, RaftError
+from services.leadership.raft.member_queries import QueryHandler, refuse_queries
+from services.leadership.raft.node import RaftNode
+from services.leadership.raft.status import MemberStatus
+from services.leadership.replicated_store.commands import needs_upgrade
+from services.leadership.replicated_store.state_machine import CommandResult, StoreMachine
+from services.leadership.replicated_store.store import as_store_error
+from services.store.database import Database
+from services.store.errors import StoreError, StoreNotUpgradedError, StoreUnavailableError
+
+__all__ = ["RaftElection"]
+
+_log = structlog.get_logger(__name__)
+_RENEW_SECONDS = 0.15  # how often a deadline is reported, which is half a second ahead
+_FOLLOW_SECONDS = 1.0
+_ANNOUNCE_SECONDS = 2.0
+_PREPARE_SECONDS = 0.5
+_LAPSE_SECONDS = 1.5
+"""A leader without the right to act is reported as a follower only after this time: by then it has stepped
+down."""
+
+
+class RaftElection:
+    """Call ``start`` first. ``uri`` is the address of this node's HTTP interface."""
+
+    def __init__(
+        self,
+        config: RaftConfig,
+        database: Database,
+        *,
+        uri: str,
+        prepare: Callable[[], Awaitable[None]],
+        applied: Callable[[str], None] = lambda part: None,
+        answer: QueryHandler = refuse_queries,
+    ) -> None:
+        """``applied`` is called with the part of the store that was changed, on whichever node. ``answer``
+        replies to queries of other members."""
+        self._uri, self._prepare = uri, prepare
+        self._machine = StoreMachine(database, config.node_id, changed=applied)
+        self._changed = asyncio.Event()
+        self.node = RaftNode(config, self._machine, changed=self._changed.set, answer=answer)
+        self._announced_term = 0
+        self._error = ""
+
+    async def start(self) -> None:
+        """Raises RaftConfigurationError."""
+        await self.node.start()
+
+    # as an election
+
+    @property
+    def last_error(self) -> str:
+        return self.node.state().error or self._error
+
+    def leadership(self) -> Leadership | None:
+        held = self.node.leadership()
+        if held is None or held.term != self._announced_term:
+            return None
+        return Leadership(held.term, held.deadline)
+
+    def current_holder(self) -> Holder | None:
+        leader = self.node.leader
+        return None if leader is None else Holder(leader, self.node.state().term)
+
+    @property
+    def leader_uri(self) -> str:
+        """The HTTP address of the leader, or empty until it has announced its term."""
+        led, leader = self._machine.leader, self.node.leader
+        return led.uri if leader is not None and led.member == leader else ""
+
+    async def step(self) -> None:
+        """Announce a term that was won. If the right to act has lapsed for a moment, wait until it is back or
+        lost."""
+        held = self.node.leadership()
+        if held is not None and held.term != self._announced_term:
+            await self._begin_term(held.term)
+        elif held is None and self._leads_in(self._announced_term):
+            with contextlib.suppress(asyncio.TimeoutError):
+                await wait_for(self._lapsed(), _LAPSE_SECONDS)
+
+    def _leads_in(self, term: int) -> bool:
+        state = self.node.state()
+        return state.role is Role.LEADER and state.term == term and not state.error
+
+    async def _lapsed(self) -> None:
+        while self.node.leadership() is None and self._leads_in(self._announced_term):
+            self._changed.clear()
+            await self._changed.wait()
+
+    async def _begin_term(self, term: int) -> None:
+        try:
+            beginning = await self._machine.first_command()
+            if beginning is not None:
+                await self._agree(beginning)
+            await self._agree(self._machine.term_command(term, self._uri))
+        except (RaftError, StoreError) as error:
+            self._error = f"this node was elected for term {term} and cannot act yet: {error}"
+            _log.warning("elected, but the term could not be announced", term=term, reason=str(error))
+            return
+        self._error = ""
+        with contextlib.suppress(asyncio.TimeoutError):
+            await wait_for(self._prepare(), _PREPARE_SECONDS)
+        self._announced_term = term
+        _log.info("elected", member=self.node.config.node_id, term=term)
+
+    async def _agree(self, command: bytes) -> Any:
+        outcome = await self.node.propose(
+            command, timeout_seconds=_ANNOUNCE_SECONDS + round_trips.allowance(3)
+        )
+        assert isinstance(outcome, CommandResult)
+        return outcome.result()
+
+    async def wait(self) -> None:
+        seconds = _FOLLOW_SECONDS if self.node.leadership() is None else _RENEW_SECONDS
+        with contextlib.suppress(asyncio.TimeoutError):
+            await wait_for(self._changed.wait(), seconds)
+        self._changed.clear()
+
+    def superseded(self, term: int, where: str) -> None:
+        """Members have the same terms: a newer one on a server belongs to another setup, or this member is
+        behind and learns it from the others."""
+        if self._leads_in(term):
+            _log.error(
+                "another setup with this SetupName is active there",
+                server=where,
+                term=term,
+            )
+            with contextlib.suppress(RaftError):
+                self.node.step_down()
+
+    def rivalled(self, term: int, where: str) -> None:
+        self.superseded(term, where)
+
+    async def stand_down(self) -> None:
+        with contextlib.suppress(RaftError):
+            self.node.step_down()
+
+    async def release(self) -> None:
+        """Hand over, then stop this member."""
+        await self.node.hand_over()
+        await self.node.stop()
+
+    # commands
+
+    async def propose(self, command: bytes) -> Any:
+        """For ``replicated_store.store``: what applying it here returned or raised. Raises StoreError."""
+        if not self._leads_in(
+            self._announced_term
+        ):  # if the right to act has only lapsed for a moment, raft decides
+            leader = self.node.leader
+            raise StoreUnavailableError(f"nothing was done: {leader or 'no node'} leads")
+        if needs_upgrade(command) and not self.node.state().is_upgraded:
+            raise StoreNotUpgradedError("nothing was done: a raft member may still run an earlier release")
+        try:
+            outcome = await self.node.propose(command)
+        except RaftError as error:
+            raise as_store_error(error) from error
+        assert isinstance(outcome, CommandResult)
+        try:
+            return outcome.result()
+        except CommitUnconfirmedError as error:
+            raise as_store_error(error) from error
+
+    # status
+
+    def status(self) -> MemberStatus:
+        return status_of(self.node, acts=self.leadership() is not None, leader_uri=self.leader_uri)

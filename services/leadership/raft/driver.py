@@ -1,0 +1,352 @@
+"""Drives the consensus core with the clock, the disk and the peers, in the order that the core demands.
+
+* ``leadership()`` is computed from the clock at each call, and never overlaps with another member's.
+* If the state machine cannot work now, this member applies nothing and does not lead, but still votes and
+  keeps the log. It hands the leadership over and starts no election.
+* If the disk fails, the core is discarded with everything it knew, and nothing more is sent. Each second the
+  member tries to start again from what is on the disk. ``state().error`` says what to repair.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from dataclasses import replace
+from random import SystemRandom
+
+import structlog
+
+from services.host import round_trips
+from services.host.timeouts import wait_for
+from services.leadership.consensus.core import Raft
+from services.leadership.consensus.messages import AppendEntries, InstallSnapshot, Message
+from services.leadership.consensus.state import ConsensusError, Leadership, Ready, Role
+from services.leadership.raft.admission import PROTOCOL, Standing, founding_id
+from services.leadership.raft.applier import Applier, StateMachine
+from services.leadership.raft.cancellation import cancel_and_wait
+from services.leadership.raft.config import RaftConfig
+from services.leadership.raft.errors import (
+    StorageError,
+)
+from services.leadership.raft.member_changes import MemberChanges
+from services.leadership.raft.member_queries import QueryHandler
+from services.leadership.raft.own_end import OwnEnd
+from services.leadership.raft.peers import Peers
+from services.leadership.raft.state import CatchingUp, PeerState, RaftState
+from services.leadership.raft.storage import Storage
+from services.version import VERSION
+
+__all__ = ["Driver"]
+
+_log = structlog.get_logger(__name__)
+
+_RESTART_SECONDS = 1.0
+_DISK_STALLS_SECONDS = 1.0
+
+
+class Driver:
+    """Keeps a member running and reports its state. `RaftNode` adds the commands."""
+
+    def __init__(
+        self,
+        config: RaftConfig,
+        machine: StateMachine,
+        *,
+        clock: Callable[[], float],
+        changed: Callable[[], None],
+        answer: QueryHandler,
+    ) -> None:
+        self.config = config
+        self._clock = clock
+        self._changed = changed
+        self._reported: tuple[object, ...] = ()
+        self._core: Raft | None = None
+        self._error = "not started"
+        self._wake = asyncio.Event()
+        self._writing_since: float | None = None
+        self._failure: ConsensusError | None = None
+        self._storage = Storage(config.file, config.node_id, frozenset(config.members))
+        self._applier = Applier(
+            machine, snapshot_every=config.snapshot_every, keep=config.keep_entries, wake=self._wake.set
+        )
+        self._machine = machine
+        self._own = OwnEnd(config, self._superseded)
+        self._superseded_by = ""
+        self._unused_credentials: tuple[str, ...] = ()
+        self._peers = Peers(self._own, self._receive, answer)
+        self._changes = MemberChanges(self._leading_core, self._peers, clock, self._wake.set)
+        self._catching_up = CatchingUp()
+        self._tasks: list[asyncio.Task[None]] = []
+
+    async def start(self) -> None:
+        """Raises RaftConfigurationError, but no error if the disk fails: see ``state``."""
+        await self._peers.start()
+        works = (self._run(), self._applier.run(), self._changes.run())
+        self._tasks = [asyncio.ensure_future(work) for work in works]
+
+    async def stop(self) -> None:
+        """The others elect a leader as if this member had died. Call ``yield_to`` first to avoid the gap."""
+        self._error = "stopped"
+        await cancel_and_wait(self._tasks)
+        await self._peers.stop()
+        self._discard_core()
+        with contextlib.suppress(StorageError):
+            await self._storage.close()
+        self._storage.end()
+
+    # State
+
+    def leadership(self) -> Leadership | None:
+        """The right to act as of now, or None. Its deadline is a time of ``boottime``."""
+        if self._core is None or self._failure is not None or self._blocked:
+            return None
+        return self._core.leadership(self._clock())
+
+    @property
+    def leader(self) -> str | None:
+        """The id of the leader, as far as this member knows."""
+        return None if self._core is None or self._stall else self._core.leader
+
+    @property
+    def members(self) -> frozenset[str]:
+        return self._own.standing.members
+
+    @property
+    def voters(self) -> frozenset[str]:
+        return frozenset() if self._core is None else self._core.voters
+
+    @property
+    def _stall(self) -> str:
+        """Why this member cannot answer now, or empty."""
+        stalls = self._clock() - self._writing_since if self._writing_since is not None else 0.0
+        if stalls <= _DISK_STALLS_SECONDS:
+            return ""
+        return f"the disk of {self.config.file} hangs: it has not finished a write for {stalls:.0f} s"
+
+    @property
+    def _blocked(self) -> str:
+        """Why this member must not lead, or empty."""
+        return self._applier.blocked_reason or self._own.rival()
+
+    @property
+    def _problem(self) -> str:
+        return self._error or self._stall or self._blocked
+
+    def state(self) -> RaftState:
+        core = self._core
+        return RaftState(
+            node_id=self.config.node_id,
+            role=Role.FOLLOWER if core is None else core.role,
+            term=0 if core is None else core.hard.term,
+            leader=self.leader,
+            members=tuple(sorted(self.members)),
+            voters=tuple(sorted(self.voters)),
+            cluster=self._storage.cluster,
+            is_upgraded=core is not None and core.log.member_history.at(core.commit_index) is not None,
+            is_behind=self._catching_up.is_behind(self._clock()),
+            is_learner=core is not None and core.is_learner,
+            waits_for=tuple(sorted(core.inquiries.unanswered))
+            if core is not None and core.is_learner
+            else (),
+            commit_index=0 if core is None else core.commit_index,
+            applied_index=self._applier.at,
+            last_index=0 if core is None else core.log.last_index,
+            snapshot_index=0 if core is None else core.log.snapshot.index,
+            failed_commands=self._applier.failed,
+            last_failures=tuple(self._applier.errors),
+            takes_part=core is not None and not self._stall,
+            error=self._problem,
+        )
+
+    def peers(self) -> tuple[PeerState, ...]:
+        matches = {} if self._core is None else self._core.matches()
+        return tuple(
+            PeerState(
+                member=name,
+                address=str(peer.address),
+                can_send=peer.connected,
+                can_receive=self._peers.can_receive_from(name),
+                error=peer.error,
+                match_index=matches.get(name),
+                version=standing.version,
+                is_learner=standing.is_learner,
+                answers=peer.answers,
+                problem=standing.problem,
+            )
+            for name, peer in sorted(self._peers.members.items())
+            for standing in (self._peers.standing_of(name) or Standing(),)
+            if name in self.members
+        )
+
+    def connection_problems(self) -> tuple[str, ...]:
+        """Members with a different configuration, and refused connections."""
+        others = self._peers.differently_configured.items()
+        lists = (f"{member} has other RaftNodes: {', '.join(sorted(theirs))}" for member, theirs in others)
+        return (*lists, *self._peers.refused, *self._unused_credentials)
+
+    def _successors(self, core: Raft) -> list[str]:
+        """The members that could take over from this leader, the best first."""
+        up = core.answering(self._clock()) & core.voters
+        able = [one for one in self.peers() if one.member in up and one.can_send and not one.is_learner]
+        return [one.member for one in sorted(able, key=lambda one: -(one.match_index or 0))]
+
+    def _leading_core(self) -> Raft | None:
+        return None if self.leadership() is None else self._core
+
+    # The core, from its start to an error
+
+    async def _run(self) -> None:
+        while True:
+            try:
+                await self._run_core()
+            except StorageError as error:
+                problem, repairable = str(error), error.repairable
+            except ConsensusError as error:
+                problem, repairable = (
+                    f"{error}. This must not happen: keep {self.config.file}, report it",
+                    False,
+                )
+            self._discard_core()
+            if problem != self._error:
+                _log.error("raft: this node takes no part", node=self.config.node_id, error=problem)
+            self._error = problem
+            self._announce_problem()
+            with contextlib.suppress(StorageError):
+                await self._storage.close()
+            if not repairable:
+                return
+            await asyncio.sleep(_RESTART_SECONDS)
+
+    async def _run_core(self) -> None:
+        """Start from what is on the disk, then run the core until it or the disk fails."""
+        stored = await self._storage.open()
+        core = Raft(
+            self.config.node_id,
+            self.config.members,
+            stored,
+            self._clock(),
+            random=SystemRandom(),
+            timing=self.config.timing,
+        )
+        self._applier.begin(core, is_new=core.log.last_index == 0)
+        self._core, self._error, self._catching_up = core, "", CatchingUp()
+        while True:
+            self._wake.clear()
+            if self._failure is not None:
+                raise self._failure
+            if self._applier.is_ahead:
+                raise self._storage.outdated(core.log.last_index, self._applier.at)
+            await self._check_cluster()
+            if self._applier.blocked_reason:
+                self._stand_back(core)
+            core.set_round_trip(round_trips.allowance(1))
+            core.tick(self._clock())
+            ready = core.ready()
+            self._stand(core)
+            if ready or not self._storage.is_cluster_saved:
+                await self._do(ready)
+            committed = core.commit_index if core.role is Role.LEADER else core.leader_commit
+            self._catching_up.note(self._applier.at, committed, self._clock())
+            self._report_changes()
+            if ready:
+                continue
+            with contextlib.suppress(asyncio.TimeoutError):
+                await wait_for(self._wake.wait(), max(0.001, core.wake_at() - self._clock()))
+
+    def _superseded(self, member: str) -> None:
+        self._superseded_by = member
+        self._wake.set()
+
+    async def _check_cluster(self) -> None:
+        """The cluster's id is that of its log, which the state machine knows from the first entries."""
+        if self._superseded_by:
+            raise await self._storage.retire(self._superseded_by)
+        log_id = self._machine.log_id if self._applier.has_begun else ""
+        self._storage.cluster = self._storage.cluster or log_id
+        if log_id and log_id != founding_id(self._storage.cluster):
+            raise self._storage.foreign_store()
+
+    def _stand(self, core: Raft) -> None:
+        if self._storage.cluster or self._applier.has_begun or not core.log.last_index:
+            standing = Standing(
+                members=core.configured,
+                stamp=core.members_stamp,
+                cluster=self._storage.cluster,
+                protocol=PROTOCOL,
+                version=VERSION,
+                is_learner=core.is_learner,
+                has_leader=core.leader is not None,
+                problem=self._problem,
+            )
+            self._peers.stand(standing)
+
+    def _announce_problem(self) -> None:
+        if self._own.is_ready.is_set():
+            self._peers.stand(replace(self._own.standing, has_leader=False, problem=self._problem))
+
+    def _stand_back(self, core: Raft) -> None:
+        """Let another member lead, if one can."""
+        if core.role is not Role.LEADER:
+            core.stand_back(self._clock())
+            return
+        if able := self._successors(core):
+            core.transfer(able[0], self._clock())
+
+    def _report_changes(self) -> None:
+        core = self._core
+        state = (
+            ()
+            if core is None
+            else (
+                core.role,
+                core.hard.term,
+                core.leader,
+                core.voters,
+                self._own.standing,
+                self.leadership() is not None,
+                self._catching_up.is_behind(self._clock()),
+            )
+        )
+        if state != self._reported:
+            self._reported = state
+            self._changed()
+
+    async def _do(self, ready: Ready) -> None:
+        """In the order of the contract in ``services.leadership.consensus.core``."""
+        if ready.persist or not self._storage.is_cluster_saved:
+            self._writing_since = self._clock()
+            try:
+                await self._storage.write(ready.persist)
+            finally:
+                self._writing_since = None
+        for envelope in ready.messages:
+            self._peers.send(envelope.to, envelope.message)
+        if ready.restore is not None:
+            self._applier.put(ready.restore)
+        if ready.apply:
+            self._applier.put(*ready.apply)
+
+    def _discard_core(self) -> None:
+        self._core = None
+        self._failure = None
+        self._applier.end()
+        self._report_changes()
+
+    def _receive(self, sender: str, message: Message) -> None:
+        core = self._core
+        if core is None:
+            return
+        now = self._clock()
+        if self._stall:
+            if not self._own.standing.problem:
+                self._announce_problem()
+            return  # the answers would only pile up
+        if not self._storage.cluster and isinstance(message, AppendEntries | InstallSnapshot):
+            self._storage.cluster = (self._peers.standing_of(sender) or Standing()).cluster
+        try:
+            core.step(sender, message, now)
+            self._stand(core)
+        except ConsensusError as error:
+            self._failure = error
+        self._wake.set()

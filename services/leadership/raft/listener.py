@@ -1,0 +1,209 @@
+"""Incoming connections of a raft member. They are used once the other side has authenticated.
+
+The number of unauthenticated connections and their time are limited, including the TLS handshake. Refused
+connections are reported to the operator for a minute, with the reason: a different secret, or a member that
+is not in this node's configuration.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ipaddress
+import socket
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any
+
+import structlog
+
+from services.host import round_trips
+from services.host.clock import boottime
+from services.host.timeouts import wait_for
+from services.leadership.raft.cancellation import cancel_and_wait
+from services.leadership.raft.channel import FRAME_BYTES_MAX, Channel, accept
+from services.leadership.raft.errors import NotAdmittedError, PeerError, RaftConfigurationError
+from services.leadership.raft.own_end import OwnEnd
+
+__all__ = ["HANDSHAKE_SECONDS", "Listener"]
+
+_log = structlog.get_logger(__name__)
+
+HANDSHAKE_SECONDS = 2.0
+_UNAUTHENTICATED_MAX = 32
+_BACKLOG = 64
+_REFUSED_MAX = 8
+_REFUSED_SECONDS = 60.0
+_ACCEPT_AGAIN_SECONDS = 0.2
+
+Receive = Callable[[Channel], Awaitable[None]]
+
+
+class Listener:
+    """``receive`` reads from each admitted connection until it ends."""
+
+    def __init__(self, own: OwnEnd, receive: Receive) -> None:
+        self.channels: dict[str, Channel] = {}
+        """By member."""
+        self._own, self._receive = own, receive
+        self._sockets: list[socket.socket] = []
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._unauthenticated = 0
+        self._refused: dict[str, tuple[float, str]] = {}
+
+    async def start(self) -> None:
+        """Raises RaftConfigurationError if the address cannot be used."""
+        bind = self._own.config.bind
+        try:
+            self._sockets = await _listening(bind.host, bind.port)
+        except OSError as error:
+            raise RaftConfigurationError(f"raft cannot listen at {bind}: {error}") from error
+        for one in self._sockets:
+            self._spawn(self._accept_all(one))
+
+    async def stop(self) -> None:
+        await cancel_and_wait(self._tasks)
+        for one in self._sockets:
+            one.close()
+
+    @property
+    def refused(self) -> tuple[str, ...]:
+        """Recently refused connections, with the reason."""
+        oldest = boottime() - _REFUSED_SECONDS
+        self._refused = {host: one for host, one in self._refused.items() if one[0] > oldest}
+        return tuple(
+            f"refused a raft connection from {host}: {why}"
+            for host, (_, why) in sorted(self._refused.items())
+        )
+
+    def _spawn(self, work: Awaitable[None]) -> asyncio.Task[None]:
+        task = asyncio.ensure_future(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def _accept_all(self, listening: socket.socket) -> None:
+        await self._own.is_ready.wait()
+        while True:
+            try:
+                await _readable(listening)
+                connection, address = listening.accept()
+            except BlockingIOError:
+                continue
+            except OSError as error:  # no more file descriptors, or it was closed already
+                _log.warning("raft: a connection is not accepted", reason=str(error))
+                await asyncio.sleep(_ACCEPT_AGAIN_SECONDS)
+                continue
+            if self._unauthenticated >= _UNAUTHENTICATED_MAX:
+                connection.close()
+                continue
+            self._unauthenticated += 1
+            connection.setblocking(False)
+            self._spawn(self._serve(connection, str(address[0]))).add_done_callback(
+                partial(_close_if_cancelled, connection)
+            )
+
+    async def _serve(self, connection: socket.socket, host: str) -> None:
+        channel = None
+        try:
+            try:
+                seconds = HANDSHAKE_SECONDS + round_trips.allowance(4, host)
+                channel = await wait_for(self._authenticate(connection), seconds, release=Channel.abort)
+            except asyncio.TimeoutError:
+                raise PeerError("it did not authenticate in time") from None
+            finally:
+                self._unauthenticated -= 1
+            self._replace_channel(channel, host)
+            await self._receive(channel)
+        except (PeerError, OSError) as error:
+            if channel is None:
+                self._note_refusal(error.member if isinstance(error, NotAdmittedError) else host, str(error))
+            else:
+                _log.info("raft: a connection ended", member=channel.member, error=str(error))
+        finally:
+            if channel is not None:
+                channel.abort()
+                if self.channels.get(channel.member) is channel:
+                    del self.channels[channel.member]
+
+    async def _authenticate(self, connection: socket.socket) -> Channel:
+        loop = asyncio.get_running_loop()
+        reader = asyncio.StreamReader(limit=2 * FRAME_BYTES_MAX)
+        protocol = asyncio.StreamReaderProtocol(reader)
+        try:
+            transport, _ = await loop.connect_accepted_socket(
+                lambda: protocol, connection, ssl=self._own.server_context
+            )
+        except BaseException:
+            connection.close()
+            raise
+        channel = Channel(reader, asyncio.StreamWriter(transport, protocol, reader, loop))
+        try:
+            await accept(channel, self._own.config, self._own.standing)
+            self._own.admit(channel)
+        except NotAdmittedError:
+            channel.writer.close()  # it still gets this node's standing, which explains the refusal
+            raise
+        except BaseException:
+            channel.abort()
+            raise
+        return channel
+
+    def _replace_channel(self, channel: Channel, host: str) -> None:
+        self._refused.pop(channel.member, None)
+        if boottime() - self._refused.get(host, (0.0, ""))[0] < HANDSHAKE_SECONDS:
+            del self._refused[host]  # it has tried its other secret
+        before = self.channels.get(channel.member)
+        if before is not None:
+            before.abort()  # the member has connected again
+        self.channels[channel.member] = channel
+
+    def _note_refusal(self, host: str, why: str) -> None:
+        known = self._refused.pop(host, (0.0, ""))
+        if known[1] != why:
+            _log.warning("raft: a connection was refused", host=host, reason=why)
+        while len(self._refused) >= _REFUSED_MAX:
+            del self._refused[next(iter(self._refused))]
+        self._refused[host] = boottime(), why
+
+
+async def _listening(host: str, port: int) -> list[socket.socket]:
+    """One listening socket for each address of the host. Raises OSError."""
+    with contextlib.ExitStack() as opened:
+        sockets = []
+        for family, address in await _addresses(host, port):
+            one = opened.enter_context(socket.socket(family, socket.SOCK_STREAM))
+            one.setblocking(False)
+            one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            if family == socket.AF_INET6:
+                one.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+            one.bind(address)
+            one.listen(_BACKLOG)
+            sockets.append(one)
+        opened.pop_all()  # they stay open
+        return sockets
+
+
+async def _addresses(host: str, port: int) -> list[tuple[int, Any]]:
+    try:
+        number = ipaddress.ip_address(host)
+    except ValueError:
+        loop = asyncio.get_running_loop()
+        found = await loop.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        return list(dict.fromkeys((family, address) for family, _, _, _, address in found))
+    return [(socket.AF_INET if number.version == 4 else socket.AF_INET6, (host, port))]
+
+
+async def _readable(listening: socket.socket) -> None:
+    """``sock_accept`` would lose a connection that arrives together with a cancellation."""
+    loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(listening, is_readable.set)
+    try:
+        await is_readable.wait()
+    finally:
+        loop.remove_reader(listening)
+
+
+def _close_if_cancelled(connection: socket.socket, task: asyncio.Task[None]) -> None:
+    if task.cancelled():  # perhaps before it began
+        connection.close()

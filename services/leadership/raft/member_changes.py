@@ -1,0 +1,145 @@
+"""Changes the members of a running cluster: on request, or because all of them have another ``RaftNodes``."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from collections.abc import Callable
+
+from services.leadership.consensus.core import Raft
+from services.leadership.consensus.messages import Entry
+from services.leadership.consensus.state import NotLeadingError as CoreNotLeadingError
+from services.leadership.consensus.voters import Members, majority
+from services.leadership.raft.admission import PROTOCOL
+from services.leadership.raft.errors import NotLeadingError, RaftError
+from services.leadership.raft.peers import Peers
+
+__all__ = ["MEMBERS_QUERY", "MemberChanges", "members_reply", "why_not_change"]
+
+MEMBERS_QUERY = b'{"ask":"members"}'
+"""The first release does not answer it, so no list of voters is written to a log that it must read."""
+_ANSWER_SECONDS = 1.0
+_STEP_SECONDS = 0.1
+_UNANIMITY_SECONDS = 0.5
+_TURN_SECONDS = 3.0
+
+
+def members_reply(members: Members) -> bytes:
+    return json.dumps(sorted(members)).encode()
+
+
+def why_not_change(members: Members, voters: Members, up: Members, wanted: Members) -> str:
+    """Explain how adding or removing one member would endanger the quorum. Return "" if it would not.
+
+    ``up`` are the members that answer the leader and can vote.
+    """
+    if wanted - members:
+        if missing := sorted(members - (up & voters)):
+            return (
+                f"{', '.join(missing)} cannot vote now, and a new member needs the answer of every other: "
+                f"wait or start it, or run `orchestray raft remove {missing[0]}` first"
+            )
+        return ""
+    staying = voters & wanted
+    if not staying:
+        return "it is the last member that votes"
+    if len(staying & up) < majority(len(staying)):
+        missing = sorted(staying - up)
+        return (
+            f"only {len(staying & up)} of the remaining {len(staying)} voters would be up, which is no "
+            f"majority: start {', '.join(missing)}, or run `orchestray raft remove {missing[0]}` first"
+        )
+    return ""
+
+
+class MemberChanges:
+    """``leading`` returns the core while this member may act. ``wake`` has it persist and send."""
+
+    def __init__(
+        self,
+        leading: Callable[[], Raft | None],
+        peers: Peers,
+        clock: Callable[[], float],
+        wake: Callable[[], None],
+    ) -> None:
+        self._leading, self._peers, self._clock, self._wake = leading, peers, clock, wake
+
+    async def run(self) -> None:
+        """Record the members once all agree on them, and move the voters towards them."""
+        while True:
+            await asyncio.sleep(_STEP_SECONDS)
+            core = self._leading()
+            if core is None or (core.are_members_recorded and not core.wants_other_voters):
+                continue
+            members = core.configured
+            if not core.are_members_recorded and not await self._is_unanimous(core):
+                await asyncio.sleep(_UNANIMITY_SECONDS)
+                continue
+            with contextlib.suppress(CoreNotLeadingError):
+                if core.are_members_recorded or self.outdated(members, core):
+                    core.change_voters(self._clock())
+                elif members == core.configured:
+                    core.record_members(members, self._clock())
+            self._wake()
+
+    def outdated(self, members: Members, core: Raft) -> list[str]:
+        """Return the members that are not known to understand a list of members."""
+        if core.members_stamp > (0, 0):
+            return []
+        standings = {name: self._peers.standing_of(name) for name in sorted(members - {core.node_id})}
+        return [name for name, one in standings.items() if one is None or one.protocol < PROTOCOL]
+
+    async def _is_unanimous(self, core: Raft) -> bool:
+        members, same = core.configured, {core.node_id}
+        if self._peers.differently_configured.keys() & members:
+            return False
+        if self.outdated(members, core) and not core.wants_other_voters:
+            return False  # there is nothing to write that all of them could read
+        expected = members_reply(members)
+
+        def compare(member: str, reply: bytes) -> bool:
+            if reply == expected:
+                same.add(member)
+            return reply != expected
+
+        await self._peers.queries.send(
+            members - same, MEMBERS_QUERY, seconds=_ANSWER_SECONDS, on_reply=compare
+        )
+        return same == members
+
+    def wanted(self, member: str, *, is_member: bool) -> Members | None:
+        """Return the members after a change, or None if there is nothing to do. Raises RaftError."""
+        core = self._core()
+        members = core.log.member_history.newest[1] or core.configured
+        wanted = members | {member} if is_member else members - {member}
+        if wanted == members:
+            return None
+        unable = {
+            name
+            for name in members
+            if (one := self._peers.standing_of(name)) and (one.is_learner or one.problem)
+        }
+        why = why_not_change(members, core.voters, core.answering(self._clock()) - unable, wanted)
+        if not why and (old := self.outdated(wanted & members, core)):
+            why = f"{', '.join(old)} is down or runs an earlier release: upgrade it first, or edit RaftNodes"
+        if why:
+            raise RaftError(f"{member} is not {'added' if is_member else 'removed'}: {why}")
+        return wanted
+
+    async def append(self, member: str, *, is_member: bool) -> Entry | None:
+        """Append the changed list, unless it is the same. The member must not be this one."""
+        deadline = self._clock() + _TURN_SECONDS
+        while (wanted := self.wanted(member, is_member=is_member)) is not None:
+            entry = self._core().record_members(wanted, self._clock(), leaving="" if is_member else member)
+            if entry is not None:
+                return entry
+            if self._clock() > deadline:
+                raise RaftError("the previous change of members is not committed yet: try again")
+            await asyncio.sleep(_STEP_SECONDS)
+        return None
+
+    def _core(self) -> Raft:
+        if (core := self._leading()) is None:
+            raise NotLeadingError(None)
+        return core

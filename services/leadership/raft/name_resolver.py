@@ -1,0 +1,63 @@
+"""Resolves the host name of another member, again for each connection.
+
+A name server that hangs blocks a thread for ten seconds and more, and cannot be interrupted. So each member
+has a thread of its own, with one query at a time: it delays no other member, and nothing else that needs a
+thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from concurrent.futures import ThreadPoolExecutor
+
+from services.leadership.raft.config import Address
+from services.leadership.raft.errors import PeerError
+
+__all__ = ["NameResolver"]
+
+_ANSWER_SECONDS = 1.0
+_ADDRESSES_MAX = 4
+
+
+class NameResolver:
+    """``error`` is why the last query failed, or empty."""
+
+    def __init__(self, address: Address) -> None:
+        self._address = address
+        self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="raft-lookup")
+        self._pending: asyncio.Future[tuple[str, ...]] | None = None
+        self._known: tuple[str, ...] = ()
+        self.error = ""
+
+    async def addresses(self) -> tuple[str, ...]:
+        """At most four IP addresses. If the query fails, those of the last answer: the process there has to
+        authenticate anyway. Raises PeerError if there has never been an answer.
+        """
+        if self._pending is None:
+            self._pending = asyncio.get_running_loop().run_in_executor(self._thread, self._resolve)
+            self._pending.add_done_callback(lambda done: done.cancelled() or done.exception())
+        pending = self._pending
+        await asyncio.wait({pending}, timeout=_ANSWER_SECONDS)
+        host = self._address.host
+        if not pending.done():
+            self.error = f"the name {host!r} was not resolved in time: check the DNS"
+        else:
+            self._pending = None
+            try:
+                self._known, self.error = pending.result(), ""
+            except OSError as error:
+                self.error = f"the name {host!r} does not resolve: {error.strerror or error}"
+            except UnicodeError:
+                self.error = f"{host!r} is not a valid host name"
+        if not self._known:
+            raise PeerError(self.error)
+        return self._known
+
+    def _resolve(self) -> tuple[str, ...]:
+        found = socket.getaddrinfo(self._address.host, self._address.port, type=socket.SOCK_STREAM)
+        return tuple(dict.fromkeys(str(address[0]) for *_, address in found))[:_ADDRESSES_MAX]
+
+    def end(self) -> None:
+        """Release the thread. Call nothing afterwards."""
+        self._thread.shutdown(wait=False)

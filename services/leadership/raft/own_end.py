@@ -1,0 +1,118 @@
+"""What all connections of one member share: its credentials and its standing, which change while it runs."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+from collections.abc import Callable
+from dataclasses import astuple, replace
+
+from services.host.clock import boottime
+from services.leadership.raft.admission import PROTOCOL, Standing, must_yield, refusal, supersedes
+from services.leadership.raft.channel import Channel, check_name
+from services.leadership.raft.config import RaftConfig, TlsFiles
+from services.leadership.raft.errors import NotAdmittedError, PeerError, RaftConfigurationError
+
+__all__ = ["OwnEnd", "verified_tls_contexts"]
+
+_RIVAL_SECONDS = 5.0
+
+
+class OwnEnd:
+    """``superseded`` is called with a member that has recovered this cluster without this member.
+
+    Raises RaftConfigurationError for unusable TLS files.
+    """
+
+    def __init__(self, config: RaftConfig, superseded: Callable[[str], None] = lambda member: None) -> None:
+        self.config = config
+        self.standing = Standing(members=frozenset(config.members), protocol=PROTOCOL)
+        self.is_ready = asyncio.Event()
+        """Set once ``standing`` comes from the log. No connection is made before."""
+        self.server_context, self.client_context = tls_contexts(config.tls)
+        self._tls_material = _material(config.tls)
+        self._superseded = superseded
+        self.refused: dict[str, tuple[float, Standing]] = {}
+        """When each configured or former member was last refused, and with which standing."""
+
+    def use_credentials(self, config: RaftConfig) -> bool:
+        """Take over secrets and TLS files, and return whether they have changed."""
+        material = _material(config.tls)
+        if (config.secrets, material) == (self.config.secrets, self._tls_material):
+            return False
+        self.server_context, self.client_context = verified_tls_contexts(config)
+        self.config = replace(
+            self.config, secret=config.secret, second_secret=config.second_secret, tls=config.tls
+        )
+        self._tls_material = material
+        return True
+
+    def refusal(self, channel: Channel) -> str:
+        return refusal(self.config.node_id, self.standing, channel.member, channel.standing)
+
+    def admit(self, channel: Channel) -> None:
+        """Raises NotAdmittedError unless the authenticated member belongs to this cluster."""
+        if supersedes(channel.member, channel.standing, self.standing):
+            self._superseded(channel.member)
+        if reason := self.refusal(channel):
+            self.refused[channel.member] = boottime(), channel.standing
+            raise NotAdmittedError(channel.member, reason)
+
+    def rival(self) -> str:
+        """Describe a working cluster for which this member must stand back. Return "" if there is none."""
+        me, oldest = self.config.node_id, boottime() - _RIVAL_SECONDS
+        for member, (at, theirs) in self.refused.items():
+            if at > oldest and member in self.config.members and must_yield(me, self.standing, theirs):
+                return (
+                    f"{member} is in another working raft cluster, so this node does not lead: stop the "
+                    "nodes with the obsolete log, empty their RaftDataDir, and run `orchestray raft add`"
+                )
+        return ""
+
+
+def _material(files: TlsFiles | None) -> tuple[bytes, ...]:
+    try:
+        return tuple(file.read_bytes() for file in astuple(files)) if files is not None else ()
+    except OSError as error:
+        raise RaftConfigurationError(f"a TLS file of raft cannot be read: {error}") from error
+
+
+def verified_tls_contexts(config: RaftConfig) -> tuple[ssl.SSLContext | None, ssl.SSLContext | None]:
+    """As ``tls_contexts``, if this member would accept its own certificate."""
+    server, client = tls_contexts(config.tls)
+    if config.tls is None or server is None or client is None:
+        return None, None
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = client.wrap_bio(back, there), server.wrap_bio(there, back, server_side=True)
+    try:
+        for end in ends * 2:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+        check_name(ends[0].getpeercert() or {}, config, config.node_id)
+    except (ssl.SSLError, PeerError) as error:
+        raise RaftConfigurationError(
+            f"{config.tls.certificate} would be refused ({getattr(error, 'verify_message', error)}): it must "
+            f"be valid, name this member, and be signed by an authority in {config.tls.authority}"
+        ) from None
+    return server, client
+
+
+def tls_contexts(files: TlsFiles | None) -> tuple[ssl.SSLContext | None, ssl.SSLContext | None]:
+    """For incoming and outgoing connections. ``channel`` checks which member the certificate names."""
+    if files is None:
+        return None, None
+    contexts = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    for context in contexts:
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_REQUIRED
+        try:
+            context.load_cert_chain(files.certificate, files.key)
+            context.load_verify_locations(files.authority)
+        except (OSError, ssl.SSLError) as error:
+            raise RaftConfigurationError(
+                f"the TLS files of raft, {files.certificate}, {files.key} and {files.authority}, "
+                f"cannot be used: {error}"
+            ) from error
+    return contexts

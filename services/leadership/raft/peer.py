@@ -1,0 +1,249 @@
+"""The outgoing connection to one other member.
+
+Everything has a limit: the queue of messages (the oldest are dropped; raft sends them again), the size of a
+message, the time of a handshake and of a write, the number of incoming connections. A long message is sent in
+parts, and shorter ones pass between them: a snapshot delays no heartbeat.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import random
+import socket
+import ssl
+from collections import deque
+
+import msgpack
+import structlog
+
+from services.host import round_trips
+from services.host.clock import boottime
+from services.host.timeouts import wait_for
+from services.leadership.consensus.messages import AppendEntries, AppendReply, InstallSnapshot, Message
+from services.leadership.raft.admission import PROTOCOL
+from services.leadership.raft.cancellation import cancel_and_wait
+from services.leadership.raft.channel import FRAME_BYTES_MAX, Channel, greet
+from services.leadership.raft.errors import OtherSecretError, PeerError
+from services.leadership.raft.listener import HANDSHAKE_SECONDS
+from services.leadership.raft.name_resolver import NameResolver
+from services.leadership.raft.own_end import OwnEnd
+from services.leadership.raft.wire import STANDING, encode, extension_frame
+from services.model.addresses import is_loopback
+
+__all__ = ["PART_BYTES", "Peer"]
+
+_log = structlog.get_logger(__name__)
+
+PART_BYTES = 64 * 1024
+_QUEUE_MAX = 256
+_CONNECT_SECONDS = 1.0
+_WRITE_SECONDS = 2.0
+_RECONNECT_SECONDS = (0.05, 1.0)
+_ANSWERED_SECONDS = 5.0
+
+
+class Peer:
+    """The connection to one other member. ``error`` is why there is none, or empty."""
+
+    def __init__(self, own: OwnEnd, member: str) -> None:
+        self.member = member
+        self.address = own.config.address_of(member)
+        self.connected = False
+        self.error = "not connected yet"
+        self.dropped = 0
+        self._answered_at = -math.inf
+        self._own = own
+        self._channel: Channel | None = None
+        self._announced = own.standing
+        self._names = NameResolver(self.address)
+        self._queue: deque[bytes] = deque()
+        self._parts: deque[bytes] = deque()
+        self._bulk = 0
+        self._arrived = asyncio.Event()
+
+    @property
+    def answers(self) -> bool:
+        """Whether a process listens there, even if it refuses this member."""
+        return self.connected or boottime() - self._answered_at < _ANSWERED_SECONDS
+
+    async def connect_once(self) -> None:
+        """Only shake hands."""
+        try:
+            with contextlib.suppress(PeerError, OSError, asyncio.TimeoutError):
+                (await self._connect()).abort()
+        finally:
+            self._names.end()
+
+    def send(self, message: Message) -> None:
+        if not self.connected:
+            return  # the message would be outdated by the time there is a connection
+        if isinstance(message, InstallSnapshot):
+            self._send_in_parts(message)
+            return
+        if isinstance(message, AppendEntries | AppendReply) and message.extension:
+            self.send_frame(extension_frame(message.extension))
+        self.send_frame(b"\0" + encode(message))
+
+    def send_frame(self, frame: bytes) -> bool:
+        """Queue a frame. False if there is no connection; if this one breaks, the frame is lost."""
+        if not self.connected:
+            return False
+        if len(self._queue) >= _QUEUE_MAX:
+            if self._queue.popleft().startswith(STANDING):
+                self.reconnect()  # nothing repeats this frame but a handshake
+            self.dropped += 1
+        self._queue.append(frame)
+        self._arrived.set()
+        return True
+
+    def announce(self) -> None:
+        """Send this member's standing if it has changed. It precedes the messages that depend on it."""
+        standing = self._own.standing
+        if self._channel is None or standing == self._announced:
+            return
+        if self._channel.standing.protocol >= PROTOCOL:
+            self.send_frame(STANDING + bytes(msgpack.packb(standing.to_wire())))
+        elif standing.members != self._announced.members:  # an earlier release learns it in the handshake
+            self.reconnect()
+        self._announced = standing
+
+    def reconnect(self) -> None:
+        if self._channel is not None:
+            self._channel.abort()
+
+    def _send_in_parts(self, message: InstallSnapshot) -> None:
+        if self._parts:
+            return  # another one is being sent
+        data = encode(message)
+        self._bulk += 1
+        count = -(-len(data) // PART_BYTES)
+        for number in range(count):
+            part = data[number * PART_BYTES : (number + 1) * PART_BYTES]
+            self._parts.append(b"\1" + bytes(msgpack.packb([self._bulk, number, count, part])))
+        self._arrived.set()
+
+    async def run(self) -> None:
+        """Connect, send, and connect again, until cancelled."""
+        pause = _RECONNECT_SECONDS[0]
+        try:
+            await self._own.is_ready.wait()
+            while True:
+                try:
+                    channel = await self._connect()
+                except Exception as error:  # whatever it was, a link that is given up never returns
+                    self._failed(error)
+                else:
+                    pause = _RECONNECT_SECONDS[0]
+                    await self._use(channel)
+                await asyncio.sleep(pause * random.uniform(0.8, 1.2))  # noqa: S311  (spreads, hides nothing)
+                pause = min(pause * 2, _RECONNECT_SECONDS[1])
+        finally:
+            self._names.end()
+
+    async def _connect(self) -> Channel:
+        """To the first of the member's addresses at which it authenticates."""
+        failures: list[Exception] = []
+        for address in await self._names.addresses():
+            try:
+                return await self._with_either_secret(address)
+            except (PeerError, OSError, asyncio.TimeoutError) as error:
+                failures.append(error)
+        # A refusal by a process there says more than an address at which nothing answers.
+        failure = next((one for one in failures if isinstance(one, PeerError)), failures[-1])
+        if self._names.error:
+            raise PeerError(f"{self._names.error}; at its last known address: {_text(failure)}")
+        raise failure
+
+    async def _with_either_secret(self, address: str) -> Channel:
+        *first, last = self._own.config.secrets
+        for secret in first:
+            with contextlib.suppress(OtherSecretError):
+                return await self._connect_to(address, secret)
+        return await self._connect_to(address, last)
+
+    async def _connect_to(self, address: str, secret: str | None) -> Channel:
+        own = self._own
+        if not own.config.is_protected and not is_loopback(address):
+            raise PeerError(f"{address} is not of this host, and there are neither TLS files nor a secret")
+        connecting = asyncio.open_connection(
+            address, self.address.port, ssl=own.client_context, limit=2 * FRAME_BYTES_MAX
+        )
+        seconds = _CONNECT_SECONDS + round_trips.allowance(2, address)
+        try:
+            channel = Channel(
+                *await wait_for(connecting, seconds, release=lambda pair: pair[1].transport.abort())
+            )
+        except ssl.SSLError as error:
+            self._answered_at = boottime()
+            raise self._tls_error(error) from error
+        self._answered_at = boottime()
+        try:
+            _tune(channel)
+            seconds = HANDSHAKE_SECONDS + round_trips.allowance(3, address)
+            self._announced = own.standing
+            await wait_for(greet(channel, own.config, own.standing, self.member, secret), seconds)
+            own.admit(channel)
+            round_trips.measure(address, channel.writer.get_extra_info("socket"))
+        except BaseException:
+            channel.abort()
+            raise
+        return channel
+
+    def _tls_error(self, error: ssl.SSLError) -> PeerError:
+        files = self._own.config.tls
+        assert files is not None
+        if isinstance(error, ssl.SSLCertVerificationError):
+            return PeerError(
+                f"its certificate is not accepted ({error.verify_message}): it must be signed by the "
+                f"authority in {files.authority}, which must be the same on all members"
+            )
+        return PeerError(f"no TLS with it ({error.reason or error}): all members must use the RaftSSL files")
+
+    async def _use(self, channel: Channel) -> None:
+        self._queue.clear()
+        self._parts.clear()
+        self.connected, self.error, self._channel = True, "", channel
+        self.announce()
+        ended = asyncio.ensure_future(channel.read(0))  # the other side never sends on it
+        sending = asyncio.ensure_future(self._send_all(channel))
+        try:
+            await asyncio.wait({ended, sending}, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            self.connected, self._channel = False, None
+            channel.abort()
+            await cancel_and_wait((ended, sending))
+        errors = (task.exception() for task in (ended, sending) if not task.cancelled())
+        self._failed(next(filter(None, errors), PeerError("it ended")))
+
+    async def _send_all(self, channel: Channel) -> None:
+        while True:
+            await self._arrived.wait()
+            while self._queue or self._parts:
+                while self._queue:
+                    channel.write(self._queue.popleft())
+                if self._parts:
+                    channel.write(self._parts.popleft())
+                await wait_for(channel.writer.drain(), _WRITE_SECONDS)
+            self._arrived.clear()
+
+    def _failed(self, error: BaseException) -> None:
+        text = _text(error)
+        if text != self.error:
+            _log.info("raft: no connection", member=self.member, address=str(self.address), error=text)
+        self.error = text
+
+
+def _text(error: BaseException) -> str:
+    return str(error) or type(error).__name__
+
+
+def _tune(channel: Channel) -> None:
+    """Data that is not acknowledged in time ends the connection, so that there is a new one sooner."""
+    found: socket.socket = channel.writer.get_extra_info("socket")
+    with contextlib.suppress(OSError):
+        found.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if hasattr(socket, "TCP_USER_TIMEOUT"):
+            found.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(_WRITE_SECONDS * 1000))
+    channel.writer.transport.set_write_buffer_limits(high=4 * PART_BYTES)

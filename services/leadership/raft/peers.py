@@ -1,0 +1,184 @@
+"""Connections between members. Each member connects to every other: it sends on the connections that it
+opened and receives on those that it accepted. The set of connections follows the list of members.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+
+import msgpack
+
+from services.leadership.consensus.learners import may_handle
+from services.leadership.consensus.messages import AppendEntries, AppendReply, Message
+from services.leadership.raft.admission import Standing
+from services.leadership.raft.cancellation import cancel_and_wait
+from services.leadership.raft.channel import Channel
+from services.leadership.raft.config import RaftConfig
+from services.leadership.raft.errors import PeerError
+from services.leadership.raft.listener import Listener
+from services.leadership.raft.member_queries import QUERY, REPLY, MemberQueries, QueryHandler, refuse_queries
+from services.leadership.raft.own_end import OwnEnd
+from services.leadership.raft.peer import PART_BYTES, Peer
+from services.leadership.raft.wire import SNAPSHOT_BYTES_MAX, STANDING, decode, extension_in
+
+__all__ = ["Peers"]
+
+_LINGER_SECONDS = 1.0
+"""A removed member keeps its connections for at least this time, so that it gets the reply to its request."""
+
+Receive = Callable[[str, Message], None]
+
+
+@dataclass(slots=True)
+class _Parts:
+    bulk: int = 0
+    data: bytearray | None = None
+    next: int = 0
+
+
+class Peers:
+    """All connections of one member. ``receive`` is called in the event loop for each message; ``answer``
+    replies to queries of other members.
+
+    ``members`` also has the admitted members that joined while this one was away.
+    """
+
+    def __init__(self, own: OwnEnd, receive: Receive, answer: QueryHandler = refuse_queries) -> None:
+        self.members: dict[str, Peer] = {}
+        self.queries = MemberQueries(self._send_frame, answer)
+        self._own, self._receive = own, receive
+        self._listener = Listener(own, self._receive_from)
+        self._connecting: dict[str, asyncio.Task[None]] = {}
+        self._closing: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        """Raises RaftConfigurationError if the address cannot be used."""
+        await self._listener.start()
+        self._closing = asyncio.ensure_future(self._close_unwanted())
+        self._connect_wanted()
+
+    async def stop(self) -> None:
+        closing, self._closing = self._closing, None
+        await cancel_and_wait(filter(None, (closing, *self._connecting.values())))
+        await self._listener.stop()
+        await self.queries.stop()
+
+    def stand(self, standing: Standing) -> None:
+        """Announce this member's standing, and connect to its members."""
+        self._own.is_ready.set()
+        if standing != self._own.standing:
+            self._own.standing = standing
+            self._connect_wanted()
+            for peer in self.members.values():
+                peer.announce()
+
+    def use_credentials(self, config: RaftConfig) -> None:
+        """Authenticate all connections again if they have changed. Raises RaftConfigurationError."""
+        if self._own.use_credentials(config):
+            for peer in self.members.values():
+                peer.reconnect()
+            for channel in self._listener.channels.values():
+                channel.abort()
+
+    def send(self, member: str, message: Message) -> None:
+        if member in self.members:
+            self.members[member].send(message)
+
+    def _send_frame(self, member: str, frame: bytes) -> bool:
+        return member in self.members and self.members[member].send_frame(frame)
+
+    def standing_of(self, member: str) -> Standing | None:
+        """What another member has announced; None unless it has a connection to this one."""
+        channel = self._listener.channels.get(member)
+        return None if channel is None or self._own.refusal(channel) else channel.standing
+
+    def can_receive_from(self, member: str) -> bool:
+        return self.standing_of(member) is not None
+
+    @property
+    def refused(self) -> tuple[str, ...]:
+        """Recently refused connections, with the reason."""
+        return self._listener.refused
+
+    @property
+    def differently_configured(self) -> dict[str, frozenset[str]]:
+        """Connected members that have another list of members than this one."""
+        own = self._own.standing.members
+        standings = {name: self.standing_of(name) for name in self._listener.channels}
+        return {name: one.members for name, one in standings.items() if one and one.members != own}
+
+    def _wanted(self) -> set[str]:
+        admitted = filter(self.can_receive_from, self._listener.channels)
+        config, members = self._own.config, self._own.standing.members
+        possible_rivals = config.members if members == {config.node_id} else ()
+        return {*members, *admitted, *possible_rivals} - {config.node_id}
+
+    def _connect_wanted(self) -> None:
+        for member in self._wanted() - self.members.keys() if self._closing is not None else ():
+            self.members[member] = Peer(self._own, member)
+            self._connecting[member] = asyncio.ensure_future(self.members[member].run())
+
+    async def _close_unwanted(self) -> None:
+        unwanted: set[str] = set()
+        while True:
+            await asyncio.sleep(_LINGER_SECONDS)
+            channels = self._listener.channels
+            refused = {name for name in channels if not self.can_receive_from(name)}
+            before, unwanted = unwanted, (self.members.keys() - self._wanted()) | refused
+            for member in before & refused:
+                channels[member].abort()
+            gone = before & self.members.keys() - self._wanted()
+            for member in gone:
+                del self.members[member]
+            await cancel_and_wait([self._connecting.pop(member) for member in gone])
+
+    async def _receive_from(self, channel: Channel) -> None:
+        parts, announced = _Parts(), 0.0
+        self._connect_wanted()
+        while True:
+            frame = await channel.read()
+            extension, announced = announced, extension_in(frame)
+            kind, data = frame[:1], frame[1:]
+            if kind in (QUERY, REPLY):
+                self.queries.received(channel.member, kind, data)
+            elif kind == STANDING:
+                channel.standing = _standing_in(data)
+            elif kind not in (b"\0", b"\1"):
+                raise PeerError(f"a frame of the unknown kind {kind!r}")
+            elif (whole := data if kind == b"\0" else _joined(parts, data)) is not None:
+                self._pass_on(channel, decode(whole), extension)
+
+    def _pass_on(self, channel: Channel, message: Message, extension: float) -> None:
+        if extension and isinstance(message, AppendEntries | AppendReply):
+            message = replace(message, extension=extension)
+        is_admitted = not self._own.refusal(channel)
+        if is_admitted and may_handle(message, self._own.standing.members, channel.standing.members):
+            self._receive(channel.member, message)
+
+
+def _standing_in(data: bytes) -> Standing:
+    try:
+        return Standing.from_wire(msgpack.unpackb(data))
+    except (ValueError, TypeError, msgpack.UnpackException) as error:
+        raise PeerError("a malformed standing") from error
+
+
+def _joined(parts: _Parts, data: bytes) -> bytes | None:
+    """The whole message, once its last part is here. Parts come in order, or from the first one again."""
+    try:
+        bulk, number, count, part = msgpack.unpackb(data)
+        fits = 0 <= number < count and count * PART_BYTES <= 2 * SNAPSHOT_BYTES_MAX
+    except (ValueError, TypeError, msgpack.UnpackException) as error:
+        raise PeerError("a malformed part of a message") from error
+    if number == 0:
+        parts.bulk, parts.data, parts.next = bulk, bytearray(), 0
+    if not fits or parts.data is None or bulk != parts.bulk or number != parts.next:
+        raise PeerError("a part of a message that does not follow the one before")
+    parts.data += part
+    parts.next += 1
+    if parts.next < count:
+        return None
+    whole, parts.data = bytes(parts.data), None
+    return whole

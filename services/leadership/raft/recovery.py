@@ -1,0 +1,100 @@
+"""Turns one stopped member into a new cluster of its own, which refuses the former members."""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+
+from services.leadership.consensus.log import Log
+from services.leadership.consensus.messages import Entry, Snapshot
+from services.leadership.consensus.state import HardState, Persist, Stored
+from services.leadership.consensus.voters import ListKind, snapshot_data
+from services.leadership.raft.admission import recovered_id
+from services.leadership.raft.config import RaftConfig
+from services.leadership.raft.errors import StorageError
+from services.leadership.raft.storage import Storage
+
+__all__ = ["TERMS_SKIPPED", "Survivor", "found_cluster", "new_cluster_id", "recover", "survivor_of"]
+
+TERMS_SKIPPED = 32
+"""Lost members may have had later terms. A leader notices the locks of terms up to twice this far ahead."""
+
+
+@dataclass(frozen=True, slots=True)
+class Survivor:
+    """What a member's log holds."""
+
+    cluster: str
+    term: int
+    last_index: int
+    others: tuple[str, ...]
+
+
+@contextlib.asynccontextmanager
+async def _opened(config: RaftConfig) -> AsyncIterator[tuple[Storage, Stored]]:
+    storage = Storage(config.file, config.node_id, frozenset(config.members))
+    try:
+        yield storage, await storage.open(for_recovery=True)
+    finally:
+        await storage.close()
+        storage.end()
+
+
+def new_cluster_id(former: str) -> str:
+    return recovered_id(secrets.token_hex(16), former)
+
+
+async def survivor_of(config: RaftConfig) -> Survivor:
+    """Raises StorageError, also while the member runs."""
+    if not config.file.exists():
+        return Survivor("", 0, 0, ())
+    async with _opened(config) as (storage, stored):
+        log = Log(stored)
+        members = log.member_history.newest[1] or frozenset(config.members)
+        return Survivor(
+            storage.cluster, stored.hard.term, log.last_index, tuple(sorted(members - {config.node_id}))
+        )
+
+
+async def recover(config: RaftConfig, log_id: str) -> None:
+    """Make this member the only one. Its whole log will be committed. Raises StorageError.
+
+    ``log_id`` comes from its store, for a log that an earlier release wrote.
+    """
+    async with _opened(config) as (storage, stored):
+        last, term = Log(stored).last_index, stored.hard.term + TERMS_SKIPPED
+        if not (former := storage.cluster or log_id) or not last:
+            raise StorageError(
+                f"{config.file} holds no log: run this on another member, or use `orchestray restore`"
+            )
+        alone = frozenset({config.node_id})
+        entries = tuple(
+            Entry(last + at, term, kind.command(alone)) for at, kind in enumerate(ListKind, start=1)
+        )
+        storage.cluster = new_cluster_id(former)
+        await storage.write(
+            Persist(
+                HardState(term, config.node_id, term),
+                None,
+                None,
+                last + 1,
+                entries,
+                listed=frozenset(config.members),
+            )
+        )
+
+
+async def found_cluster(config: RaftConfig, cluster: str, term: int, state: bytes) -> None:
+    """Replace this member's log by one that begins with ``state``, and make it the only member."""
+    for suffix in ("", "-wal"):
+        config.file.with_name(config.file.name + suffix).unlink(missing_ok=True)
+    snapshot = Snapshot(1, term, snapshot_data(dict.fromkeys(ListKind, frozenset({config.node_id})), state))
+    async with _opened(config) as (storage, _):
+        storage.cluster = cluster
+        await storage.write(
+            Persist(
+                HardState(term, config.node_id, term), snapshot, (1, term), listed=frozenset(config.members)
+            )
+        )

@@ -1,0 +1,34 @@
+"""Asks the other raft nodes whether their cluster still works, before a stopped node founds a new one."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from dataclasses import replace
+
+from services.leadership.consensus.voters import majority
+from services.leadership.raft.config import RaftConfig
+from services.leadership.raft.errors import RaftError
+from services.leadership.raft.own_end import OwnEnd
+from services.leadership.raft.peer import Peer
+
+__all__ = ["refuse_working_cluster"]
+
+
+async def refuse_working_cluster(config: RaftConfig, others: Iterable[str]) -> None:
+    """Raises RaftError if one of ``others`` has a leader, or if enough of them run to elect one."""
+    own = OwnEnd(config)
+    own.standing = replace(own.standing, members=frozenset())  # so that no node admits this connection
+    names = sorted({*others, *config.members} - {config.node_id})
+    peers = [Peer(own, name) for name in names]
+    await asyncio.gather(*(peer.connect_once() for peer in peers))
+    running = [peer.member for peer in peers if peer.answers]
+    led = [name for name in names if name in own.refused and own.refused[name][1].has_leader]
+    # A node with an empty disk waits to be added, and elects no leader.
+    empty = {name for name, (_, standing) in own.refused.items() if standing.is_learner or standing.is_new}
+    if led or len(set(running) - empty) >= majority(len(names) + 1):
+        raise RaftError(
+            f"nothing was done, because a raft cluster runs on {', '.join(led or running)}. To make this "
+            "node its member, empty RaftDataDir, start it, and run "
+            f"`orchestray raft add {config.node_id}`. To replace that cluster, stop all its nodes first"
+        )

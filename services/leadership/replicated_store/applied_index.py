@@ -1,0 +1,136 @@
+"""The database for commands from the raft log: the applied index is written in the command's own transaction.
+
+So a command takes effect once, whatever fails in between. The store's methods are the same as without raft,
+except for the ids of new rows: the database's own sequence would count failed attempts too, so they are taken
+from RAFT_NUMBERS, and are the same on every member.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, TypeVar, cast
+
+from sqlalchemy import Connection, Insert, Table, delete, insert, select, update
+from sqlalchemy.exc import DataError, IntegrityError
+
+from services.leadership.replicated_store.snapshot import NUMBERED
+from services.store.database import CALL_LIMIT_SECONDS, Database
+from services.store.errors import StoreRefusedError, StoreUnusableError
+from services.store.rows import upsert
+from services.store.schema import RAFT_NUMBERS, RAFT_STATE
+
+__all__ = ["AlreadyAppliedError", "ApplyingDatabase", "ForeignStoreError", "leave_raft", "log_position"]
+
+T = TypeVar("T")
+
+
+class AlreadyAppliedError(Exception):
+    """The command has been applied: an earlier attempt, whose outcome was unknown, had succeeded."""
+
+
+class ForeignStoreError(StoreUnusableError):
+    """The store belongs to another member: both would apply every command to it."""
+
+    def __init__(self, path: str, owner: str, member: str) -> None:
+        super().__init__(
+            f"the store {path} is the one of raft member {owner}, and this is {member}: give each member a "
+            "database or file of its own. It may be empty: it is then filled by the other members"
+        )
+
+
+class ApplyingDatabase(Database):
+    """``begin`` each entry; at most one write follows, which sets ``applied_index`` to that entry."""
+
+    def __init__(self, database: Database, member: str) -> None:
+        super().__init__(database.path, read_only=False)
+        self._database = database
+        self._member = member
+        self._index = 0
+        self.is_written = True
+
+    @property
+    def last_error(self) -> str:
+        return self._database.last_error
+
+    def begin(self, index: int) -> None:
+        self._index, self.is_written = index, False
+
+    async def read(self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS) -> T:
+        return await self._database.read(work, limit_seconds=limit_seconds)
+
+    async def write(self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS) -> T:
+        """Raises AlreadyAppliedError, StoreError, or what ``work`` raises; then nothing was written."""
+        assert not self.is_written, "a command that is agreed on is one transaction"
+
+        def with_index(connection: Connection) -> T:
+            self._advance(connection)
+            try:
+                return work(cast(Connection, _Numbering(connection)))
+            except (
+                IntegrityError,
+                DataError,
+                OverflowError,
+            ) as error:  # the same on all members
+                reason = getattr(error, "orig", error)
+                raise StoreRefusedError(f"the store {self.path} cannot keep that: {reason}") from error
+
+        result = await self._database.write(with_index, limit_seconds=limit_seconds)
+        self.is_written = True
+        return result
+
+    async def close(self) -> None:
+        """The wrapped database is closed by its owner."""
+
+    def _advance(self, connection: Connection) -> None:
+        applied, _ = log_position(connection, self.path, self._member)
+        if applied >= self._index:
+            raise AlreadyAppliedError
+        connection.execute(update(RAFT_STATE).values(applied_index=self._index))
+
+
+def log_position(connection: Connection, path: str, member: str) -> tuple[int, str]:
+    """The index of the last entry applied to this store, and the log's id. Raises ForeignStoreError."""
+    row = connection.execute(select(RAFT_STATE)).one_or_none()
+    if row is None:
+        connection.execute(insert(RAFT_STATE).values(one=1, member=member, log_id="", applied_index=0))
+        return 0, ""
+    if row.member != member:
+        raise ForeignStoreError(path, row.member, member)
+    return row.applied_index, row.log_id
+
+
+async def leave_raft(database: Database) -> None:
+    """Changes without raft are in no log: if raft is enabled again, the log replaces the store's state."""
+    await database.write(lambda connection: connection.execute(delete(RAFT_STATE)))
+
+
+class _Numbering:
+    """A connection on which rows of numbered tables get their numbers from RAFT_NUMBERS."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._connection, name)
+
+    def execute(self, statement: Any, parameters: Any = None) -> Any:
+        table = statement.table if isinstance(statement, Insert) else None
+        if isinstance(statement, Insert) and isinstance(table, Table) and table.name in NUMBERED:
+            return self._insert(statement, table.name, parameters)
+        return self._connection.execute(statement, parameters)
+
+    def _insert(self, statement: Insert, name: str, rows: Sequence[Mapping[str, Any]] | None) -> Any:
+        if rows and "id" in rows[0]:  # rows of a snapshot, which have theirs
+            return self._connection.execute(statement, rows)
+        count = 1 if rows is None else len(rows)
+        last = self._connection.execute(
+            select(RAFT_NUMBERS.c.last).where(RAFT_NUMBERS.c.name == name)
+        ).scalar()
+        first = (last or 0) + 1
+        if rows is None:
+            result = self._connection.execute(statement.values(id=first))
+        else:
+            numbered = [{**row, "id": first + position} for position, row in enumerate(rows)]
+            result = self._connection.execute(statement, numbered)
+        upsert(self._connection, RAFT_NUMBERS, [{"name": name, "last": first + count - 1}])
+        return result

@@ -1,0 +1,148 @@
+"""Backups of the store, in one format for all backends: a line of JSON with a checksum, then the state."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from sqlalchemy import Connection, delete, select, update
+
+from services.host.times import utc_now
+from services.leadership.replicated_store.snapshot import dump, pack, replace_all, unpack
+from services.store.lease import NAME, read
+from services.store.rows import upsert
+from services.store.schema import (
+    CLUSTERS,
+    KNOWN_INSTANCES,
+    LEASE,
+    NODES,
+    RAFT_STATE,
+    RECOVERIES,
+    SCHEMA_VERSION,
+)
+from services.version import VERSION
+
+__all__ = [
+    "Backup",
+    "BackupError",
+    "backup_in",
+    "is_in_use",
+    "newest_term",
+    "read_backup",
+    "restore_in",
+    "write_backup",
+]
+
+_KIND = "orchestray backup"
+_HEADER_BYTES_MAX = 4096
+_INTERRUPTED = "it was running when the backup was made from which the store was restored"
+
+
+class BackupError(Exception):
+    """The message names the file and the fix."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Backup:
+    made_at: str
+    term: int
+    log_id: str
+    """Of the raft log; empty without raft."""
+    nodes: list[dict[str, Any]]
+    """Those that shared the store. A leader on a moved store asks them whether they still lead."""
+    state: dict[str, Any]
+
+    @property
+    def servers(self) -> int:
+        return len(self.state["known"])
+
+
+def newest_term(connection: Connection) -> int:
+    lease = read(connection)
+    return 0 if lease is None else lease.term
+
+
+def backup_in(connection: Connection) -> Backup:
+    log_id = connection.execute(select(RAFT_STATE.c.log_id)).scalar() or ""
+    return Backup(
+        made_at=utc_now(),
+        term=newest_term(connection),
+        log_id=log_id,
+        nodes=[dict(row) for row in connection.execute(select(NODES)).mappings()],
+        state=dump(connection, lease=False),
+    )
+
+
+def is_in_use(connection: Connection) -> bool:
+    return any(
+        connection.execute(select(table).limit(1)).first()
+        for table in (KNOWN_INSTANCES, CLUSTERS, RECOVERIES)
+    )
+
+
+def restore_in(connection: Connection, backup: Backup, term: int) -> None:
+    """Replace the store's state. Later terms are higher than ``term``.
+
+    Stored polls and running recoveries describe servers as they no longer are, so neither is kept.
+    """
+    connection.execute(delete(KNOWN_INSTANCES))
+    connection.execute(delete(RAFT_STATE))
+    replace_all(connection, backup.state)
+    upsert(connection, LEASE, [{"name": NAME, "node_id": "", "term": term, "counter": 1, "length_ms": 0}])
+    if backup.nodes:
+        upsert(connection, NODES, backup.nodes)
+    ended = {"active_slot": None, "ended_at": backup.made_at, "errors": json.dumps([_INTERRUPTED])}
+    connection.execute(update(RECOVERIES).where(RECOVERIES.c.active_slot.is_not(None)).values(ended))
+
+
+def write_backup(backup: Backup, file: Path) -> str:
+    """Write the file completely or not at all, with mode 600. Returns the checksum. Raises BackupError."""
+    facts = {"made_at": backup.made_at, "term": backup.term, "log_id": backup.log_id, "nodes": backup.nodes}
+    body = pack({**backup.state, "backup": facts})
+    checksum = hashlib.sha256(body).hexdigest()
+    header = {"kind": _KIND, "version": VERSION, "schema": SCHEMA_VERSION, "sha256": checksum}
+    partial = file.with_name(f".{file.name}.{os.getpid()}")
+    try:
+        with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as output:
+            output.write(json.dumps(header).encode() + b"\n" + body)
+            output.flush()
+            os.fsync(output.fileno())
+        partial.replace(file)
+    except OSError as error:
+        partial.unlink(missing_ok=True)
+        raise BackupError(f"{file} cannot be written: {error.strerror}") from None
+    return checksum
+
+
+def read_backup(file: Path) -> Backup:
+    """Raises BackupError."""
+    try:
+        with file.open("rb") as source:
+            header = _header(source.readline(_HEADER_BYTES_MAX), file)
+            body = source.read()
+    except OSError as error:
+        raise BackupError(f"{file} cannot be read: {error.strerror}") from None
+    if hashlib.sha256(body).hexdigest() != header.get("sha256"):
+        raise BackupError(
+            f"{file} is damaged or incomplete, because its checksum differs: use another backup"
+        )
+    if str(header.get("schema")) > SCHEMA_VERSION:
+        raise BackupError(
+            f"{file} was written by orchestray {header.get('version')}: restore it with that version"
+        )
+    state = unpack(body)
+    return Backup(**state.pop("backup"), state=state)
+
+
+def _header(line: bytes, file: Path) -> dict[str, Any]:
+    try:
+        header = json.loads(line)
+    except ValueError:
+        header = None
+    if not isinstance(header, dict) or header.get("kind") != _KIND:
+        raise BackupError(f"{file} was not written by `orchestray backup`")
+    return header

@@ -1,0 +1,94 @@
+"""The first commands of a log and of a term: the state with which the log begins, and the leader of the term.
+
+The first leader of a new log proposes its own state as the beginning, so that a node that ran alone before
+loses nothing. Every leader proposes its term before anything else: all members refuse a change by the leader
+of an older one (``rows.refuse_stale_term``).
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import structlog
+from sqlalchemy import Connection, select, update
+
+from services.leadership.replicated_store.snapshot import dump, from_text, pack, replace_all, to_text, unpack
+from services.store.database import Database
+from services.store.errors import StaleTermError
+from services.store.lease import NAME, read
+from services.store.rows import upsert
+from services.store.schema import LEASE, RAFT_STATE, SETTINGS
+
+__all__ = ["RaftStateStore", "RecordedLeader"]
+
+_log = structlog.get_logger(__name__)
+_URI = "raft_leader_uri"
+_STATE_CHARACTERS_MAX = 400_000  # a command has at most half a megabyte
+
+
+@dataclass(frozen=True, slots=True)
+class RecordedLeader:
+    """The member that proposed the newest term, and the URI of its HTTP interface."""
+
+    member: str = ""
+    term: int = 0
+    uri: str = ""
+
+
+class RaftStateStore:
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    async def log_id(self) -> str:
+        """Empty until the log has begun."""
+        statement = select(RAFT_STATE.c.log_id)
+        return await self._database.read(lambda connection: connection.execute(statement).scalar() or "")
+
+    async def initial_state(self) -> str:
+        """This store's state as text, for ``begin_log``; without history if that would be too long."""
+
+        def work(connection: Connection) -> str:
+            for history in (True, False):
+                text = to_text(pack(dump(connection, history=history, lease=False)))
+                if len(text) <= _STATE_CHARACTERS_MAX:
+                    return text
+                left_out = "recoveries and audit" if history else "registrations and identities too"
+                _log.warning("too much to begin a raft log with: not taken over", left_out=left_out)
+            return ""
+
+        return await self._database.read(work)
+
+    async def begin_log(self, log_id: str, state: str) -> None:
+        """Begin the log with this state, unless it has begun already."""
+
+        def work(connection: Connection) -> None:
+            if connection.execute(select(RAFT_STATE.c.log_id)).scalar():
+                return
+            if state:
+                replace_all(connection, unpack(from_text(state)))
+            connection.execute(update(RAFT_STATE).values(log_id=log_id))
+
+        await self._database.write(work)
+
+    async def begin_term(self, member: str, term: int, uri: str) -> None:
+        """From here on ``member`` leads in ``term``. Raises StaleTermError."""
+
+        def work(connection: Connection) -> None:
+            newest = read(connection)
+            if newest is not None and newest.term > term:
+                raise StaleTermError(term, newest.term)
+            row = {"name": NAME, "node_id": member, "term": term, "counter": 0, "length_ms": 0}
+            upsert(connection, LEASE, [row])
+            upsert(connection, SETTINGS, [{"name": _URI, "value": uri}])
+
+        await self._database.write(work)
+
+    async def leader(self) -> RecordedLeader:
+        def work(connection: Connection) -> RecordedLeader:
+            newest = read(connection)
+            uri = connection.execute(select(SETTINGS.c.value).where(SETTINGS.c.name == _URI)).scalar()
+            return (
+                RecordedLeader() if newest is None else RecordedLeader(newest.node_id, newest.term, uri or "")
+            )
+
+        return await self._database.read(work)

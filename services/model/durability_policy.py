@@ -1,0 +1,103 @@
+"""A cluster's durability policy, and which replicas may acknowledge under it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from services.model.instance import Instance, ThreadState
+from services.model.records.cluster_record import Writes
+from services.model.records.durability_record import NO_RECORD, Protection
+from services.model.topology.aliases import LOST_IN_RECOVERY
+from services.model.topology.merging import has_lossless_settings
+
+__all__ = [
+    "UNMANAGED",
+    "DurabilityPolicy",
+    "awaits_reopening",
+    "has_restarted",
+    "is_left_alone",
+    "is_remote",
+    "is_unprotected",
+    "why_not_acknowledge",
+]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DurabilityPolicy:
+    name: str = "unmanaged"
+    may_continue: bool = False
+    """``OnLastReplicaLost`` is ``continue``."""
+    uses_priorities: bool = False
+    """There is a ``DetectSemiSyncEnforcedQuery``."""
+    is_exact: bool = False
+    """``EnforceExactSemiSyncReplicas``."""
+    lag_seconds: int = 10
+    """A replica that lags more has not caught up."""
+    moves_events: bool = False
+    """``MoveScheduledEvents``."""
+    is_paused: bool = False
+    """A recovery switch is off, so only the recorded state is restored."""
+
+    @property
+    def is_managed(self) -> bool:
+        return self.name != "unmanaged"
+
+    @property
+    def is_cross_zone(self) -> bool:
+        return self.name == "cross-zone"
+
+    def insists_on_zones(self, master: Instance) -> bool:
+        """Whether commits wait, rather than be acknowledged in the master's own data centre."""
+        record = master.durability
+        return self.is_cross_zone and not self.may_continue and record.is_protected and record.is_cross_zone
+
+
+UNMANAGED = DurabilityPolicy()
+
+
+def why_not_acknowledge(replica: Instance, policy: DurabilityPolicy) -> str:
+    """Empty if it may: it can then hand every commit that it has received to a new master."""
+    checks = (
+        (not replica.semi_sync_available, "lacks the semi-sync plugins"),
+        (policy.uses_priorities and replica.semi_sync_priority <= 0, "has semi-sync priority 0"),
+        (replica.sql_delay_seconds > 0, "is delayed"),
+        (replica.has_replication_filters, "has replication filters"),
+        (replica.has_several_sources, "has several sources"),
+        (
+            not (replica.log_bin_enabled and replica.log_replica_updates_enabled),
+            "does not log replicated writes",
+        ),
+        (replica.applier_state is ThreadState.STOPPED, "has a stopped SQL thread"),
+    )
+    return next((reason for applies, reason in checks if applies), "")
+
+
+def is_remote(replica: Instance, master: Instance) -> bool:
+    """An unknown data centre may be the same one."""
+    return bool(master.data_center) and replica.data_center not in ("", master.data_center)
+
+
+def is_unprotected(master: Instance) -> bool:
+    """It had reached its policy, and may since have confirmed commits that no replica has."""
+    is_lossless = has_lossless_settings(master) and master.semi_sync_master_status
+    has_lapsed = master.durability.is_protected and not master.read_only and not is_lossless
+    return has_lapsed or master.durability.protection is Protection.SUSPENDED
+
+
+def has_restarted(master: Instance) -> bool:
+    """Since it was last recorded as writable. Two readings of one start time can differ by a second."""
+    return abs(master.started_at - master.durability.started_at) > 1
+
+
+def is_left_alone(server: Instance) -> bool:
+    """An operator has asked for no automatic changes on it."""
+    return bool(server.maintenance) or (server.is_downtimed and server.downtime_reason != LOST_IN_RECOVERY)
+
+
+def awaits_reopening(master: Instance) -> bool:
+    """It is read-only because it booted so or its writes are held, and not because a DBA has set that."""
+    if not master.read_only or master.durability == NO_RECORD:
+        return False
+    return master.durability.is_held or (
+        master.membership.writes is Writes.WRITABLE and has_restarted(master)
+    )

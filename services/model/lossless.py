@@ -1,0 +1,62 @@
+"""Checks whether a master's semi-sync settings are lossless.
+
+*Lossless* means that a commit is confirmed to the client only after a replica has received it, however long
+that takes. With weaker settings a failover can lose committed transactions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
+
+__all__ = ["Shortcoming", "lossless_settings", "shortcomings", "too_few_acknowledge"]
+
+
+@dataclass(frozen=True, slots=True)
+class Shortcoming:
+    """``fix`` is the statement to run on the master, or ""."""
+
+    text: str
+    fix: str = ""
+
+
+def lossless_settings(master: Instance) -> str:
+    """Why a failover could lose acknowledged commits; "" if it cannot (rule 3 in docs/recovery.md)."""
+    found = next(shortcomings(master), None)
+    if found is not None:
+        return found.text
+    return (
+        "" if master.semi_sync_unbroken else "the replicas have not caught up since semi-sync became lossless"
+    )
+
+
+def shortcomings(master: Instance) -> Iterator[Shortcoming]:
+    """All settings that are not lossless as of the master's last poll, the worst first."""
+    names, put = master.semi_sync_source_names, "SET PERSIST" if master.can_persist else "SET GLOBAL"
+    if not master.semi_sync_master_enabled:
+        # Never persisted: the server would hang after a restart as a replica.
+        yield Shortcoming(f"{names.source_enabled} is OFF", f"SET GLOBAL {names.source_enabled} = ON")
+    if master.semi_sync_master_wait_point != "AFTER_SYNC":
+        point = master.semi_sync_master_wait_point or "unknown"
+        yield Shortcoming(f"{names.wait_point} is {point}", f"{put} {names.wait_point} = 'AFTER_SYNC'")
+    if master.semi_sync_master_timeout_ms < LOSSLESS_TIMEOUT_MS:
+        yield Shortcoming(
+            f"{names.timeout} is {master.semi_sync_master_timeout_ms} ms, not its maximum",
+            f"{put} {names.timeout} = {LOSSLESS_TIMEOUT_MS}",
+        )
+    if not master.semi_sync_master_wait_no_replica:
+        yield Shortcoming(f"{names.wait_no_replica} is OFF", f"{put} {names.wait_no_replica} = ON")
+    if not master.semi_sync_master_status:
+        yield Shortcoming(f"{names.source_status.capitalize()} was OFF when it was last seen")
+
+
+def too_few_acknowledge(master: InstanceKey, wait_count: int, replicas: int) -> str:
+    return (
+        f"writes on {master} will hang: its semi-sync wait count is {wait_count}, and "
+        f"{replicas or 'none'} of its replicas can acknowledge; add a replica, or disable semi-sync: "
+        f"`orchestray -c disable-semi-sync-master -i {master}`"
+    )

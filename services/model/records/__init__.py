@@ -1,0 +1,1 @@
+"""Defines the values that the store keeps: recoveries, registrations and cluster records."""

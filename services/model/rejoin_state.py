@@ -1,0 +1,177 @@
+"""What a deposed master that answers again has beyond its successor, and how it can come back. Pure."""
+
+from __future__ import annotations
+
+from services.model.gtid import GtidSyntaxError
+from services.model.gtid_text import parse_gtids
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.mariadb_gtid import MariadbGtidSet
+from services.model.plurals import many
+from services.model.records.cluster_record import Role
+from services.model.topology.aliases import REBUILDING
+from services.model.transactions import TransactionSet
+
+__all__ = [
+    "errant_or_extra",
+    "forgotten",
+    "is_refused_by_source",
+    "is_restored_master",
+    "needs_purged_logs",
+    "own_transactions",
+    "purged_advice",
+    "rebuild_advice",
+    "rebuild_command",
+    "reused_gtids",
+    "unfinished_rebuild",
+    "way_back",
+    "why_not_comparable",
+]
+
+_SHOWN_CHARACTERS = 1000
+_CANNOT_READ_BINLOG = frozenset({1236, 13114})
+
+
+def why_not_comparable(deposed: Instance, master: Instance) -> str:
+    """Why it cannot be told what only ``deposed`` has; "" if it can."""
+    if deposed.is_mariadb != master.is_mariadb:
+        return f"{deposed.key} and {master.key} have GTIDs of different kinds"
+    without = [one for one in (deposed, master) if not one.is_mariadb and one.gtid_mode != "ON"]
+    if without:
+        return f"{without[0].key} does not use GTID, so it is unknown what only {deposed.key} has"
+    return ""
+
+
+def own_transactions(deposed: Instance, master: Instance) -> TransactionSet:
+    """Those that ``master``, which took its place, has not. Raises GtidSyntaxError."""
+    theirs, ours = (parse_gtids(one.executed, mariadb=one.is_mariadb) for one in (master, deposed))
+    retrieved = parse_gtids(deposed.retrieved_gtid_set or deposed.gtid_io_pos, mariadb=deposed.is_mariadb)
+    held = ours | retrieved
+    return (held - theirs) | (held & reused_gtids(deposed, master))
+
+
+def reused_gtids(server: Instance, master: Instance) -> TransactionSet:
+    """Return the GTIDs that name other transactions on the server than on the master, as far as recorded."""
+    member = master.membership.member(server.key)
+    text = member.orphaned_gtids if member is not None and member.are_gtids_reused else ""
+    return parse_gtids(text, mariadb=master.is_mariadb)
+
+
+def errant_or_extra(server: Instance, master: Instance | None) -> str:
+    """Return a server's errant transactions. One that a failover left behind is compared with ``master``."""
+    if master is None or master.cluster_name == server.cluster_name or why_not_comparable(server, master):
+        return server.gtid_errant
+    try:
+        ours, theirs = (parse_gtids(each.executed, mariadb=each.is_mariadb) for each in (server, master))
+    except GtidSyntaxError:
+        return server.gtid_errant
+    return str(ours - theirs)
+
+
+def needs_purged_logs(server: Instance, source: Instance) -> bool:
+    """Return whether ``source`` has purged transactions that the server has not received."""
+    if why_not_comparable(server, source):
+        return False
+    texts = (source.gtid_purged or source.gtid_binlog_start, server.executed, server.retrieved_gtid_set)
+    try:
+        purged, executed, retrieved = (parse_gtids(text, mariadb=server.is_mariadb) for text in texts)
+    except GtidSyntaxError:
+        return False
+    if isinstance(purged, MariadbGtidSet):  # a replica may know only the last GTID of each domain
+        executed = MariadbGtidSet.reached(server.executed, purged | MariadbGtidSet.parse(source.executed))
+    return bool(purged - executed - retrieved)
+
+
+def is_refused_by_source(replica: Instance) -> bool:
+    return replica.last_io_errno in _CANNOT_READ_BINLOG and replica.is_last_check_valid
+
+
+def purged_advice(replica: Instance, source: Instance | None) -> str:
+    """Describe a replica that has stopped because its source purged binary logs; "" for any other server."""
+    if not is_refused_by_source(replica) or source is None or not needs_purged_logs(replica, source):
+        return ""
+    return f"{replica.key} needs binary logs that {source.key} has purged: {rebuild_advice(replica)}"
+
+
+def rebuild_command(server: Instance) -> str:
+    if server.needs_accept_loss:
+        return f"`orchestray -c rebuild -i {server.key} --confirm --accept-loss`"
+    return f"`orchestray -c rebuild -i {server.key} --confirm`"
+
+
+def rebuild_advice(server: Instance) -> str:
+    advice = f"replace its data with {rebuild_command(server)}"
+    if server.needs_accept_loss:
+        return f"{advice} (CLONE leaves tables empty that are not InnoDB: reload them, or convert them first)"
+    return advice
+
+
+def unfinished_rebuild(server: Instance) -> str:
+    return (
+        f"the rebuild of {server.key} is not complete: see `orchestray -c operations`; if it failed, "
+        f"{rebuild_advice(server)}"
+    )
+
+
+def forgotten(had: TransactionSet, ours: TransactionSet, theirs: TransactionSet) -> str:
+    """Why a server would execute transactions for a second time; "" if it would not.
+
+    After a reset, or a crash without ``sync_binlog``, it may not know that it executed them. ``had`` is what
+    it had when it was last polled as a master, ``theirs`` what its successor has.
+    """
+    lacking = (had & theirs) - ours
+    if lacking:
+        return f"it does not know any more that it executed {_shown(lacking)}"
+    return "" if ours or not (had or theirs) else "it does not know what it has executed"
+
+
+def way_back(deposed: Instance, master: Instance) -> str:
+    """For operators: whether it can replicate from ``master`` as it is, and what to do."""
+    key, new = deposed.key, master.key
+    if deposed.downtime_reason == REBUILDING:
+        return unfinished_rebuild(deposed)
+    why = why_not_comparable(deposed, master)
+    try:
+        own = None if why else own_transactions(deposed, master)
+    except GtidSyntaxError as error:
+        own, why = None, f"the transactions of {key} and {new} cannot be compared: {error}"
+    if own is None:
+        return f"{why}: compare their data, or clone {key} from {new}"
+    if not own and (why := _why_not_as_it_is(deposed, master)):
+        return f"{key} {why}: {rebuild_advice(deposed)}"
+    if not own:
+        command = f"`orchestray -c rejoin -i {key}`"
+        return f"{key} has no transaction that {new} lacks: {command} makes it a replica of {new}"
+    choices = _choices(key, new, deposed)
+    return f"{key} has {many(own.count, 'transaction')} that {new} lacks: {_shown(own)}; {choices}"
+
+
+def _why_not_as_it_is(deposed: Instance, master: Instance) -> str:
+    """Explain why a server without extra transactions cannot simply replicate. Return "" if it can."""
+    if needs_purged_logs(deposed, master):
+        return f"needs binary logs that {master.key} has purged"
+    if master.executed and not deposed.executed:
+        return "has no transactions, so it may have been reinstalled"
+    is_restored = is_restored_master(deposed, master)
+    return "was restored or reset, and would skip the transactions that it wrote" if is_restored else ""
+
+
+def is_restored_master(server: Instance, master: Instance) -> bool:
+    """Return whether a former master has lost transactions, and has not replicated since."""
+    member = master.membership.member(server.key)
+    return member is not None and member.role is Role.MASTER and member.was_restored
+
+
+def _shown(own: TransactionSet) -> str:
+    text = str(own).replace("\n", "")
+    return text if len(text) <= _SHOWN_CHARACTERS else f"{text[:_SHOWN_CHARACTERS]}…"
+
+
+def _choices(key: InstanceKey, new: InstanceKey, deposed: Instance) -> str:
+    if deposed.is_mariadb or deposed.is_replica:
+        return f"save what you need of them, then {rebuild_advice(deposed)}"
+    return (
+        f"save what you need of them, then {rebuild_advice(deposed)}, or have them forgotten there "
+        f"(`orchestray -c gtid-errant-reset-master -i {key}`) or counted as executed on {new} "
+        f"(`orchestray -c gtid-errant-inject-empty -i {key}`), and `orchestray -c rejoin -i {key}`"
+    )

@@ -1,0 +1,20 @@
+"""A replica as its source lists it (``SHOW REPLICAS``)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from services.model.fast_pickle import fast_pickle
+
+__all__ = ["ReportedReplica"]
+
+
+@fast_pickle
+@dataclass(frozen=True, slots=True, kw_only=True, order=True)
+class ReportedReplica:
+    """One connected replica. The ids are reliable; the host and port that it reports may be unreachable."""
+
+    hostname: str = ""  # its report_host; "" if it reports none
+    port: int = 0
+    server_id: int = 0
+    server_uuid: str = ""  # "": MariaDB

@@ -1,0 +1,1 @@
+"""Derives replication trees, clusters and names from polled servers, and queries them."""

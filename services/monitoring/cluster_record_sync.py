@@ -1,0 +1,69 @@
+"""Keeps the cluster records in the store, so that every leader has the same ones."""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import islice
+
+import structlog
+
+from services.model.records.cluster_record import Membership
+from services.monitoring.cluster_record_tracker import MembershipTracker
+from services.store.errors import StoreError, StoreNotUpgradedError
+from services.store.memberships import MembershipStore
+
+__all__ = ["MembershipSync"]
+
+_RECORDS_PER_WRITE = 100
+_CHARACTERS_PER_WRITE = 200_000  # a raft entry has a size limit
+
+_log = structlog.get_logger(__name__)
+
+
+class MembershipSync:
+    def __init__(self, store: MembershipStore, tracker: MembershipTracker) -> None:
+        self._store, self._tracker = store, tracker
+        self._stored: dict[str, int] = {}  # the hash of each text, as last read or written
+        self._is_current = False
+        self._lock = asyncio.Lock()
+
+    async def read(self, *, acts: bool) -> None:
+        """Adopt the records that changed in the store. The leader reads them once. Raises StoreError."""
+        if acts and self._is_current:
+            return
+        async with self._lock:
+            for cluster_id, text in (await self._store.load()).items():
+                if self._stored.get(cluster_id) != hash(text):
+                    self._stored[cluster_id] = hash(text)
+                    try:
+                        self._tracker.adopt(cluster_id, Membership.from_json(text))
+                    except ValueError as error:  # the next polls give it a new one
+                        _log.warning("a cluster record is unreadable", cluster=cluster_id, reason=str(error))
+            self._is_current = acts
+
+    def write_all_again(self) -> None:
+        self._tracker.unsaved.update(dict.fromkeys(self._tracker.records))
+
+    async def write(self) -> None:
+        """Store some of the changed records, the oldest change first. Only the leader calls this."""
+        tracker = self._tracker
+        if self._lock.locked():
+            return
+        try:
+            await self.read(acts=True)
+            async with self._lock:
+                batch, size = {}, 0
+                for cluster_id in islice(tracker.unsaved, _RECORDS_PER_WRITE):
+                    if size < _CHARACTERS_PER_WRITE:
+                        batch[cluster_id] = tracker.records[cluster_id], tracker.records[cluster_id].to_json()
+                        size += len(batch[cluster_id][1])
+                if batch:
+                    await self._store.put([(cluster_id, text) for cluster_id, (_, text) in batch.items()])
+                for cluster_id, (record, text) in batch.items():
+                    self._stored[cluster_id] = hash(text)
+                    if tracker.records.get(cluster_id) is record:
+                        tracker.unsaved.pop(cluster_id, None)
+        except StoreNotUpgradedError:
+            return  # they stay unsaved; meanwhile each node keeps its own from its polls
+        except StoreError as error:
+            _log.warning("cluster records were not stored", reason=str(error))

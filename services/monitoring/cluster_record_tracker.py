@@ -1,0 +1,141 @@
+"""Keeps the record of each cluster up to date in memory, at a cost that follows change."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import replace
+
+from services.model.cluster import ClusterIdentity
+from services.model.instance import Instance
+from services.model.instance_fields import with_fields
+from services.model.keys import InstanceKey
+from services.model.records.cluster_record import NO_MEMBERSHIP, Membership, Role
+from services.model.topology.deadlines import Deadlines
+from services.model.topology.tree import Topology
+from services.monitoring.known_instances import KnownInstances
+from services.planning.cluster_record_updates import Pending, updated, with_restored
+from services.planning.lost_data import has_lost_transactions
+
+__all__ = ["MembershipTracker"]
+
+_GTID_SECONDS = 60.0
+"""The GTID set of a master that takes writes is recorded this often, and whenever it stops taking them."""
+_PENDING_SECONDS = 0.9
+
+
+class MembershipTracker:
+    """Shows each record on the instance of its master. ``unsaved`` are the ids of the changed records."""
+
+    def __init__(
+        self, known: KnownInstances, identities: Callable[[], Mapping[str, ClusterIdentity]]
+    ) -> None:
+        self.records: dict[str, Membership] = {}
+        self.unsaved: dict[str, None] = {}  # the oldest change first
+        self._known, self._identities = known, identities
+        self._pending: dict[str, Pending] = {}
+        self._stale: set[str] = set()
+        self._polled: set[InstanceKey] = set()
+        self._gtids_due = Deadlines()
+        self._log_number = -1
+        self._pending_at = 0.0
+
+    @property
+    def unsettled(self) -> Collection[str]:
+        """The ids of the clusters in which a member is detached or newly writable."""
+        return self._pending.keys()
+
+    def polled(self, before: Instance, after: Instance) -> None:
+        """Note that a server may have changed. Only two successive polls show that a replica was restored."""
+        self._polled.add(after.key)
+        if has_lost_transactions(before, after):
+            for cluster_id, record in list(self.records.items()):
+                if (changed := with_restored(record, after.key)) is not record:
+                    self._put(cluster_id, changed)
+                    self.unsaved[cluster_id] = None
+
+    def adopt(self, cluster_id: str, record: Membership) -> None:
+        """Continue from a record that an earlier run or another node has stored."""
+        self._put(cluster_id, record)
+        self.unsaved.pop(cluster_id, None)
+        self._stale.add(cluster_id)
+
+    def identities_changed(self) -> None:
+        identities = self._identities()
+        for cluster_id in self.records.keys() - identities.keys():
+            self._put(cluster_id, NO_MEMBERSHIP)
+            del self.records[cluster_id]
+            self._pending.pop(cluster_id, None)
+            self.unsaved.pop(cluster_id, None)
+        self._stale.update(
+            one.id
+            for one in identities.values()
+            if self.records.get(one.id, NO_MEMBERSHIP).master != one.master_key
+        )
+
+    def update(self, now: float) -> None:
+        """Bring the records of the changed clusters up to date."""
+        topology, identities = self._known.topology.at(now), self._identities()
+        overdue = set(_cluster_ids(topology, self._gtids_due.take_due(now)))
+        for cluster_id in self._changed(topology) | overdue:
+            identity = identities.get(cluster_id)
+            master = topology.instances.get(identity.master_key) if identity is not None else None
+            if master is not None:
+                self._update(cluster_id, master, topology, is_overdue=cluster_id in overdue)
+
+    def _changed(self, topology: Topology) -> set[str]:
+        log = self._known.topology.clusters
+        names, self._log_number = log.since(self._log_number), log.number
+        if names is None:
+            changed = set(self._identities())
+        else:
+            clusters = [cluster for name in names if (cluster := topology.cluster_by_name(name)) is not None]
+            changed = {cluster.id for cluster in clusters}
+            # A recorded master that has become a replica is in a cluster with another id.
+            for key in (key for cluster in clusters for key in cluster.instance_keys):
+                if topology.instances[key].membership is not NO_MEMBERSHIP:
+                    changed.update(self._known.topology.identities_of(key))
+        changed.update(self._stale, _cluster_ids(topology, self._polled))
+        self._stale, self._polled = set(), set()
+        if topology.now >= self._pending_at:
+            self._pending_at = topology.now + _PENDING_SECONDS
+            changed.update(self._pending)
+        return changed
+
+    def _update(self, cluster_id: str, master: Instance, topology: Topology, *, is_overdue: bool) -> None:
+        before = self.records.get(cluster_id, NO_MEMBERSHIP)
+        if (
+            before.master == master.key and not master.seen_at
+        ):  # facts from the store may be older than the record
+            self._put(cluster_id, before)
+            return
+        role = self._former_role(master.key) if not before.members and master.read_only else Role.MASTER
+        record, pending = updated(before, master, topology, self._pending.pop(cluster_id, {}), role)
+        if pending:
+            self._pending[cluster_id] = pending
+            self._known.analysis.again(master.key)  # its findings depend on servers in other clusters
+        takes_writes = master.is_last_check_valid and not master.read_only
+        if takes_writes and not is_overdue and replace(record, gtid_set=before.gtid_set) == before:
+            record = before
+        self._gtids_due.set_if_none(master.key, topology.now + _GTID_SECONDS)
+        if record != before:
+            self.unsaved[cluster_id] = None
+        self._put(cluster_id, before if record == before else record)
+
+    def _former_role(self, key: InstanceKey) -> Role:
+        members = (record.member(key) for record in self.records.values())
+        return next(
+            (one.role for one in members if one is not None and one.role is not Role.MASTER), Role.MASTER
+        )
+
+    def _put(self, cluster_id: str, record: Membership) -> None:
+        before, self.records[cluster_id] = self.records.get(cluster_id, NO_MEMBERSHIP), record
+        former = self._known.all.get(before.master)
+        if former is not None and before.master != record.master and former.membership is before:
+            self._known.put(with_fields(former, {"membership": NO_MEMBERSHIP}))
+        master = self._known.all.get(record.master)
+        if master is not None and master.membership is not record:
+            self._known.put(with_fields(master, {"membership": record}))
+
+
+def _cluster_ids(topology: Topology, keys: Iterable[InstanceKey]) -> Iterable[str]:
+    return (topology.instances[key].cluster_id for key in keys if key in topology.instances)

@@ -1,0 +1,120 @@
+"""The registrations that last, as last read from the store, and the fields of instances that show them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+
+from services.host.times import seconds_until, shifted
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.records.durability_record import NO_RECORD
+from services.model.records.registrations import CandidateRule, Downtime, HostnameUnresolve, Maintenance
+from services.monitoring.inventory import Inventory
+from services.store.durability_records import Records
+from services.store.registrations import RegistrationStore
+
+__all__ = ["CurrentRegistrations", "detected_rules"]
+
+
+def detected_rules(instances: Iterable[Instance], lasting_seconds: float) -> tuple[CandidateRule, ...]:
+    """Promotion rules that a query of the configuration returned, as if registered at each poll."""
+    return tuple(
+        CandidateRule(
+            key=instance.key,
+            promotion_rule=instance.detected_promotion_rule,
+            last_suggested=instance.last_seen_timestamp,
+            expires_at=shifted(instance.last_seen_timestamp, lasting_seconds),
+        )
+        for instance in instances
+        if instance.detected_promotion_rule and instance.last_seen_timestamp
+    )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CurrentRegistrations:
+    rules: tuple[CandidateRule, ...] = ()
+    downtimes: tuple[Downtime, ...] = ()
+    maintenances: tuple[Maintenance, ...] = ()
+    unresolves: tuple[HostnameUnresolve, ...] = ()
+    durability: Mapping[str, Records] = field(default_factory=dict)
+    """By cluster id."""
+    incomplete: frozenset[InstanceKey] = frozenset()
+    """Servers with an incomplete copy."""
+    unclonable: frozenset[InstanceKey] = frozenset()
+    """Servers on which CLONE would leave tables empty."""
+    backends: frozenset[InstanceKey] = frozenset()
+    """The server that holds the store, if it is watched."""
+
+    @classmethod
+    async def read(cls, store: RegistrationStore, now: str) -> CurrentRegistrations:
+        """Raises StoreError."""
+        rules, downtimes, maintenances, unresolves = await asyncio.gather(
+            store.candidates(now), store.downtimes(now), store.maintenances(now), store.unresolves(now)
+        )
+        return cls(rules=rules, downtimes=downtimes, maintenances=maintenances, unresolves=unresolves)
+
+    def apply(self, inventory: Inventory, now: str) -> None:
+        """Show on each instance what lasts at ``now``; what has ended since it was read is not shown."""
+        resolve = inventory.names.resolve  # a registration under another name of the server counts too
+        rules = {resolve(rule.key): rule.promotion_rule for rule in self.rules if rule.expires_at > now}
+        downtimes = {resolve(one.key): one for one in self.downtimes if one.ends_at > now}
+        maintenances = {resolve(one.key): one for one in self.maintenances if one.ends_at > now}
+        names = {one.hostname: one.unresolved_hostname for one in self.unresolves if one.expires_at > now}
+        inventory.claim_names({unresolved: host for host, unresolved in names.items()})
+        records = self._durability_of_masters(inventory)
+        incomplete, unclonable = set(map(resolve, self.incomplete)), set(map(resolve, self.unclonable))
+        keys = {*incomplete, *unclonable, *records, *rules, *downtimes, *maintenances, *inventory.registered}
+        keys |= self.backends
+        if names:
+            keys.update(key for key in inventory.instances if key.hostname in names)
+        for key in keys & inventory.instances.keys():
+            instance, maintenance = inventory.instances[key], maintenances.get(key)
+            wanted = {
+                # a rule that a query returns goes before a registered one
+                **_rule(instance.detected_promotion_rule or rules.get(key, "neutral")),
+                **_downtime(downtimes.get(key)),
+                "maintenance": f"{maintenance.owner}: {maintenance.reason}" if maintenance else "",
+                "holds_backend": key in self.backends,
+                "has_incomplete_copy": key in incomplete,
+                "needs_accept_loss": key in unclonable,
+                "unresolved_hostname": names.get(key.hostname, ""),
+                "durability": records.get(key, NO_RECORD),
+            }
+            has_begun = instance.downtimed_at is not None  # the store does not keep that
+            if _differs(instance, wanted) or has_begun != (key in downtimes):
+                began = _began(downtimes[key]) if key in downtimes else None
+                inventory.set_registered(key, **wanted, downtimed_at=began)
+
+    def _durability_of_masters(self, inventory: Inventory) -> Records:
+        return {
+            key: record
+            for cluster_id, records in self.durability.items()
+            for key, record in records.items()
+            if (cluster := inventory.topology(time.monotonic()).cluster_of(key)) is not None
+            and (cluster.id, cluster.master_key, cluster.is_fragment) == (cluster_id, key, False)
+        }
+
+
+def _differs(instance: Instance, wanted: Mapping[str, object]) -> bool:
+    return any(getattr(instance, name) != value for name, value in wanted.items())
+
+
+def _rule(rule: str) -> dict[str, object]:
+    return {"promotion_rule": rule, "is_candidate": rule in ("must", "prefer")}
+
+
+def _downtime(downtime: Downtime | None) -> dict[str, object]:
+    return {
+        "is_downtimed": downtime is not None,
+        "downtime_reason": downtime.reason if downtime else "",
+        "downtime_owner": downtime.owner if downtime else "",
+        "downtime_end_timestamp": downtime.ends_at if downtime else "",
+    }
+
+
+def _began(downtime: Downtime) -> float:
+    """On the clock of the inventory."""
+    return time.monotonic() + seconds_until(downtime.begins_at)

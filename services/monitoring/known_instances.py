@@ -1,0 +1,95 @@
+"""The known instances as they were polled, with what follows from them: kept up to date at each change."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping, Set
+from types import MappingProxyType
+
+from services.analysis.live_analysis import LiveAnalysis
+from services.analysis.policy import AnalysisPolicy
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.records.durability_record import Protection
+from services.model.topology.live_topology import LiveTopology
+from services.model.topology.tree import TreePolicy
+from services.monitoring.poll_changes import partial_failure
+
+__all__ = ["KnownInstances"]
+
+
+class KnownInstances:
+    """``is_judged`` is whether problems of a server are reported."""
+
+    def __init__(
+        self, tree: TreePolicy, analysis: AnalysisPolicy, is_judged: Callable[[InstanceKey], bool]
+    ) -> None:
+        self._of: dict[InstanceKey, Instance] = {}
+        self.all: Mapping[InstanceKey, Instance] = MappingProxyType(self._of)
+        self.topology = LiveTopology(self._of, tree)
+        self.analysis = LiveAnalysis(self.topology, analysis, is_judged)
+        self._registered: set[InstanceKey] = set()
+        self._unpolled: set[InstanceKey] = set()
+        self._partial_failures: Counter[str] = Counter()
+
+    @property
+    def registered(self) -> Set[InstanceKey]:
+        """Those on which something shows that is registered."""
+        return self._registered
+
+    @property
+    def unpolled(self) -> Set[InstanceKey]:
+        """Those of which no poll has ended yet."""
+        return self._unpolled
+
+    def has_partial_failure(self, failure: str) -> bool:
+        """Whether this is what failed in the last poll of any server that succeeded as a whole."""
+        return failure in self._partial_failures
+
+    def put(self, instance: Instance) -> None:
+        key = instance.key
+        before = self._of.get(key)
+        self._of[key] = instance
+        self.topology.changed(before, instance)
+        if _is_registered(instance):
+            self._registered.add(key)
+        else:
+            self._registered.discard(key)
+        if instance.checked_at:
+            self._unpolled.discard(key)
+        else:
+            self._unpolled.add(key)
+        self._count_failures("" if before is None else partial_failure(before), partial_failure(instance))
+
+    def remove(self, key: InstanceKey) -> Instance | None:
+        """Returns what was known."""
+        before = self._of.pop(key, None)
+        if before is not None:
+            self.topology.removed(key)
+            self._registered.discard(key)
+            self._unpolled.discard(key)
+            self._count_failures(partial_failure(before), "")
+        return before
+
+    def _count_failures(self, ended: str, begun: str) -> None:
+        if ended == begun:
+            return
+        if begun:
+            self._partial_failures[begun] += 1
+        if ended:
+            self._partial_failures[ended] -= 1
+            if not self._partial_failures[ended]:
+                del self._partial_failures[ended]
+
+
+def _is_registered(instance: Instance) -> bool:
+    return bool(
+        instance.is_downtimed
+        or instance.promotion_rule != "neutral"
+        or instance.maintenance
+        or instance.holds_backend
+        or instance.has_incomplete_copy
+        or instance.needs_accept_loss
+        or instance.unresolved_hostname
+        or instance.durability.protection is not Protection.UNRECORDED
+    )

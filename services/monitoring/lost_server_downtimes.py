@@ -1,0 +1,78 @@
+"""Ends or renews the downtimes of servers that a recovery lost.
+
+Such a downtime lasts a year and is renewed until the server is back: it replicates within its cluster, or is
+the only master with its cluster's alias. Servers of a fragment, which an earlier failover left below the old
+master, replicate and are lost all the same.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+
+from services.host.times import shifted, utc_now
+from services.model.instance import Instance
+from services.model.records.recoveries import AuditEntry, ReportEvent
+from services.model.records.registrations import Downtime
+from services.model.topology.tree import LOST_IN_RECOVERY, Topology
+from services.store.registrations import RegistrationStore
+
+__all__ = ["LOST_SECONDS", "DowntimeChanges", "due_changes", "lift_or_renew"]
+
+LOST_SECONDS = 365 * 86400.0
+_RENEW_SECONDS = LOST_SECONDS - 86400.0
+_YOUNGEST_SECONDS = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class DowntimeChanges:
+    """Downtimes to change now."""
+
+    lifted: tuple[Downtime, ...]
+    renewed: tuple[Downtime, ...]
+    """With their new ends."""
+
+
+def due_changes(downtimes: Iterable[Downtime], topology: Topology, now: str) -> DowntimeChanges:
+    """Those to lift at ``now``, and those to renew. One that was shorter than a year is not renewed."""
+    lifted, renewed = [], []
+    for downtime in downtimes:
+        if downtime.reason != LOST_IN_RECOVERY:
+            continue
+        instance = topology.instances.get(downtime.key)
+        is_old = downtime.begins_at <= shifted(now, -_YOUNGEST_SECONDS)
+        if is_old and instance is not None and _is_back(instance, topology):
+            lifted.append(downtime)
+        elif _lasts(downtime) and downtime.ends_at < shifted(now, _RENEW_SECONDS):
+            renewed.append(replace(downtime, ends_at=shifted(now, LOST_SECONDS)))
+    return DowntimeChanges(tuple(lifted), tuple(renewed))
+
+
+async def lift_or_renew(
+    downtimes: tuple[Downtime, ...], topology: Topology, store: RegistrationStore, event: ReportEvent
+) -> tuple[Downtime, ...]:
+    """Lift and renew them in the store; returns all downtimes that last. Raises StoreError."""
+    due = due_changes(downtimes, topology, utc_now())
+    for downtime in due.lifted:
+        message = f"{downtime.key} is back in its cluster: its downtime has ended"
+        entry = AuditEntry(at=utc_now(), type="end-downtime", instance=downtime.key, message=message)
+        if await store.end_downtime(downtime.key, entry):
+            event("downtime", message, downtime.key, "")
+    for downtime in due.renewed:
+        await store.begin_downtime(downtime)
+    return tuple(downtime for downtime in downtimes if downtime not in due.lifted)
+
+
+def _lasts(downtime: Downtime) -> bool:
+    return downtime.ends_at >= shifted(downtime.begins_at, LOST_SECONDS)
+
+
+def _is_back(instance: Instance, topology: Topology) -> bool:
+    cluster = topology.cluster_of(instance.key)
+    if not instance.is_last_check_valid or cluster is None or cluster.is_fragment:
+        return False
+    if instance.replication_running:
+        return True
+    clusters = Counter(one.alias for one in topology.clusters)
+    return not instance.is_replica and instance.replication_depth == 0 and clusters[cluster.alias] == 1

@@ -1,0 +1,108 @@
+"""Single measurements, and how they are kept: the newest only, bounded in number and age."""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from services.model.fast_pickle import fast_pickle
+from services.model.keys import InstanceKey
+from services.monitoring.measuring.totals import Totals
+
+__all__ = ["SAMPLES_KEPT", "CheckSample", "FlushSample", "QuerySample", "Samples"]
+
+SAMPLES_KEPT = 20_000
+
+
+class CheckSample(NamedTuple):
+    """One check of a server. ``at`` is when it ended, in seconds since 1970."""
+
+    at: float
+    key: InstanceKey
+    seconds: float
+    error: str
+
+
+@fast_pickle
+@dataclass(frozen=True, slots=True)
+class QuerySample:
+    """One transaction of the store: until it began, and from there to its end."""
+
+    at: float
+    wait_seconds: float
+    execute_seconds: float
+    error: str
+
+
+@fast_pickle
+@dataclass(frozen=True, slots=True)
+class FlushSample:
+    """So many instances were written to the store, in one transaction."""
+
+    at: float
+    instances: int
+    wait_seconds: float
+    write_seconds: float
+
+
+@dataclass(slots=True)
+class Samples:
+    """Samples of one process, oldest first. Belongs to one event loop.
+
+    The totals go with them to the gateways, whole each time: what is lost on the way does no harm.
+    """
+
+    checks: deque[CheckSample] = field(default_factory=lambda: deque(maxlen=SAMPLES_KEPT))
+    queries: deque[QuerySample] = field(default_factory=lambda: deque(maxlen=SAMPLES_KEPT))
+    flushes: deque[FlushSample] = field(default_factory=lambda: deque(maxlen=SAMPLES_KEPT))
+    totals: Totals = field(default_factory=Totals)
+
+    def __getstate__(self) -> tuple[object, ...]:
+        """Of the checks, which are many, the bare values: objects take several times as long to pickle."""
+        checks = [(one.at, one.key.hostname, one.key.port, one.seconds, one.error) for one in self.checks]
+        return checks, self.queries, self.flushes, self.totals
+
+    def __setstate__(self, state: tuple[Any, ...]) -> None:
+        checks, self.queries, self.flushes, self.totals = state
+        self.checks = deque(
+            (CheckSample(at, InstanceKey(host, port), *others) for at, host, port, *others in checks),
+            SAMPLES_KEPT,
+        )
+
+    def check(
+        self, key: InstanceKey, seconds: float, error: str, *, outcome: str = "ok", age_seconds: float = 0.0
+    ) -> None:
+        """A check that began ``age_seconds`` ago and took ``seconds``."""
+        self.totals.poll(outcome, seconds)
+        ended = time.time() - max(0.0, age_seconds - seconds)
+        self.checks.append(CheckSample(ended, key, seconds, error))
+
+    def query(self, wait_seconds: float, execute_seconds: float, error: str) -> None:
+        self.queries.append(QuerySample(time.time(), wait_seconds, execute_seconds, error))
+
+    def flush(self, instances: int, wait_seconds: float, write_seconds: float) -> None:
+        self.flushes.append(FlushSample(time.time(), instances, wait_seconds, write_seconds))
+
+    def take(self) -> Samples:
+        """Remove and return all samples, with the totals."""
+        taken = Samples(self.checks, self.queries, self.flushes, self.totals)
+        fresh = Samples()
+        self.checks, self.queries, self.flushes = fresh.checks, fresh.queries, fresh.flushes
+        return taken
+
+    def extend(self, more: Samples) -> None:
+        self.checks.extend(more.checks)
+        self.queries.extend(more.queries)
+        self.flushes.extend(more.flushes)
+        self.totals = more.totals
+
+    def forget_before(self, at: float) -> None:
+        for samples in (self.checks, self.queries, self.flushes):
+            _drop_before(samples, at)
+
+
+def _drop_before(samples: deque[CheckSample] | deque[QuerySample] | deque[FlushSample], at: float) -> None:
+    while samples and samples[0].at < at:
+        samples.popleft()

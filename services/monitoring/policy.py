@@ -1,0 +1,55 @@
+"""What the inventory takes from the configuration."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from services.analysis import AnalysisPolicy
+from services.model.classification import ClassificationPolicy
+from services.model.keys import InstanceKey
+from services.model.topology.name_table import NamePolicy
+from services.model.topology.tree import TreePolicy
+
+__all__ = ["MISSED_POLLS", "InventoryPolicy"]
+
+HostFilter = Callable[[InstanceKey], bool]
+UserFilter = Callable[[str], bool]
+
+MISSED_POLLS = 3
+"""A server without a report for so many poll intervals counts as not polled."""
+_REPORT_DELAY_SECONDS = 1.0  # from the end of a poll until its report is merged
+
+
+def _no_host(_key: InstanceKey) -> bool:
+    return False
+
+
+def _no_user(_user: str) -> bool:
+    return False
+
+
+def _never_absent(_name: str, _alias: str) -> float:
+    return 0.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class InventoryPolicy:
+    tree: TreePolicy = field(default_factory=TreePolicy)
+    analysis: AnalysisPolicy = field(default_factory=AnalysisPolicy)
+    classification: ClassificationPolicy = field(default_factory=ClassificationPolicy)
+    poll_seconds: float = 5.0
+    ignores_host: HostFilter = _no_host
+    ignores_replica: HostFilter = _no_host
+    ignores_master: HostFilter = _no_host
+    names: NamePolicy = field(default_factory=NamePolicy)
+    ignores_user: UserFilter = _no_user
+    """Servers that replicate as such a user are not kept."""
+    logs_ignored_users: bool = True
+    absent_seconds: Callable[[str, str], float] = _never_absent
+    """``AbsentReplicaSeconds`` of the cluster with this name and alias."""
+
+    @property
+    def missed_seconds(self) -> float:
+        """A server without a report for so long counts as not polled."""
+        return MISSED_POLLS * self.poll_seconds + _REPORT_DELAY_SECONDS

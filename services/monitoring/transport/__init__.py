@@ -1,0 +1,1 @@
+"""Carries poll reports from the probes, and topology updates to the gateways."""

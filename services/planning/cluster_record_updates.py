@@ -1,0 +1,287 @@
+"""Updates the cluster record from polls, so that it follows a DBA's finished work without any command."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.records.cluster_record import (
+    SEMI_SYNC_FIELDS,
+    ClusterKind,
+    History,
+    Member,
+    Membership,
+    Role,
+    Writes,
+)
+from services.model.rejoin_state import is_refused_by_source
+from services.model.topology.ancestry import is_unread
+from services.model.topology.tree import Cluster, Topology
+from services.planning.holdings import numbered_by_others
+from services.planning.lost_data import (
+    has_taken_over,
+    held_by,
+    is_second_writer,
+    lost_data,
+    parsed_for,
+)
+from services.planning.reused_gtids import after_promotion, authored_by, with_orphans
+
+__all__ = ["SETTLED_SECONDS", "Pending", "strays_of", "updated", "with_restored"]
+
+SETTLED_SECONDS = 60.0
+"""After this long, a detached member has left its cluster, and a read-only master is a standby."""
+_CONNECTING_SECONDS = 10
+"""A replica that its source will refuse can appear to replicate just after it has booted."""
+
+Pending = Mapping[InstanceKey, tuple[object, float]]
+"""States of servers that change the record if they last, each with the time when it was first seen."""
+
+
+def updated(
+    record: Membership,
+    master: Instance,
+    topology: Topology,
+    pending: Pending,
+    former_role: Role = Role.MASTER,
+) -> tuple[Membership, Pending]:
+    """Return the record after the latest polls. ``former_role`` is the master's role in any other record."""
+    cluster = topology.cluster_of(master.key)
+    if cluster is None or is_unread(master):
+        return record, {}
+    if record.master != master.key:
+        record = _with_master(after_promotion(record, master), master, former_role)
+    if cluster.master_key != master.key:  # it has become a replica, and must not be reopened after a reset
+        demoted = replace(_own(record), role=Role.GROUP_MEMBER if master.in_group else Role.REPLICA)
+        is_switch = record.member(cluster.master_key) is not None  # see `promoted_by_hand`
+        pending = {master.key: ("replica", topology.now)} if is_switch else {}
+        return replace(_with_member(record, demoted), writes=Writes.NEVER), pending
+    update = _Update(record, master, topology, pending)
+    return update.record(topology.instances_of(cluster)), update.pending
+
+
+def with_restored(record: Membership, key: InstanceKey) -> Membership:
+    """Return the record after a member has come back with fewer transactions."""
+    member = record.member(key)
+    if member is None or member.role is Role.GROUP_MEMBER:
+        return record
+    return _with_member(record, replace(member, was_restored=True, diverged_run=0))
+
+
+def _own(record: Membership) -> Member:
+    member = record.member(record.master)
+    assert member is not None, "the master is always a member"
+    return member
+
+
+def _with_member(record: Membership, member: Member) -> Membership:
+    others = (one for one in record.members if one.key != member.key)
+    return replace(record, members=tuple(sorted((*others, member), key=lambda one: one.key)))
+
+
+def _with_master(record: Membership, master: Instance, former_role: Role) -> Membership:
+    if record.master in master.also_known_as:  # it was only renamed
+        return _with_member(replace(record, master=master.key), replace(_own(record), key=master.key))
+    if not record.members:
+        was_replica = master.former_master_key.names_a_server and former_role is Role.MASTER
+        role = Role.REPLICA if was_replica else former_role
+        kind = ClusterKind.STANDBY if role is Role.MASTER else ClusterKind.ASYNCHRONOUS
+    else:
+        kind = record.kind
+        role = Role.MASTER if kind is ClusterKind.STANDBY else Role.REPLICA
+        if _own(record).role is Role.REPLICA:  # a deposed master is no rival, even if it was never writable
+            record = _with_member(record, replace(_own(record), role=Role.MASTER))
+    # A released store shows by its durability record that the master was writable before it booted.
+    was_writable = not record.members and master.durability.is_protected and master.durability.started_at
+    new = Membership(
+        kind=ClusterKind.ASYNCHRONOUS if was_writable else kind,
+        members=record.members,
+        master=master.key,
+        writes=Writes.WRITABLE if was_writable else Writes.NEVER,
+        started_at=master.durability.started_at if was_writable else master.started_at,
+    )
+    return _with_member(new, Member(key=master.key, server_uuid=master.server_uuid, role=role))
+
+
+class _Update:
+    """One update of the record of a master that is at the top of its cluster."""
+
+    def __init__(self, record: Membership, master: Instance, topology: Topology, pending: Pending) -> None:
+        self._before, self._master, self._topology, self._was_pending = record, master, topology, pending
+        self._takes_writes = master.is_last_check_valid and not master.read_only
+        self.pending: dict[InstanceKey, tuple[object, float]] = {}
+
+    def record(self, cluster: Sequence[Instance]) -> Membership:
+        before, master = self._before, self._master
+        has_lost = bool(lost_data(master, list(filter(self._is_comparable, cluster)), before))
+        inside = {one.key for one in cluster if not is_unread(one)}
+        members = [self._master_entry()]
+        keys = (inside | {one.key for one in before.members}) - {master.key}
+        others = [self._topology.instances[key] for key in keys if key in self._topology.instances]
+        for key in keys:
+            if (server := self._topology.instances.get(key)) is not None:  # otherwise it was forgotten
+                member = before.member(key) or Member(
+                    key=key,
+                    server_uuid=server.server_uuid,
+                    is_writable=self._takes_writes and not server.read_only,
+                    was_restored=not server.replication_running,
+                )
+                if key in inside:
+                    member = self._compared(_attached(member, server), server, has_lost=has_lost)
+                was_promoted = not self._takes_writes and has_taken_over(server, member, master)
+                member = replace(member, was_promoted=was_promoted)
+                member = with_orphans(member, server, master, others, has_lost=has_lost)
+                member = replace(member, is_unconfirmed=self._is_unconfirmed(member, server))
+                members.append(self._confirmed(member, server, is_detached=key not in inside))
+        record = replace(before, members=tuple(sorted(members, key=lambda one: one.key)))
+        if not master.read_only:
+            record = self._of_writable(record)
+        elif not has_lost:
+            record = self._of_read_only(record)
+        if len(inside) == 1 < len(members):  # its findings name the former members that could return
+            self.pending.setdefault(master.key, ("alone", 0.0))
+        return record
+
+    def _is_comparable(self, server: Instance) -> bool:
+        """A replica that was polled later may have transactions that the master has written since."""
+        master = self._master
+        if is_refused_by_source(server) and not self._before.is_other_run(master.started_at):
+            return self._lasted(server.key, "refused") > 0
+        return server.seen_at <= master.seen_at or not server.replication_running
+
+    def _master_entry(self) -> Member:
+        master, own = self._master, _own(self._before)
+        if master.in_group or (master.group_state and master.read_only and self._may_be_in_group()):
+            return replace(own, role=Role.GROUP_MEMBER, server_uuid=master.server_uuid)
+        if master.read_only:
+            return own
+        return Member(key=master.key, server_uuid=master.server_uuid, role=Role.MASTER)
+
+    def _may_be_in_group(self) -> bool:
+        """A configured group that is not running counts, unless the server has been a master outside it."""
+        return self._before.writes is Writes.NEVER or _own(self._before).role is Role.GROUP_MEMBER
+
+    def _of_writable(self, record: Membership) -> Membership:
+        master = self._master
+        return replace(
+            record,
+            kind=_group_kind(master) if master.in_group else ClusterKind.ASYNCHRONOUS,
+            writes=Writes.WRITABLE,
+            started_at=master.started_at if record.is_other_run(master.started_at) else record.started_at,
+            gtid_set=master.executed,
+            semi_sync=tuple(getattr(master, name) for name in SEMI_SYNC_FIELDS),
+            server_id=master.server_id,
+        )
+
+    def _of_read_only(self, record: Membership) -> Membership:
+        master, kind, writes = self._master, record.kind, record.writes
+        if writes is Writes.WRITABLE and not record.is_other_run(master.started_at):
+            writes = Writes.READ_ONLY
+        if _own(record).role is Role.GROUP_MEMBER:
+            kind = _group_kind(master) if master.group_state else kind
+        elif writes is Writes.READ_ONLY and kind is ClusterKind.ASYNCHRONOUS:
+            is_deliberate = master.is_last_check_valid and not master.durability.is_held
+            if is_deliberate and self._lasted(master.key, "read-only") >= SETTLED_SECONDS:
+                kind = ClusterKind.STANDBY
+        return replace(record, kind=kind, writes=writes, gtid_set=master.executed)
+
+    def _lasted(self, key: InstanceKey, state: object) -> float:
+        """Return for how long the master has been polled while a server was in this state."""
+        before, since = self._was_pending.get(key, (None, 0.0))
+        self.pending[key] = state, since if before == state else self._topology.now
+        return self._master.seen_at - self.pending[key][1]
+
+    def _is_unconfirmed(self, member: Member, server: Instance) -> bool:
+        if server.is_last_check_valid:
+            return member.is_unconfirmed and not server.read_only and not server.replication_running
+        before, master = self._before, self._master
+        was_master = before.writes is not Writes.NEVER
+        is_reopened = was_master and not master.read_only and before.is_other_run(master.started_at)
+        return member.is_unconfirmed or (is_reopened and not member.is_detached and not member.is_writable)
+
+    def _confirmed(self, member: Member, server: Instance, *, is_detached: bool) -> Member:
+        """Record that a member is detached or writable only once the master was seen writable afterwards."""
+        if not is_detached:
+            member = replace(member, is_detached=False, has_left=False)
+        if server.read_only:
+            member = replace(member, is_writable=False)
+        is_new = is_detached or member.is_writable == server.read_only
+        if member.has_left or not is_new:
+            return member
+        state = is_detached, not server.read_only, self._takes_writes
+        seconds = self._lasted(member.key, state)
+        if not self._takes_writes or seconds <= 0 or is_second_writer(server, member, self._master):
+            return member
+        return replace(
+            member,
+            is_detached=is_detached,
+            is_writable=not server.read_only,
+            has_left=is_detached and seconds >= SETTLED_SECONDS and not self._is_abandoned(server),
+            is_unconfirmed=member.is_unconfirmed and not server.is_last_check_valid,
+        )
+
+    def _is_abandoned(self, server: Instance) -> bool:
+        """Return whether the master has neither a replica nor a write since this server left: a migration."""
+        master = self._master
+        if not master.executed or self._topology.replicas_of(master.key):
+            return False
+        return not parsed_for(master, master.executed) - held_by(server, master)
+
+    def _compared(self, member: Member, server: Instance, *, has_lost: bool) -> Member:
+        """Mark the members that have what a master lacks which was made writable despite its loss."""
+        master = self._master
+        if master.read_only or not (has_lost or member.history is not History.SAME):
+            return member
+        extra = held_by(server, master) - parsed_for(master, master.executed)
+        extra = numbered_by_others(extra, server, ()) if not server.is_mariadb else extra  # merely errant
+        is_following = server.is_last_check_valid and server.replication_running
+        if member.history is History.DIVERGED and abs(member.diverged_run - server.started_at) <= 1:
+            history = History.DIVERGED
+        elif is_following:  # it may have been polled after the master
+            history = History.AHEAD if numbered_by_others(extra, master, ()) else History.SAME
+        elif master.is_last_check_valid and extra:
+            history = History.DIVERGED
+        else:  # the master may since have reused the numbers of the transactions that it lost
+            history = member.history
+        if history is not History.SAME:
+            self._lasted(member.key, history)
+        # Only the author of a transaction can give its GTID to another one.
+        is_new = history is History.DIVERGED and bool(authored_by(master, extra))
+        return replace(
+            member, history=history, diverged_run=server.started_at if is_new else member.diverged_run
+        )
+
+
+def _group_kind(server: Instance) -> ClusterKind:
+    return ClusterKind.GALERA if server.is_galera_node else ClusterKind.GROUP
+
+
+def _attached(member: Member, server: Instance) -> Member:
+    """Return the entry of a server in the master's tree. One that replicates has the identity it has now."""
+    run = member.acknowledging_run
+    if server.semi_sync_replica_enabled:
+        run = run if abs(run - server.started_at) <= 1 else server.started_at
+    elif abs(run - server.started_at) <= 1:
+        run = 0
+    return replace(
+        member,
+        role=Role.GROUP_MEMBER if server.in_group else Role.REPLICA,
+        server_uuid=server.server_uuid if server.replication_running else member.server_uuid,
+        acknowledging_run=run,
+        was_restored=member.was_restored
+        and not (server.replication_running and server.uptime_seconds > _CONNECTING_SECONDS),
+    )
+
+
+def strays_of(cluster: Cluster, topology: Topology) -> tuple[Instance, ...]:
+    """Return the recorded members that appear in other clusters now, and their sources."""
+    found: dict[InstanceKey, Instance] = {}
+    master = topology.instances.get(cluster.master_key)
+    for member in master.membership.members if master is not None else ():
+        server = None if member.has_left else topology.instances.get(member.key)
+        while server is not None and server.cluster_name != cluster.name and server.key not in found:
+            found[server.key] = server
+            server = topology.instances.get(server.master_key)
+    return tuple(found.values())

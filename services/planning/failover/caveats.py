@@ -1,0 +1,62 @@
+"""Explains which server settings limit what a failover can guarantee."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+
+from services.model.instance import Instance, ThreadState
+from services.model.log_prefix import LogPrefix
+from services.model.topology.merging import has_lossless_settings
+from services.planning.failover.frozen_cluster import acknowledges
+from services.planning.holdings import none_of
+
+__all__ = ["caveats"]
+
+_DISCARDS = (
+    "a restart discards the relay log, so a failover is refused if such a replica crashes together with "
+    "the master"
+)
+_OF_ACKNOWLEDGERS: tuple[tuple[Callable[[Instance], bool], str], ...] = (
+    (
+        lambda one: (
+            one.sql_delay_seconds > 0
+            or one.has_replication_filters
+            or one.applier_state is ThreadState.STOPPED
+        ),
+        "semi-sync is enabled on {} (delayed, filtered or stopped): a failover is refused if only such a "
+        "replica received the last commit; disable it there with disable-semi-sync-replica",
+    ),
+    (
+        lambda one: one.using_mariadb_gtid,
+        "MariaDB with GTID ignores relay_log_recovery and sync_relay_log on {}: " + _DISCARDS,
+    ),
+    (
+        lambda one: one.relay_log_recovery and not one.using_mariadb_gtid,
+        "relay_log_recovery is ON on {}: "
+        + _DISCARDS
+        + "; set relay_log_recovery = OFF and sync_relay_log = 1",
+    ),
+    (
+        lambda one: not one.restart_discards_relay_log and one.sync_relay_log not in (None, 1),
+        "sync_relay_log is not 1 on {}: a power loss can drop acknowledged writes there, so a failover is "
+        "refused if such a replica restarts together with the master; set sync_relay_log = 1",
+    ),
+)
+
+
+def caveats(master: Instance, replicas: Sequence[Instance]) -> Iterator[str]:
+    if len(replicas) > 1 and isinstance(none_of(master, replicas), LogPrefix):
+        effect = (
+            ", and without it commits on the new master may hang" if has_lossless_settings(master) else ""
+        )
+        yield f"without GTID, a replica that is behind the promoted one is lost{effect}: enable GTID"
+    if not has_lossless_settings(master):
+        return
+    for applies, text in _OF_ACKNOWLEDGERS:
+        if names := [str(one.key) for one in replicas if acknowledges(one) and applies(one)]:
+            yield text.format(", ".join(names))
+    if names := [str(one.key) for one in (master, *replicas) if one.sync_binlog not in (None, 1)]:
+        yield (
+            f"sync_binlog is not 1 on {', '.join(names)}: after a power loss, the binary log there can lack "
+            "acknowledged writes"
+        )

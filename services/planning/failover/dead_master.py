@@ -1,0 +1,176 @@
+"""Plans for a dead master. The numbers are those of the rules in docs/recovery.md.
+
+Two plans, because a candidate can only be chosen once nothing moves any more: ``plan_freeze`` stops every
+receiver; then the replicas are read afresh, and ``plan_promotion`` decides on what was read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from services.model.instance import Instance, ThreadState
+from services.model.keys import NO_KEY
+from services.model.log_prefix import LogPrefix
+from services.model.records.durability_record import NO_RECORD
+from services.model.transactions import TransactionSet
+from services.planning.eligibility import PromotionPolicy
+from services.planning.failover.candidates import Candidate, assess
+from services.planning.failover.frozen_cluster import Frozen, is_spared
+from services.planning.failover.loss import known_loss
+from services.planning.failover.promotion import promotion_of
+from services.planning.failover.refusals import (
+    abandons_too_much,
+    accepting_loss,
+    acknowledged_and_gone,
+    may_still_acknowledge,
+    refusal_of_any,
+    way_to_a_candidate,
+)
+from services.planning.failover.succession import Succession
+from services.planning.holdings import none_of
+from services.planning.plan import (
+    EVEN_IF_STALLED,
+    START_APPLIER,
+    Cause,
+    Plan,
+    Refusal,
+    RefusalCode,
+    Step,
+    StepKind,
+)
+from services.planning.ranking import Option, may_apply, rank
+
+__all__ = ["closed_first", "plan_drain", "plan_freeze", "plan_last_stops", "plan_promotion"]
+
+
+def plan_freeze(cluster_id: str, failed: Instance, replicas: Sequence[Instance]) -> Plan:
+    """Stop every receiver. A replica that cannot be reached is left; the promotion decides about it."""
+    steps = tuple(
+        Step(
+            number=number,
+            stage=1,
+            kind=StepKind.STOP_RECEIVER,
+            instance=replica.key,
+            required=False,
+            may_hang=failed.last_check_outcome.is_unanswered,
+            what="stop the IO thread, so that nothing more can be acknowledged",
+            undo="start the IO thread" if replica.receiver_state is not ThreadState.STOPPED else "",
+        )
+        for number, replica in enumerate(sorted(replicas, key=lambda instance: instance.key), start=1)
+    )
+    return Plan(cluster_id=cluster_id, failed=failed.key, candidate=NO_KEY, steps=steps)
+
+
+def plan_last_stops(frozen: Frozen, promotion: Plan, *, first_step: int) -> Plan | None:
+    """Stop the receivers that the freeze spared, now that a promotion is possible. None if there are none."""
+    spared = [one for one in frozen.reachable if is_spared(one)]
+    if not spared:
+        return None
+    started = {step.instance for step in promotion.steps if step.argument == START_APPLIER}
+    plan = plan_freeze(frozen.cluster_id, frozen.failed, spared)
+    steps = (
+        replace(step, number=number, argument=START_APPLIER if step.instance in started else EVEN_IF_STALLED)
+        for number, step in enumerate(plan.steps, first_step)
+    )
+    return replace(plan, steps=tuple(steps))
+
+
+def plan_drain(frozen: Frozen, policy: PromotionPolicy, *, first_step: int) -> Plan | None:
+    """Without GTID: have the replicas execute their relay logs, so that positions can be compared.
+
+    None with GTID: then ``plan_promotion`` drains the replicas that need it.
+    """
+    if not isinstance(none_of(frozen.failed, frozen.reachable), LogPrefix):
+        return None
+    candidates = assess(frozen.failed, frozen.reachable, policy)
+    able = [one for one in candidates if may_apply(one, candidates, policy)]
+    steps = tuple(
+        Step(
+            number=number,
+            stage=1,
+            kind=StepKind.DRAIN,
+            instance=replica.key,
+            by_position=True,
+            required=False,
+            what="execute the last complete transaction of its relay log",
+        )
+        for number, replica in enumerate(able, start=first_step)
+    )
+    return Plan(cluster_id=frozen.cluster_id, failed=frozen.failed.key, candidate=NO_KEY, steps=steps)
+
+
+def plan_promotion(frozen: Frozen, policy: PromotionPolicy, *, first_step: int = 100) -> Plan | Refusal:
+    """Promote the best replica and have the others replicate from it, or refuse with the reason."""
+    refusal = refusal_of_any(frozen)
+    if refusal is not None:
+        return refusal
+    succession = Succession(frozen, policy)
+    frozen, policy = succession.frozen, succession.policy
+    if not policy.durability.is_managed and frozen.failed.durability != NO_RECORD:
+        frozen = replace(frozen, failed=replace(frozen.failed, durability=NO_RECORD))
+    candidates = assess(frozen.failed, frozen.reachable, policy, frozen.unreachable)
+    options = rank(frozen.failed, candidates, policy)
+    eligible = [option for option in options if not option.bans]
+    doubts: dict[TransactionSet, Cause | None] = {}
+    for option in eligible:  # most options end with the same transactions
+        if option.abandoned not in doubts:
+            doubts[option.abandoned] = _doubt(frozen, candidates, option)
+    ranking = tuple(
+        one.ranked(frozen.failed, is_safe=policy.forced or not (one.abandoned and doubts.get(one.abandoned)))
+        for one in options
+    )
+    chosen = next((one for one in eligible if doubts[one.abandoned] is None), None)
+    if policy.forced and eligible and (chosen is None or eligible[0].candidate.key == policy.designated):
+        chosen = eligible[0]
+    if refusal := succession.refusal(chosen or next(iter(eligible), None)):
+        return replace(refusal, ranking=ranking)
+    if chosen is not None:
+        plan = promotion_of(
+            chosen,
+            frozen,
+            candidates,
+            ranking,
+            first_step=first_step,
+            policy=policy,
+            gate=succession.gate(chosen),
+        )
+        return succession.completed(plan)
+    if eligible:
+        doubt, way = doubts[min(doubts, key=lambda lost: lost.count)], accepting_loss(frozen.failed.key)
+    else:
+        doubt, way = None if policy.forced else _unknown(candidates), way_to_a_candidate(frozen, policy)
+    reasons = "; ".join(f"{ranked.key}: {', '.join(ranked.reasons)}" for ranked in ranking)
+    cause = doubt or Cause(
+        RefusalCode.NO_ELIGIBLE_REPLICA, f"no replica may be promoted: {reasons or 'none can be reached'}"
+    )
+    return Refusal(cause=cause, ranking=ranking, loss=known_loss(frozen.failed, candidates), way=way)
+
+
+def _doubt(frozen: Frozen, candidates: Sequence[Candidate], option: Option) -> Cause | None:
+    """The rule that this promotion may violate, and how."""
+    return (
+        _unknown(candidates)
+        or may_still_acknowledge(frozen, candidates, option)
+        or acknowledged_and_gone(frozen, option)
+        or abandons_too_much(frozen, candidates, option)
+    )
+
+
+def _unknown(candidates: Sequence[Candidate]) -> Cause | None:
+    unknown = "; ".join(f"{one.key} {one.unknown}" for one in candidates if one.unknown)
+    return Cause(RefusalCode.NOT_COMPARABLE, unknown) if unknown else None
+
+
+def closed_first(freeze: Plan) -> Plan:
+    """``freeze`` behind a step that closes the master. Its replicas still receive then."""
+    closing = Step(
+        number=1,
+        stage=1,
+        kind=StepKind.CLOSE_MASTER,
+        instance=freeze.failed,
+        what="set it read-only, and wait for a replica to catch up",
+        undo="make it writable again",
+    )
+    after = (replace(step, number=step.number + 1, stage=step.stage + 1) for step in freeze.steps)
+    return replace(freeze, steps=(closing, *after))

@@ -1,0 +1,26 @@
+"""The warning for a new master whose commits wait for semi-sync replicas that it does not have."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from services.model.keys import InstanceKey
+from services.model.lossless import too_few_acknowledge
+from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
+from services.planning.plan import SemiSync, Step
+
+__all__ = ["hanging_writes", "semi_sync_of"]
+
+
+def hanging_writes(master: InstanceKey, semi_sync: SemiSync | None, replicas: int) -> str:
+    """Empty if so many acknowledging replicas are enough, or if the master stops waiting for them."""
+    if semi_sync is None or replicas >= semi_sync.wait_count:
+        return ""
+    if not semi_sync.wait_no_replica or semi_sync.timeout_ms < LOSSLESS_TIMEOUT_MS:
+        return ""
+    return too_few_acknowledge(master, semi_sync.wait_count, replicas)
+
+
+def semi_sync_of(steps: Sequence[Step]) -> SemiSync | None:
+    """The settings that the promoted server was given."""
+    return next((step.semi_sync for step in reversed(steps) if step.semi_sync is not None), None)

@@ -1,0 +1,70 @@
+"""What a promotion would lose."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from services.model.gtid_text import parse_gtids
+from services.model.instance import Instance
+from services.model.log_prefix import LogPrefix
+from services.model.lossless import lossless_settings
+from services.model.mariadb_gtid import MariadbGtidSet
+from services.model.plurals import many
+from services.planning.failover.candidates import Candidate
+from services.planning.holdings import executed_by, holdings_of, none_of
+
+__all__ = ["Loss", "known_loss", "loss_of"]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Loss:
+    """What is on no reachable replica of what the failed master was last seen to have: a lower bound."""
+
+    at_least: int
+    """Number of transactions."""
+    transactions: str = ""
+    is_known: bool = True
+    """False: it is not known what the master had."""
+    unprotected: str = ""
+    """Why acknowledged writes may be lost beyond that; "" under lossless semi-sync."""
+
+
+def loss_of(failed: Instance, reachable: Sequence[Instance], abandoned: str = "") -> Loss:
+    """As `known_loss`, in numbers. ``abandoned`` as in `Plan`."""
+    none = none_of(failed, reachable)
+    missing = executed_by(failed, like=none)
+    for replica in reachable:
+        holdings = holdings_of(failed, replica, none)
+        missing = missing - holdings.executed - holdings.retrieved
+    if not isinstance(none, LogPrefix):
+        missing = missing | parse_gtids(abandoned, mariadb=isinstance(none, MariadbGtidSet))
+    return Loss(
+        at_least=missing.count or int(bool(abandoned)),
+        transactions=str(missing) or abandoned,
+        is_known=bool(executed_by(failed, like=missing)),
+        unprotected=lossless_settings(failed),
+    )
+
+
+def known_loss(failed: Instance, candidates: Sequence[Candidate]) -> str:
+    """What a promotion now would lose as far as that is known: never more than the truth."""
+    missing = executed_by(failed, like=none_of(failed, [candidate.instance for candidate in candidates]))
+    for candidate in candidates:
+        missing = missing - candidate.holds
+    if isinstance(missing, LogPrefix):
+        return _loss_by_position(failed, missing)
+    if not executed_by(failed, like=missing):
+        return f"the executed GTID set of {failed.key} is unknown"
+    seen = f"was last seen to have ({failed.last_seen_timestamp or 'at an unknown time'})"
+    if not missing:
+        return f"all that {failed.key} {seen} is on reachable replicas; what it executed since is not known"
+    count = many(missing.count, "transaction")
+    return f"at least {count} that {failed.key} {seen} would be lost: {missing}"
+
+
+def _loss_by_position(failed: Instance, left: LogPrefix) -> str:
+    if not left:
+        return f"what {failed.key} wrote beyond what replicas retrieved is not known"
+    when = failed.last_seen_timestamp or "at an unknown time"
+    return f"what {failed.key} was last seen to have written ({when}) is on no replica {left}"

@@ -1,0 +1,255 @@
+"""The steps that promote a chosen replica. The numbers are those of the rules in docs/recovery.md."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.plurals import many
+from services.model.records.durability_record import NO_RECORD, Protection
+from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
+from services.planning.eligibility import PromotionPolicy
+from services.planning.failover.candidates import Candidate, Stall
+from services.planning.failover.followers import Followers, followers_of, is_guaranteed
+from services.planning.failover.frozen_cluster import Frozen, acknowledges, was_never_seen
+from services.planning.failover.hanging_writes import hanging_writes
+from services.planning.plan import DISCARD_SURPLUS, START_APPLIER, Plan, Ranked, SemiSync, StepKind, StepList
+from services.planning.ranking import Option
+from services.planning.scheduled_events import events_warning, moving_events
+from services.planning.semi_sync.replica_selection import recording
+from services.planning.write_gate import Verdict
+
+__all__ = ["promotion_of"]
+
+
+def promotion_of(
+    option: Option,
+    frozen: Frozen,
+    candidates: Sequence[Candidate],
+    ranking: tuple[Ranked, ...],
+    *,
+    first_step: int,
+    policy: PromotionPolicy,
+    gate: Verdict | None,
+) -> Plan:
+    """Plan the promotion. Without a ``gate`` the successor stays read-only."""
+    steps, chosen = StepList(first_step, first_stage=2), option.candidate
+    key, failed = chosen.key, frozen.failed.key
+    followers = followers_of(frozen, candidates, option, policy)
+    _catch_up(steps, option, failed)
+    if followers.record != NO_RECORD:
+        steps.add_stage([replace(recording(chosen.instance, followers.record), source=failed)])
+    stage = next(steps.stages)
+    dialled: dict[str, object] = {"gtid_set": str(option.has), "undo": "make it writable again"}
+    if chosen.by_position:
+        dialled |= {"gtid_set": "", "by_position": True}
+    what = "recheck it, and fence it if it is reachable"
+    steps.add(stage, StepKind.DIAL_OLD_MASTER, failed, what, **dialled)
+    _enable_semi_sync(steps, stage, key, followers, required=not policy.forced)
+    _run_fences(steps, key, failed, dialled, policy)
+    place = str(chosen.instance.self_coordinates) if chosen.by_position else ""
+    if place:
+        what = f"verify that its binary log still ends at {place}, where the others will begin"
+        steps.add(next(steps.stages), StepKind.VERIFY, key, what, place=place)
+    _repoint(steps, _turn(steps, key, failed, gate), option, followers, place)
+    _finish(steps, key, failed, policy, is_opened=gate is not None)
+    if gate is not None:
+        steps.add_stage(moving_events(frozen.failed, chosen.instance, policy.durability))
+    warning = hanging_writes(key, followers.semi_sync, len(followers.acknowledging))
+    return Plan(
+        cluster_id=frozen.cluster_id,
+        failed=failed,
+        candidate=key,
+        steps=tuple(steps.made),
+        ranking=ranking,
+        lost=followers.lost,
+        notes=tuple(
+            filter(
+                None,
+                (warning, gate.warning if gate else "", *_notes(frozen.failed, option, followers, policy)),
+            )
+        ),
+        abandoned="" if is_guaranteed(frozen.failed, policy) else str(option.abandoned),
+        acknowledging=tuple(one.key for one in followers.acknowledging),
+        substitutes=tuple(one.key for one in followers.substitutes),
+        warning=warning,
+    )
+
+
+def _run_fences(
+    steps: StepList,
+    key: InstanceKey,
+    failed: InstanceKey,
+    dialled: Mapping[str, object],
+    policy: PromotionPolicy,
+) -> None:
+    if not policy.fences:
+        return
+    what = f"run FenceProcesses, {'which must succeed' if policy.fence_required else 'best effort'}"
+    steps.add(
+        next(steps.stages), StepKind.FENCE, failed, what, source=key, required=policy.fence_required
+    )  # fmt: skip
+    what = "recheck it after fencing"
+    steps.add(next(steps.stages), StepKind.DIAL_OLD_MASTER, failed, what, **dialled)
+
+
+def _turn(steps: StepList, key: InstanceKey, failed: InstanceKey, gate: Verdict | None) -> int:
+    """From here on the recovery is completed. Returns the stage in which others may follow (rule 9)."""
+    if gate is not None:
+        steps.add_stage([gate.step("make writable")])
+    stage = next(steps.stages)
+    steps.add(stage, StepKind.DEPOSE, failed, "record it as deposed", source=key)
+    # If nothing is opened, the deposal is what makes the other one the master.
+    return stage if gate is not None else next(steps.stages)
+
+
+def _finish(
+    steps: StepList, key: InstanceKey, failed: InstanceKey, policy: PromotionPolicy, *, is_opened: bool
+) -> None:
+    stages = steps.stages
+    if policy.apply_promotion:
+        # Last, because it writes a lot, and only a restart of the server would read what is forgotten here.
+        steps.add(next(stages), StepKind.FORGET_SOURCE, key, "reset its replication settings", required=False)
+        if is_opened:
+            what = "verify that it is writable and its replicas are connected"
+            steps.add(next(stages), StepKind.VERIFY, key, what)
+    elif policy.detach_promoted:
+        what = "detach it from the failed master"
+        steps.add(next(stages), StepKind.DETACH, key, what, source=failed, required=False)
+
+
+def _catch_up(steps: StepList, option: Option, failed: InstanceKey) -> None:
+    chosen, key, stage = option.candidate, option.candidate.key, next(steps.stages)
+    is_held_back = not chosen.drainable or chosen.instance.sql_delay_seconds > 0
+    if chosen.undrained and not option.applies:
+        what = f"stop its SQL thread; {chosen.undrained} in its relay log will not be applied"
+        steps.add(stage, StepKind.ABORT_APPLIER, key, what, undo="start it, if it was running")
+    elif chosen.undrained or (is_held_back and option.holders):
+        what = f"apply the {chosen.undrained.count} transactions in its relay log"
+        argument = START_APPLIER if is_held_back else ""
+        steps.add(stage, StepKind.DRAIN, key, what, gtid_set=str(chosen.retrieved), argument=argument)
+    for holder in option.holders:
+        if holder.undrained and holder.drainable:
+            what = "apply its relay log, so that the candidate can fetch it"
+            steps.add(stage, StepKind.DRAIN, holder.key, what, gtid_set=str(holder.retrieved))
+    for holder in option.holders:
+        what = f"replicate from {holder.key} until it has caught up"
+        steps.add(
+            next(steps.stages), StepKind.COVER, key, what, source=holder.key, gtid_set=str(holder.gives),
+            undo=f"point back to {failed}", source_name=holder.instance.unresolved_hostname,
+        )  # fmt: skip
+
+
+def _enable_semi_sync(
+    steps: StepList, stage: int, key: InstanceKey, followers: Followers, *, required: bool
+) -> None:
+    semi_sync = followers.semi_sync
+    for one in followers.dismissed:
+        what = f"disable semi-sync: under DurabilityPolicy it does not acknowledge for {key}"
+        steps.add(stage, StepKind.SEMI_SYNC_REPLICA, one.key, what, argument="0", required=False)
+    if semi_sync is None:
+        return
+    timeout = (
+        f"timeout {semi_sync.timeout_ms} ms" if semi_sync.timeout_ms < LOSSLESS_TIMEOUT_MS else "no timeout"
+    )
+    what = (
+        f"enable source-side semi-sync: {semi_sync.wait_point}, wait count {semi_sync.wait_count}, {timeout}"
+    )
+    steps.add(
+        stage,
+        StepKind.SEMI_SYNC_SOURCE,
+        key,
+        what,
+        semi_sync=semi_sync,
+        undo="switch it off",
+        required=required,
+    )
+    # Before the first write: a replica does not acknowledge what it received without semi-sync.
+    own = [
+        one.key
+        for one in followers.acknowledging
+        if one.master_key == key and not one.semi_sync_replica_status
+    ]
+    for replica in own:
+        what = "enable semi-sync, so that the new master can commit"
+        steps.add(stage, StepKind.SEMI_SYNC_REPLICA, replica, what, argument="1", required=False)
+    stage = next(steps.stages) if own else stage
+    for replica in own:
+        steps.add(stage, StepKind.RESTART_RECEIVER, replica, "restart its IO thread", required=False)
+
+
+def _repoint(steps: StepList, stage: int, option: Option, followers: Followers, place: str) -> None:
+    chosen, acknowledging = option.candidate, {one.key for one in followers.acknowledging}
+    for one in followers.repointed:
+        steps.add(
+            stage, StepKind.REPOINT, one.key, f"replicate from {chosen.key}", source=chosen.key,
+            gtid_set="" if place else str(one.holds), required=False, place=place,
+            semi_sync_replica=one.key in acknowledging, source_name=chosen.instance.unresolved_hostname,
+            threads="receiver" if one.instance.applier_state is ThreadState.STOPPED else "",
+            argument=DISCARD_SURPLUS if one.holds & option.abandoned else "",
+        )  # fmt: skip
+    for one in followers.left:
+        if (
+            one.instance.using_mariadb_gtid
+            and one.undrained
+            and one.instance.applier_state is ThreadState.STOPPED
+        ):
+            what = "set MASTER_USE_GTID=no, so that starting its SQL thread does not discard its relay log"
+            steps.add(stage, StepKind.KEEP_RELAY_LOG, one.key, what, required=False)
+
+
+def _notes(failed: Instance, option: Option, followers: Followers, policy: PromotionPolicy) -> Iterator[str]:
+    chosen, semi_sync = option.candidate, followers.semi_sync
+    if chosen.by_position:
+        yield "without GTID, errant transactions cannot be detected"
+    if option.abandoned:
+        is_safe = is_guaranteed(failed, policy)
+        effect = "never acknowledged to a client" if is_safe else "lost, and possibly acknowledged to clients"
+        yield f"{chosen.key} cannot get {option.abandoned} from any replica: {effect}"
+    if chosen.stall is Stall.STOPPED and option.applies and (chosen.undrained or option.holders):
+        yield f"the stopped SQL thread of {chosen.key} is started in order to promote it"
+    for one in followers.repointed:
+        if one.stall in (Stall.STOPPED, Stall.TRAPPED):
+            yield f"the SQL thread of {one.key} was stopped and stays stopped"
+    yield events_warning(failed, policy.durability)
+    if followers.record.protection is Protection.SUSPENDED:
+        yield (
+            f"{chosen.key} commits without semi-sync: automatic failover is off until a replica has caught up"
+        )
+    if followers.record == NO_RECORD and (restore := _relaxed_settings(failed, chosen.instance, semi_sync)):
+        yield (
+            f"too few replicas are left to acknowledge, so {chosen.key} commits without them; once they "
+            f"are back, run SET GLOBAL {restore} there"
+        )
+    if (
+        followers.record == NO_RECORD
+        and semi_sync
+        and semi_sync.wait_count < failed.semi_sync_master_wait_count
+    ):
+        name = chosen.instance.semi_sync_source_names.wait_count
+        yield (
+            f"{chosen.key} waits for only {many(semi_sync.wait_count, 'replica')}; once the lost ones are "
+            f"back, run SET GLOBAL {name} = {failed.semi_sync_master_wait_count} there"
+        )
+    if not policy.apply_promotion and failed.semi_sync_master_enabled:
+        yield (
+            f"{failed.key} ran semi-sync, and it is not enabled on {chosen.key}: "
+            "ApplyMySQLPromotionAfterMasterFailover is false"
+        )
+    if was_never_seen(failed) and semi_sync is None and acknowledges(chosen.instance):
+        yield (
+            f"{failed.key} was already down at the first poll, so its semi-sync settings are unknown: "
+            f"semi-sync is not enabled on {chosen.key}"
+        )
+
+
+def _relaxed_settings(failed: Instance, promoted: Instance, semi_sync: SemiSync | None) -> str:
+    """The assignments that restore the failed master's settings; "" if it has them."""
+    names, found = promoted.semi_sync_source_names, []
+    if semi_sync is not None and semi_sync.wait_no_replica != failed.semi_sync_master_wait_no_replica:
+        found.append(f"{names.wait_no_replica} = ON")
+    if semi_sync is not None and semi_sync.timeout_ms != failed.semi_sync_master_timeout_ms:
+        found.append(f"{names.timeout} = {failed.semi_sync_master_timeout_ms}")
+    return ", ".join(found)

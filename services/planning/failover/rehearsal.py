@@ -1,0 +1,79 @@
+"""What a recovery would do if a master died now, or did with what it had read: planned by the same code."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from services.model.instance import Instance, ThreadState
+from services.planning.eligibility import PromotionPolicy, for_co_master
+from services.planning.failover.caveats import caveats
+from services.planning.failover.dead_master import plan_drain, plan_freeze, plan_promotion
+from services.planning.failover.frozen_cluster import Frozen, indirect_replicas
+from services.planning.failover.loss import Loss, loss_of
+from services.planning.failover.poll_moments import caught_up
+from services.planning.plan import Plan, Refusal, Step
+
+__all__ = ["Rehearsal", "rehearse"]
+
+_FIRST_PROMOTION_STEP = 100
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rehearsal:
+    decided: Plan | Refusal
+    steps: tuple[Step, ...]
+    """From the first STOP on. If a promotion is refused, what was stopped is started again."""
+    loss: Loss
+    caveats: tuple[str, ...] = ()
+    """Settings that limit a lossless guarantee."""
+
+
+def rehearse(
+    cluster_id: str,
+    master: Instance,
+    replicas: Sequence[Instance],
+    policy: PromotionPolicy,
+    cluster: Sequence[Instance] = (),
+    *,
+    side_replicas: Sequence[Instance] = (),
+    strays: Sequence[Instance] = (),
+) -> Rehearsal:
+    """The plan or the refusal on what is known now, with each replica ranked and the reasons."""
+    seen, policy = caught_up(master, replicas), for_co_master(master, replicas, policy)
+    frozen = Frozen(
+        cluster_id=cluster_id,
+        failed=master,
+        reachable=tuple(one for one in seen if one.is_last_check_valid),
+        unreachable=tuple(one for one in seen if not one.is_last_check_valid),
+        below=(*indirect_replicas(master, cluster), *side_replicas),
+        strays=tuple(strays),
+    )
+    steps = plan_freeze(cluster_id, master, seen).steps
+    drain = plan_drain(frozen, policy, first_step=len(steps) + 1)
+    if drain is not None:
+        steps += tuple(replace(step, stage=step.stage + 1) for step in drain.steps)
+        frozen, policy = _drained(frozen, policy, drain)
+    decided = plan_promotion(frozen, policy, first_step=_FIRST_PROMOTION_STEP)
+    if isinstance(decided, Plan):
+        before = max((step.stage for step in steps), default=0)
+        first = min(step.stage for step in decided.steps)
+        steps += tuple(replace(step, stage=step.stage + before + 1 - first) for step in decided.steps)
+    return Rehearsal(
+        decided=decided,
+        steps=steps,
+        loss=loss_of(master, frozen.reachable, decided.abandoned if isinstance(decided, Plan) else ""),
+        caveats=tuple(caveats(master, replicas)),
+    )
+
+
+def _drained(frozen: Frozen, policy: PromotionPolicy, drain: Plan) -> tuple[Frozen, PromotionPolicy]:
+    """Without GTID: once the replicas in ``drain`` have executed their relay logs."""
+    able = frozenset(step.instance for step in drain.steps)
+    reachable = tuple(
+        replace(one, exec_coordinates=one.read_coordinates, applier_state=ThreadState.RUNNING)
+        if one.key in able
+        else one
+        for one in frozen.reachable
+    )
+    return replace(frozen, reachable=reachable), replace(policy, drained=able)

@@ -1,0 +1,95 @@
+"""How a recovery changes its plan when a step fails or takes long."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+from itertools import count
+
+from services.model.keys import NO_KEY, InstanceKey
+from services.planning.eligibility import PromotionPolicy
+from services.planning.failover.dead_master import plan_promotion
+from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.hanging_writes import semi_sync_of
+from services.planning.plan import Plan, Step, StepKind
+
+__all__ = ["after_failure", "is_dispensable", "plan_fetch", "plan_substitutes"]
+
+
+def after_failure(
+    policy: PromotionPolicy, step: Step, reason: str, *, is_slow: bool, is_own_fault: bool
+) -> PromotionPolicy:
+    """The policy for the next attempt. A catch-up that is not the replica's own fault is its source's."""
+    key = step.instance
+    if step.kind is StepKind.COVER and not is_own_fault and not is_slow:
+        return replace(policy, unusable_sources=policy.unusable_sources | {step.source})
+    if is_slow or step.kind is StepKind.DRAIN:
+        policy = replace(policy, undrainable=policy.undrainable | {key})
+    return policy if is_slow else replace(policy, unfit={**policy.unfit, key: reason})
+
+
+def is_dispensable(slow: InstanceKey, frozen: Frozen, policy: PromotionPolicy) -> bool:
+    """Whether another replica can be promoted at once, and only with a loss that an operator accepted."""
+    if slow == policy.designated:
+        return False
+    plan = plan_promotion(frozen, replace(policy, undrainable=policy.undrainable | {slow}))
+    if not isinstance(plan, Plan) or plan.candidate == slow or (plan.abandoned and not policy.forced):
+        return False
+    is_ready = not any(step.kind in (StepKind.DRAIN, StepKind.ABORT_APPLIER) for step in plan.steps)
+    return is_ready or plan.candidate == policy.designated
+
+
+def plan_fetch(frozen: Frozen, candidate: InstanceKey, surplus: str, *, number: int) -> Plan:
+    """Have the candidate catch up with a failed master that came back read-only."""
+    failed = frozen.failed
+    fetch = Step(
+        number=number + 1,
+        stage=2,
+        kind=StepKind.COVER,
+        instance=candidate,
+        source=failed.key,
+        source_name=failed.unresolved_hostname,
+        gtid_set=surplus,
+        what=f"fetch the last transactions from {failed.key}",
+    )
+    # With the source side of semi-sync on, its applier would wait for replicas that it does not have yet.
+    off = Step(
+        number=number,
+        stage=1,
+        kind=StepKind.SEMI_SYNC_SOURCE_OFF,
+        instance=candidate,
+        what="disable source-side semi-sync",
+    )
+    return Plan(cluster_id=frozen.cluster_id, failed=failed.key, candidate=candidate, steps=(off, fetch))
+
+
+def plan_substitutes(plan: Plan, failed: Collection[InstanceKey]) -> list[Step]:
+    """After a promotion: enable semi-sync on further replicas in place of those that ``failed`` to follow."""
+    semi_sync = semi_sync_of(plan.steps)
+    needed = semi_sync.wait_count - sum(key not in failed for key in plan.acknowledging) if semi_sync else 0
+    keys = [key for key in plan.substitutes if key not in failed][: max(0, needed)]
+    stages = (
+        (StepKind.SEMI_SYNC_REPLICA, keys, "1", "enable semi-sync in place of a lost replica"),
+        (StepKind.RESTART_RECEIVER, keys, "", "restart its IO thread"),
+        (
+            StepKind.RELEASE_WRITES,
+            [plan.candidate] if keys else [],
+            "",
+            "have the waiting commits acknowledged",
+        ),
+    )
+    numbers = count(plan.steps[-1].number + len(plan.lost) + len(failed) + 1)  # after the steps that detach
+    return [
+        Step(
+            number=next(numbers),
+            stage=stage,
+            kind=kind,
+            instance=key,
+            source=keys[0] if kind is StepKind.RELEASE_WRITES else NO_KEY,
+            argument=argument,
+            what=what,
+            required=False,
+        )
+        for stage, (kind, instances, argument, what) in enumerate(stages, 1)
+        for key in instances
+    ]

@@ -1,0 +1,154 @@
+"""What a cluster would survive: the outcome of losing each server, and each data centre."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from enum import Enum
+
+from services.model.durability_policy import is_left_alone, is_remote, is_unprotected, why_not_acknowledge
+from services.model.instance import CheckOutcome, Instance
+from services.model.keys import InstanceKey
+from services.model.lossless import lossless_settings
+from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
+from services.planning.eligibility import PromotionPolicy
+from services.planning.failover.rehearsal import rehearse
+from services.planning.plan import Plan, Refusal, RefusalCode
+from services.planning.semi_sync.blocking_check import is_acknowledging
+from services.planning.semi_sync.commit_holders import clients_of
+
+__all__ = ["Outcome", "Survival", "survivals"]
+
+
+class Outcome(str, Enum):
+    WRITES_CONTINUE = "writes-continue"
+    FAILOVER = "automatic-failover"
+    NEEDS_HUMAN = "needs-human"
+
+
+@dataclass(frozen=True, slots=True)
+class Survival:
+    outcome: Outcome
+    detail: str = ""
+    fix: str = ""
+    relies_on_policy: bool = False
+    """Writes continue only after the durability policy has changed semi-sync."""
+    kind: str = "server"
+    """Or "data-center"."""
+    lost: str = ""
+
+
+def survivals(
+    master: Instance, cluster: Sequence[Instance], policy: PromotionPolicy, failover: Plan | Refusal | None
+) -> tuple[Survival, ...]:
+    """The master first. ``failover`` is the rehearsal of its loss; None if it has no replicas."""
+    if master.is_group_member or not master.is_last_check_valid:
+        return ()
+    commits, zones = _Commits(master, cluster, policy), defaultdict[str, set[InstanceKey]](set)
+    found = [replace(_of_failover(master, failover, policy), lost=str(master.key))]
+    for one in cluster:
+        if one.is_last_check_valid and one.data_center:
+            zones[one.data_center].add(one.key)
+        if one.is_last_check_valid and one.key != master.key:
+            found.append(replace(commits.without({one.key}), lost=str(one.key)))
+    for zone, keys in sorted(zones.items()):
+        outcome = _of_own_zone(master, cluster, keys, policy) if master.key in keys else commits.without(keys)
+        found.append(replace(outcome, kind="data-center", lost=zone))
+    return tuple(found)
+
+
+def _of_own_zone(
+    master: Instance, cluster: Sequence[Instance], lost: set[InstanceKey], policy: PromotionPolicy
+) -> Survival:
+    after = [
+        replace(one, last_check_outcome=CheckOutcome.UNREACHABLE, is_last_check_valid=False)
+        if one.key in lost
+        else one
+        for one in cluster
+    ]
+    replicas = [one for one in after if one.master_key == master.key]
+    if not any(one.is_last_check_valid for one in replicas):
+        return Survival(
+            Outcome.NEEDS_HUMAN, "no direct replica would be left", "add a replica in another data centre"
+        )
+    decided = rehearse("", master, replicas, policy, after).decided
+    found = _of_failover(master, decided, policy)
+    if isinstance(decided, Refusal) and lost.intersection(decided.cause.unreachable):
+        is_set = policy.durability.is_cross_zone
+        return replace(
+            found,
+            fix="add a healthy replica in another data centre"
+            if is_set
+            else "set DurabilityPolicy to cross-zone",
+        )
+    return found
+
+
+def _of_failover(master: Instance, decided: Plan | Refusal | None, policy: PromotionPolicy) -> Survival:
+    if decided is None:
+        return Survival(Outcome.NEEDS_HUMAN, "it has no replica", "add a replica")
+    if isinstance(decided, Refusal):
+        fix = "start or fix the replicas that are named"
+        if decided.cause.code is RefusalCode.NO_ELIGIBLE_REPLICA:
+            fix = "add a replica that may be promoted, or change the setting that is named"
+        elif is_unprotected(master):
+            fix = "start, fix or rebuild a replica"
+        return Survival(Outcome.NEEDS_HUMAN, decided.reason, fix)
+    if decided.warning:
+        detail = f"{decided.candidate} is promoted, but its commits wait for a semi-sync replica"
+        return Survival(Outcome.NEEDS_HUMAN, detail, _more_replicas(policy))
+    if lossless_settings(master):
+        fix = "" if policy.durability.is_managed else "set DurabilityPolicy to lossless"
+        return Survival(
+            Outcome.FAILOVER, f"{decided.candidate} is promoted; the last commits may be lost", fix
+        )
+    return Survival(Outcome.FAILOVER, f"{decided.candidate} is promoted")
+
+
+def _more_replicas(policy: PromotionPolicy) -> str:
+    durability = policy.durability
+    where = " in a further data centre" if durability.is_cross_zone else ""
+    first = "" if durability.is_managed else "DurabilityPolicy to lossless and "
+    return f"add a semi-sync replica{where}, or set {first}OnLastReplicaLost to continue"
+
+
+class _Commits:
+    """Whether the master can commit without some of its replicas."""
+
+    def __init__(self, master: Instance, cluster: Sequence[Instance], policy: PromotionPolicy) -> None:
+        self._master, self._policy, durability = master, policy, policy.durability
+        direct = [one for one in cluster if one.master_key == master.key]
+        self._acknowledging = {one.key for one in direct if is_acknowledging(one)}
+        self._needed = master.awaited_acknowledgements - clients_of(master, direct).unknown
+        self._usable = self._acknowledging | {
+            one.key
+            for one in direct
+            if one.is_last_check_valid
+            and one.replication_running
+            and not is_left_alone(one)
+            and not why_not_acknowledge(one, durability)
+            and (is_remote(one, master) or not durability.insists_on_zones(master))
+        }
+
+    def without(self, lost: set[InstanceKey]) -> Survival:
+        master, durability = self._master, self._policy.durability
+        waits = master.semi_sync_master_enabled and master.semi_sync_master_wait_no_replica
+        if not waits or len(self._acknowledging) - len(lost & self._acknowledging) >= self._needed:
+            return Survival(Outcome.WRITES_CONTINUE)
+        has_others = not self._usable <= lost
+        if durability.is_managed and (has_others or durability.may_continue):
+            detail = (
+                "with the remaining replicas" if has_others else "without semi-sync and automatic failover"
+            )
+            return Survival(
+                Outcome.WRITES_CONTINUE,
+                f"after a pause, {detail}",
+                "" if has_others else "add a replica",
+                True,
+            )
+        fix = "set DurabilityPolicy to lossless" if has_others else _more_replicas(self._policy)
+        if master.semi_sync_master_timeout_ms < LOSSLESS_TIMEOUT_MS:
+            detail = f"after the semi-sync timeout of {master.semi_sync_master_timeout_ms} ms"
+            return Survival(Outcome.WRITES_CONTINUE, detail, fix)
+        return Survival(Outcome.NEEDS_HUMAN, "commits wait for a semi-sync replica", fix)

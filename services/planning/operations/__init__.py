@@ -1,0 +1,1 @@
+"""Plans the operations that users request: takeovers, moves and single-server controls."""

@@ -1,0 +1,212 @@
+"""Plans for operations on one server: its replication, its binary logs, its transactions, its writes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from services.model.instance import Instance
+from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.operations import control_gtid, control_logs, control_replication
+from services.planning.operations.control_subject import Subject, step
+from services.planning.plan import Step, StepKind, in_sequence
+from services.planning.write_gate import Claim, Verdict, write_gate
+
+__all__ = ["CONTROLS", "Control", "opening_steps", "plan_control"]
+
+
+def _no_warning(_subject: Subject) -> str:
+    return ""
+
+
+def _no_notes(_subject: Subject) -> tuple[str, ...]:
+    return ()
+
+
+@dataclass(frozen=True, slots=True)
+class Control:
+    """One operation: what it is for, what it needs, and its steps."""
+
+    what: str
+    why_not: Callable[[Subject], str]
+    steps: Callable[[Subject], tuple[Step, ...]]
+    checks: tuple[str, ...] = ()
+    """What holds if ``why_not`` has no reason."""
+    notes: Callable[[Subject], tuple[str, ...]] = _no_notes
+    warning: Callable[[Subject], str] = _no_warning
+
+
+def plan_control(name: str, subject: Subject) -> OperationPlan | OperationRefusal:
+    """``name`` is one of CONTROLS."""
+    control, instance = CONTROLS[name], subject.instance
+    unblocks = name == "disable-semi-sync-master" and instance.may_await_acknowledgement
+    reason = "" if unblocks else _why_no_answer(instance) or control.why_not(subject)
+    if reason:
+        return OperationRefusal(f"{instance.key}: {reason}")
+    steps = in_sequence(control.steps(subject))
+    checks = (f"{instance.key} is reachable", *control.checks)
+    notes = control.notes(subject)
+    return OperationPlan(
+        name=name,
+        subject=instance.key,
+        steps=steps,
+        checks=checks,
+        notes=notes,
+        warning=control.warning(subject),
+    )
+
+
+def _why_no_answer(instance: Instance) -> str:
+    if instance.is_last_check_valid:
+        return ""
+    words = instance.last_check_outcome.compared_words
+    return f"it is unreachable{f' ({words})' if words else ''}: {instance.last_check_error}"
+
+
+def _anything(_subject: Subject) -> str:
+    return ""
+
+
+def _close(subject: Subject) -> tuple[Step, ...]:
+    instance, all_accounts = subject.instance, subject.policy.use_super_read_only
+    what = "set read-only, for privileged accounts too" if all_accounts else "set read-only"
+    steps = [step(instance, StepKind.CLOSE, what, argument="all" if all_accounts else "")]
+    if instance.semi_sync_priority > 0 and instance.semi_sync_master_enabled:
+        what = "disable source-side semi-sync"
+        steps.append(step(instance, StepKind.SEMI_SYNC_SOURCE_OFF, what))
+    return tuple(steps)
+
+
+def _why_not_open(subject: Subject) -> str:
+    key = subject.instance.key
+    if key not in subject.policy.deposed:
+        return ""
+    return (
+        "another server took its place as master, so it would be made read-only again at once; to use it "
+        f"for something else, end that first: /api/end-deposal/{key.hostname}/{key.port}"
+    )
+
+
+def _gate(subject: Subject) -> Verdict:
+    return write_gate(Claim.REQUEST, subject.instance, subject.instance, subject.cluster, override=True)
+
+
+def _open(subject: Subject) -> tuple[Step, ...]:
+    return opening_steps(subject.instance, _gate(subject))
+
+
+def _overridden(subject: Subject) -> str:
+    return _gate(subject).warning if subject.instance.read_only else ""
+
+
+def opening_steps(instance: Instance, gate: Verdict) -> tuple[Step, ...]:
+    steps = [gate.step("make writable")]
+    if instance.semi_sync_priority > 0 and not instance.semi_sync_master_enabled:
+        what = "enable source-side semi-sync"
+        steps.insert(0, step(instance, StepKind.SEMI_SYNC_SOURCE_ON, what))
+    return tuple(steps)
+
+
+def _why_no_query(subject: Subject) -> str:
+    return "" if subject.number else f"{subject.argument!r} is not a connection id"
+
+
+def _kill_query(subject: Subject) -> tuple[Step, ...]:
+    what = f"kill the query of connection {subject.number}"
+    return (step(subject.instance, StepKind.KILL_QUERY, what, argument=str(subject.number)),)
+
+
+_replica, _replication = control_replication.why_not_replica, control_replication
+_DETACH = Control(
+    "Detach a replica by making its source host invalid",
+    _replication.why_not_detach,
+    _replication.detach,
+)
+_REATTACH = Control(
+    "Restore the source host of a detached replica",
+    _replication.why_not_reattach,
+    _replication.reattach,
+)
+
+CONTROLS: Mapping[str, Control] = {
+    "start-replica": Control("Start replication", _replica, _replication.start),
+    "stop-replica": Control("Stop replication", _replica, _replication.stop),
+    "restart-replica": Control("Restart replication", _replica, _replication.restart),
+    "stop-replica-nice": Control(
+        "Stop replication after applying the relay log", _replica, _replication.stop_nicely
+    ),
+    "reset-replica": Control(
+        "Reset the replication settings of an instance",
+        _anything,
+        _replication.reset,
+        notes=_replication.note_on_reset,
+    ),
+    "detach-replica": _DETACH,
+    "detach-replica-master-host": _DETACH,
+    "reattach-replica": _REATTACH,
+    "reattach-replica-master-host": _REATTACH,
+    "delay-replication": Control(
+        "Set the delay of a replica",
+        _replication.why_not_delay,
+        _replication.delay,
+    ),
+    "change-master-credentials": Control(
+        "Set the replication credentials of a replica again",
+        _replica,
+        _replication.change_credentials,
+    ),
+    "enable-semi-sync-master": Control(
+        "Enable source-side semi-sync", _anything, _replication.semi_sync_source_on
+    ),
+    "disable-semi-sync-master": Control(
+        "Disable source-side semi-sync", _anything, _replication.semi_sync_source_off
+    ),
+    "enable-semi-sync-replica": Control(
+        "Enable replica-side semi-sync", _anything, _replication.semi_sync_replica_on
+    ),
+    "disable-semi-sync-replica": Control(
+        "Disable replica-side semi-sync",
+        _anything,
+        _replication.semi_sync_replica_off,
+    ),
+    "enable-gtid": Control(
+        "Switch a replica to GTID",
+        control_gtid.why_not_enable,
+        control_gtid.enable,
+        ("its source still has every transaction that it lacks",),
+    ),
+    "disable-gtid": Control(
+        "Switch a replica to file and position", control_gtid.why_not_disable, control_gtid.disable
+    ),
+    "skip-query": Control(
+        "Skip the transaction at which a replica stopped",
+        control_gtid.why_not_skip,
+        control_gtid.skip,
+        ("its SQL thread stopped with an error",),
+    ),
+    "gtid-errant-reset-master": Control(
+        "Forget errant transactions: wipe the binary logs, and keep the other transactions",
+        control_gtid.why_not_reset,
+        control_gtid.reset,
+        ("it has errant transactions", "no server replicates from it", "it takes no writes"),
+        notes=control_gtid.note_on_data,
+    ),
+    "gtid-errant-inject-empty": Control(
+        "Put empty transactions on the master in place of the errant ones of an instance",
+        control_gtid.why_not_inject,
+        control_gtid.inject,
+        ("it has errant transactions", "its cluster has a master that takes writes"),
+        notes=control_gtid.note_on_data,
+    ),
+    "flush-binary-logs": Control("Rotate the binary log", control_logs.why_no_log, control_logs.flush),
+    "purge-binary-logs": Control(
+        "Delete the binary logs before a file",
+        control_logs.why_not_purge,
+        control_logs.purge,
+        notes=control_logs.note_on_purge,
+    ),
+    "kill-query": Control("Kill the query of a connection", _why_no_query, _kill_query),
+    "set-read-only": Control("Set an instance read-only", _anything, _close),
+    "set-writeable": Control("Make an instance writable", _why_not_open, _open, warning=_overridden),
+}
+"""By the name that the API has for it."""

@@ -1,0 +1,207 @@
+"""Plans for the replication of one server: its threads, its source, its delay, semi-sync."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.planning.operations.control_subject import Subject, step
+from services.planning.plan import Step, StepKind
+
+__all__ = [
+    "change_credentials",
+    "delay",
+    "detach",
+    "note_on_reset",
+    "reattach",
+    "reset",
+    "restart",
+    "running_threads",
+    "semi_sync_replica_off",
+    "semi_sync_replica_on",
+    "semi_sync_source_off",
+    "semi_sync_source_on",
+    "start",
+    "stop",
+    "stop_nicely",
+    "threads_to_keep",
+    "why_not_delay",
+    "why_not_detach",
+    "why_not_reattach",
+    "why_not_replica",
+]
+
+_Steps = tuple[Step, ...]
+
+
+def why_not_replica(subject: Subject) -> str:
+    return "" if subject.instance.is_replica else "it is not a replica"
+
+
+def running_threads(instance: Instance) -> str:
+    """For ``Step.threads``: what runs is to run again afterwards. A receiver that tries to connect runs."""
+    states = {"receiver": instance.receiver_state, "applier": instance.applier_state}
+    stopped = (ThreadState.STOPPED, ThreadState.NO_THREAD)
+    return " ".join(name for name, state in states.items() if state not in stopped)
+
+
+def threads_to_keep(replica: Instance) -> str:
+    """The same for a takeover. An IO thread that failed on the old source is started on the new one."""
+    receives = replica.receiver_state is not ThreadState.STOPPED or bool(replica.last_io_errno)
+    if replica.applier_state is ThreadState.STOPPED:
+        return "receiver" if receives else "none"
+    return "" if receives else "applier"
+
+
+def start(subject: Subject) -> _Steps:
+    """A replica with a semi-sync priority acknowledges, and does not wait for acknowledgements itself."""
+    instance = subject.instance
+    steps = [step(instance, StepKind.START_REPLICATION, "start replication")]
+    if instance.semi_sync_priority > 0 and instance.semi_sync_available:
+        on = instance.promotion_rule != "must_not"
+        if on != instance.semi_sync_replica_enabled:
+            steps.insert(0, _semi_sync_replica(instance, on=on))
+        if instance.semi_sync_master_enabled:
+            what = "disable source-side semi-sync"
+            steps.insert(0, step(instance, StepKind.SEMI_SYNC_SOURCE_OFF, what))
+    return tuple(steps)
+
+
+def stop(subject: Subject) -> _Steps:
+    return (step(subject.instance, StepKind.STOP_REPLICATION, "stop replication"),)
+
+
+def restart(subject: Subject) -> _Steps:
+    """MariaDB by GTID discards the relay log at a start with both threads stopped, so one always runs."""
+    instance = subject.instance
+    if instance.using_mariadb_gtid and instance.replication_running:
+        return (
+            step(instance, StepKind.RESTART_RECEIVER, "restart the IO thread"),
+            step(instance, StepKind.RESTART_APPLIER, "restart the SQL thread"),
+        )
+    return (*stop(subject), *start(subject))
+
+
+def stop_nicely(subject: Subject) -> _Steps:
+    """What a delayed replica has retrieved is not waited for, as in orchestrator."""
+    instance = subject.instance
+    if instance.sql_delay_seconds:
+        return stop(subject)
+    return (_execute_retrieved(instance, "all"), *stop(subject))
+
+
+def _execute_retrieved(instance: Instance, argument: str = "") -> Step:
+    what = "stop the IO thread, and apply the relay log"
+    threads = running_threads(instance)
+    undo = "start the IO thread again" if "receiver" in threads else ""
+    kind = StepKind.EXECUTE_RETRIEVED
+    return step(instance, kind, what, argument=argument, threads=threads, undo=undo)
+
+
+def reset(subject: Subject) -> _Steps:
+    instance = subject.instance
+    forget = step(instance, StepKind.FORGET_SOURCE, "reset its replication settings and credentials")
+    if not instance.is_replica:
+        return (forget,)
+    return (_execute_retrieved(instance), forget)
+
+
+def note_on_reset(subject: Subject) -> tuple[str, ...]:
+    lost = "the account and the TLS settings for its source are lost; detach-replica keeps them"
+    return (lost,) if subject.instance.is_replica else ()
+
+
+def why_not_detach(subject: Subject) -> str:
+    if subject.instance.is_replica and subject.instance.master_key.is_detached:
+        return f"instance already detached: {subject.instance.key}"
+    return why_not_replica(subject)
+
+
+def detach(subject: Subject) -> _Steps:
+    instance = subject.instance
+    source = instance.master_key
+    return (
+        *_keeping_relay_log(instance),
+        step(
+            instance, StepKind.DETACH, f"name its source //{source}, where it cannot connect", source=source
+        ),
+    )
+
+
+def why_not_reattach(subject: Subject) -> str:
+    instance = subject.instance
+    if instance.is_replica and not instance.master_key.is_detached:
+        return f"instance does not seem to be detached: {instance.key}"
+    return why_not_replica(subject)
+
+
+def reattach(subject: Subject) -> _Steps:
+    instance = subject.instance
+    source = InstanceKey(instance.master_key.hostname.lstrip("/"), instance.master_key.port)
+    what = f"replicate from {source} again"
+    return (step(instance, StepKind.REATTACH, what, source=source, threads="receiver applier"),)
+
+
+def _keeping_relay_log(instance: Instance) -> _Steps:
+    """MySQL keeps it if it replicates by GTID and its applier runs; else it has to be executed before."""
+    if instance.using_oracle_gtid and instance.applier_state is ThreadState.RUNNING:
+        return ()
+    return (_execute_retrieved(instance),)
+
+
+def why_not_delay(subject: Subject) -> str:
+    if subject.number is None:
+        return f"{subject.argument!r} is not a number of seconds"
+    return why_not_replica(subject)
+
+
+def delay(subject: Subject) -> _Steps:
+    instance, seconds = subject.instance, subject.number
+    what = f"set a delay of {seconds} s" if seconds else "remove the delay"
+    return (
+        step(
+            instance,
+            StepKind.SET_DELAY,
+            what,
+            argument=str(seconds),
+            threads=running_threads(instance),
+        ),
+    )
+
+
+def change_credentials(subject: Subject) -> _Steps:
+    instance = subject.instance
+    what = "set the replication credentials from ReplicationCredentialsQuery"
+    return (step(instance, StepKind.SET_ACCOUNT, what, threads=running_threads(instance)),)
+
+
+def semi_sync_source_on(subject: Subject) -> _Steps:
+    what = "wait for acknowledgements of replicas at each commit"
+    return (step(subject.instance, StepKind.SEMI_SYNC_SOURCE_ON, what),)
+
+
+def semi_sync_source_off(subject: Subject) -> _Steps:
+    what = "disable source-side semi-sync"
+    return (step(subject.instance, StepKind.SEMI_SYNC_SOURCE_OFF, what),)
+
+
+def semi_sync_replica_on(subject: Subject) -> _Steps:
+    return _switch_replica_side(subject.instance, on=True)
+
+
+def semi_sync_replica_off(subject: Subject) -> _Steps:
+    return _switch_replica_side(subject.instance, on=False)
+
+
+def _switch_replica_side(instance: Instance, *, on: bool) -> _Steps:
+    switch = _semi_sync_replica(instance, on=on)
+    if instance.receiver_state in (ThreadState.STOPPED, ThreadState.NO_THREAD):
+        return (switch,)
+    what = "restart the IO thread: it reads the setting when it connects"
+    return (switch, replace(switch, kind=StepKind.RESTART_RECEIVER, what=what))
+
+
+def _semi_sync_replica(instance: Instance, *, on: bool) -> Step:
+    what = f"turn replica-side semi-sync {'on' if on else 'off'}"
+    return step(instance, StepKind.SEMI_SYNC_REPLICA, what, argument=str(int(on)))

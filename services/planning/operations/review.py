@@ -1,0 +1,131 @@
+"""The last pass over the plan of every operation and repair: acknowledgements, and stopped threads."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from services.model.instance import Instance, ThreadState
+from services.model.keys import NO_KEY, InstanceKey
+from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.plan import MOVING, Step, StepKind, stages_of
+from services.planning.rollback import plan_rollback
+from services.planning.semi_sync.blocking_check import first_shortage, shortages_after
+
+__all__ = ["reviewed"]
+
+_CONNECTING = MOVING | {
+    StepKind.START_REPLICATION,
+    StepKind.RESTART_RECEIVER,
+    StepKind.REATTACH,
+    StepKind.SET_ACCOUNT,
+    StepKind.USE_GTID,
+    StepKind.USE_POSITION,
+}
+_FORCE = "or accept that with --force (?force=true)"
+
+
+def reviewed(
+    plan: OperationPlan, cluster: Sequence[Instance], deposed: Collection[InstanceKey], *, may_block: bool
+) -> OperationPlan | OperationRefusal:
+    """``may_block``: stopping a replica or changing semi-sync is what was asked for, so it only warns."""
+    servers = {one.key: one for one in cluster}
+    before, after = shortages_after((), cluster), shortages_after(plan.steps, cluster)
+    interrupted = set(_interrupted(plan, servers)) - after.keys()
+    # MySQL's thread for acknowledgements notices a new connection only after its one-second timeout.
+    pauses = [
+        f"commits on {key} pause for a second while a replica that it needs for semi-sync reconnects"
+        for key in sorted(interrupted)
+        if not servers[key].is_mariadb
+    ]
+    if not may_block and pauses:
+        return OperationRefusal(
+            f"{pauses[0]}: run enable-semi-sync-replica on another direct replica, {_FORCE}"
+        )
+    # Unless it may block, a plan that stops a replica starts it again: that is judged as a reconnect.
+    lasting = [step for step in plan.steps if step.kind is not StepKind.STOP_REPLICATION]
+    if not may_block and (
+        shortage := first_shortage(lasting, cluster)
+        or first_shortage(_undone(plan, lasting, servers), cluster)
+    ):
+        return OperationRefusal(str(shortage))
+    shortages = (str(found) for key, found in after.items() if key not in before)
+    warning = "; ".join(filter(None, (plan.warning, *pauses, *shortages)))
+    relieved = sorted((before.keys() | interrupted) - after.keys() - set(deposed))
+    return replace(
+        plan,
+        steps=(*plan.steps, *_releases(plan, relieved, servers)),
+        notes=(*filter(None, [warning]), *plan.notes, *_thread_notes(plan, cluster)),
+        warning=warning,
+    )
+
+
+def _connects(step: Step, replica: Instance) -> bool:
+    return step.kind in _CONNECTING or (step.kind is StepKind.SET_DELAY and replica.is_mariadb)
+
+
+def _interrupted(plan: OperationPlan, servers: Mapping[InstanceKey, Instance]) -> Iterator[InstanceKey]:
+    """Masters that lack an acknowledging replica while it reconnects to them."""
+    for stage in stages_of(plan.steps):
+        stops = [
+            replace(step, kind=StepKind.STOP_RECEIVER)
+            for step in stage
+            if step.source in (NO_KEY, servers[step.instance].master_key)
+            and step.kind is not StepKind.START_REPLICATION
+            and (step.kind is StepKind.STOP_REPLICATION or _connects(step, servers[step.instance]))
+        ]
+        if stops and (shortage := first_shortage(stops, list(servers.values()))):
+            yield shortage.master
+
+
+def _undone(
+    plan: OperationPlan, steps: Sequence[Step], servers: Mapping[InstanceKey, Instance]
+) -> list[Step]:
+    """The longest part of the plan that can be rolled back, followed by its rollback."""
+    switch = plan.switch
+    begun = [step for step in steps if switch is None or step.stage < switch.stage]
+    if not any(step.required for step in begun):
+        return []
+    rollback = stages_of(plan_rollback(begun, servers))
+    return [
+        *begun,
+        *(replace(step, stage=-number) for number, stage in enumerate(rollback) for step in stage),
+    ]
+
+
+def _releases(
+    plan: OperationPlan, masters: Sequence[InstanceKey], servers: Mapping[InstanceKey, Instance]
+) -> Iterator[Step]:
+    """A replica does not acknowledge what it received before it connected, so commits may still wait."""
+    joining = [
+        step.instance
+        for step in plan.steps
+        if step.kind is StepKind.SEMI_SYNC_REPLICA
+        or (_connects(step, servers[step.instance]) and servers[step.instance].semi_sync_replica_enabled)
+    ]
+    if not joining or any(step.kind in (StepKind.RELEASE_WRITES, StepKind.SWITCH) for step in plan.steps):
+        return
+    last = plan.steps[-1]
+    for number, master in enumerate(masters, last.number + 1):
+        what = "release commits that wait for an acknowledgement"
+        yield Step(
+            number=number,
+            stage=last.stage + 1,
+            kind=StepKind.RELEASE_WRITES,
+            instance=master,
+            source=joining[0],
+            required=False,
+            what=what,
+        )
+
+
+def _thread_notes(plan: OperationPlan, cluster: Sequence[Instance]) -> Iterator[str]:
+    moves = {step.instance: step for step in plan.steps if step.kind in MOVING}
+    for one in cluster:
+        for label, thread, state in (
+            ("IO", "receiver", one.receiver_state),
+            ("SQL", "applier", one.applier_state),
+        ):
+            if one.key in moves and state is ThreadState.STOPPED:
+                outcome = "will be started" if moves[one.key].starts(thread) else "stays stopped"
+                yield f"the {label} thread of {one.key} is stopped and {outcome}"

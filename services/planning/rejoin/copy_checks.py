@@ -1,0 +1,123 @@
+"""Compares a donor with the server to rebuild: what a copy would lose, and why it might not start."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from pathlib import PurePosixPath
+
+from services.model.keys import InstanceKey
+
+__all__ = [
+    "SHOW_TABLES_GRANT",
+    "Catalog",
+    "clone_problems",
+    "hook_problems",
+    "local_tables",
+    "uncloned_tables",
+]
+
+SHOW_TABLES_GRANT = "GRANT SHOW VIEW ON *.*"
+"""The weakest privilege that makes all tables visible in information_schema. It gives no access to rows."""
+_MIN_PACKET_BYTES = 2 * 2**20
+_NAMED_AT_MOST = 5
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Catalog:
+    """What a server contains, as far as orchestray's account can see it."""
+
+    key: InstanceKey
+    innodb_tables: frozenset[str] = frozenset()
+    other_tables: frozenset[str] = frozenset()
+    """Tables of other engines."""
+    knows_other_tables: bool = False
+    """Whether ``other_tables`` lists every replicated one."""
+    engines_and_keyrings: frozenset[str] = frozenset()
+    """Active plugins without which a server cannot read its files."""
+    lower_case_table_names: int = 0
+
+    # The remaining fields are read only for CLONE.
+    max_allowed_packet: int = _MIN_PACKET_BYTES
+    is_encrypted: bool = False
+    has_keyring: bool = False
+    has_tls: bool = False
+    host: str = ""
+    external_files: tuple[str, ...] = ()
+    """Tablespace files outside the data directory."""
+    directories: tuple[str, ...] = ()
+    """Directories in which InnoDB looks for tablespace files."""
+    undo_files: tuple[str, ...] = ()
+    has_enabled_events: bool = False
+    may_alter_events: bool = False
+
+
+def local_tables(target: Catalog, donor: Catalog) -> tuple[str, ...]:
+    """Return the tables that only the target has."""
+    ours, theirs = (server.innodb_tables | server.other_tables for server in (target, donor))
+    return tuple(sorted(name for name in ours - theirs if not name.startswith(("mysql.", "sys."))))
+
+
+def uncloned_tables(server: Catalog) -> tuple[str, ...] | None:
+    """Return the tables that CLONE would copy without their rows, or None if that is unknown."""
+    return tuple(sorted(server.other_tables)) if server.other_tables or server.knows_other_tables else None
+
+
+def hook_problems(target: Catalog, donor: Catalog) -> Iterator[str]:
+    """Yield the reasons why the target would not start on any physical copy of the donor."""
+    if lacking := donor.engines_and_keyrings - target.engines_and_keyrings:
+        yield f"{target.key} lacks plugins that the donor's files may need: load {_listed(sorted(lacking))}"
+    if target.lower_case_table_names != donor.lower_case_table_names:
+        yield f"{target.key} needs lower_case_table_names = {donor.lower_case_table_names}, as the donor has"
+
+
+def clone_problems(
+    target: Catalog, donor: Catalog, uncloned: tuple[str, ...] | None, *, is_donor_master: bool
+) -> Iterator[str]:
+    """Yield the limitations of CLONE that apply. ``uncloned`` is the result of `uncloned_tables`."""
+    yield from hook_problems(target, donor)
+    if uncloned is None:
+        yield (
+            f"CLONE copies only InnoDB tables, and the engines on {donor.key} are unknown: "
+            f"{SHOW_TABLES_GRANT} to orchestray's account"
+        )
+    elif uncloned:
+        yield (
+            f"CLONE would leave tables empty that are not InnoDB ({_listed(uncloned)}): convert them, or set "
+            "RebuildProcesses"
+        )
+    if donor.is_encrypted and not target.has_keyring:
+        yield f"{donor.key} has encrypted data, and {target.key} has no writable keyring: configure one"
+    if donor.is_encrypted and not donor.has_tls:
+        yield f"CLONE copies encrypted data only over TLS: enable it on {donor.key}"
+    if ":" in donor.key.hostname:
+        yield f"CLONE cannot connect to an IPv6 address: give {donor.key} a host name"
+    for server in (target, donor):
+        if server.max_allowed_packet < _MIN_PACKET_BYTES:
+            yield f"CLONE needs max_allowed_packet of at least 2 MiB on {server.key}"
+    if len({PurePosixPath(file).name for file in donor.undo_files}) < len(donor.undo_files):
+        yield f"CLONE needs unique names for the undo tablespace files of {donor.key}"
+    yield from _external_file_problems(target, donor)
+    if is_donor_master and donor.has_enabled_events and not target.may_alter_events:
+        yield (
+            f"the scheduled events of {donor.key} would stay enabled on the copy: GRANT EVENT, "
+            "SET_ANY_DEFINER (before MySQL 8.2: SET_USER_ID) ON *.* to orchestray's account"
+        )
+
+
+def _external_file_problems(target: Catalog, donor: Catalog) -> Iterator[str]:
+    """CLONE writes such a file to the same absolute path."""
+    if donor.external_files and donor.host == target.host:
+        yield f"{donor.key} is on the same host, so CLONE cannot copy {_listed(donor.external_files)}"
+    elif unknown := [
+        file
+        for file in donor.external_files
+        if not any(PurePosixPath(file).is_relative_to(directory) for directory in target.directories)
+    ]:
+        yield f"innodb_directories on {target.key} must include the directory of {_listed(unknown)}"
+
+
+def _listed(names: Iterable[str]) -> str:
+    names = tuple(names)
+    more = len(names) - _NAMED_AT_MOST
+    return ", ".join(names[:_NAMED_AT_MOST]) + (f" and {more} more" if more > 0 else "")

@@ -1,0 +1,206 @@
+"""Plans the return of a deposed master, or of a replica that missed a failover, if it has nothing extra."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+
+from services.model.cluster import Cluster
+from services.model.durability_policy import awaits_reopening
+from services.model.gtid import GtidSyntaxError
+from services.model.gtid_text import parse_gtids
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.rejoin_state import (
+    forgotten,
+    own_transactions,
+    purged_advice,
+    rebuild_advice,
+    way_back,
+    why_not_comparable,
+)
+from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
+from services.model.transactions import TransactionSet
+from services.planning.compatibility import uses_gtid, why_not_follow
+from services.planning.holdings import numbered_by_others
+from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.operations.control_replication import threads_to_keep
+from services.planning.operations.control_subject import step
+from services.planning.operations.move_checks import RefusedError, Servers
+from services.planning.plan import DISCARD_SURPLUS, Step, StepKind, in_sequence
+from services.planning.reused_gtids import lacks_own
+from services.planning.scheduled_events import stopping_events
+
+__all__ = [
+    "REJOIN",
+    "RejoinRules",
+    "extra_transactions",
+    "joining_steps",
+    "plan_rejoin",
+    "plan_return",
+    "stranded_replicas",
+    "without_relay_log",
+]
+
+REJOIN = "rejoin"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RejoinRules:
+    queries_account: bool
+    """There is a ``ReplicationCredentialsQuery``."""
+    is_managed: bool = False
+    """The durability policy enables semi-sync, once the server has caught up."""
+
+
+def stranded_replicas(cluster: Cluster, instances: Iterable[Instance]) -> list[Instance]:
+    """Return the reachable replicas that a failover may have lost, or that need purged binary logs."""
+    servers = {server.key: server for server in instances}
+    return [
+        server
+        for server in servers.values()
+        if server.is_last_check_valid
+        and server.is_replica
+        and (
+            cluster.is_fragment
+            or (server.downtime_reason == LOST_IN_RECOVERY and server.master_key != cluster.master_key)
+            or purged_advice(server, servers.get(server.master_key))
+        )
+    ]
+
+
+def extra_transactions(server: Instance, master: Instance) -> TransactionSet:
+    """A running replica may have been polled after the master, so the master's own do not count there."""
+    extra = own_transactions(server, master)
+    is_following = server.replication_running and server.cluster_name == master.cluster_name
+    return numbered_by_others(extra, master, ()) if is_following else extra
+
+
+def without_relay_log(replica: Instance) -> Instance:
+    return replace(replica, retrieved_gtid_set="", gtid_io_pos="")
+
+
+def plan_rejoin(
+    deposed: InstanceKey, successor: InstanceKey, servers: Servers, rules: RejoinRules, had: str = ""
+) -> OperationPlan | OperationRefusal:
+    """``had``: what it had as a master."""
+    try:
+        old, new = servers.server(deposed), servers.server(successor)
+        *prepare, join = joining_steps(old, new, servers, rules)
+        if old.is_replica and old.receiver_state is not ThreadState.STOPPED:
+            return OperationRefusal(_has_source(old, new))
+        _check(old, new, servers, had)
+    except (RefusedError, GtidSyntaxError) as error:
+        return OperationRefusal(str(error))
+    return OperationPlan(
+        name=REJOIN, subject=old.key, steps=in_sequence((*prepare, replace(join, gtid_set=had)))
+    )
+
+
+def _has_source(server: Instance, master: Instance) -> str:
+    fact = f"{server.key} replicates from {server.master_key}"
+    if server.cluster_name == master.cluster_name:
+        return fact
+    return f"{fact}; unless that is intended, first run `orchestray -c reset-replica -i {server.key}`"
+
+
+def plan_return(
+    lost: InstanceKey, master: InstanceKey, servers: Servers, rules: RejoinRules, expendable: str = ""
+) -> OperationPlan | OperationRefusal:
+    """Its IO thread is stopped before the comparison: it may be fetching from the deposed master.
+
+    ``expendable`` transactions were never acknowledged, and are discarded from its relay log.
+    """
+    try:
+        replica, new = servers.server(lost), servers.server(master)
+        if not uses_gtid(replica):
+            return OperationRefusal(f"{lost} does not replicate by GTID: {rebuild_advice(replica)}")
+        _check(without_relay_log(replica) if expendable else replica, new, servers, "")
+    except (RefusedError, GtidSyntaxError) as error:
+        return OperationRefusal(str(error))
+    threads, what = threads_to_keep(replica), f"check that {master} has all its transactions"
+    steps = (
+        step(replica, StepKind.STOP_RECEIVER, "stop its IO thread", undo="start it again"),
+        step(replica, StepKind.CHECK_NO_EXTRA, what, source=master, gtid_set=expendable),
+        *_without_semi_sync(replica, rules),
+        step(
+            replica,
+            StepKind.REPOINT,
+            f"replicate from {master}",
+            source=master,
+            source_name=new.unresolved_hostname,
+            threads=threads if threads == "receiver" else "",
+            argument=DISCARD_SURPLUS if expendable else "",
+            gtid_set=expendable,
+        ),
+    )
+    return OperationPlan(name=REJOIN, subject=lost, steps=in_sequence(steps))
+
+
+def joining_steps(
+    server: Instance, master: Instance, servers: Servers, rules: RejoinRules, *, may_acknowledge: bool = True
+) -> list[Step]:
+    """For a server without a source. The last step creates its channel. Raises RefusedError."""
+    model = _model(server, master, servers, queries_account=rules.queries_account)
+    like = f", as {model.key} does" if model != master else ""
+    may_acknowledge = may_acknowledge and server.semi_sync_available and not rules.is_managed
+    steps = [step(server, StepKind.CLOSE, "set it read-only, for privileged accounts too", argument="all")]
+    if server.semi_sync_master_enabled:
+        steps.append(step(server, StepKind.SEMI_SYNC_SOURCE_OFF, "disable source-side semi-sync"))
+    join = step(
+        server,
+        StepKind.REJOIN,
+        f"replicate from {master.key}, if that has all its transactions{like}",
+        source=master.key,
+        source_name=master.unresolved_hostname,
+        semi_sync_replica=may_acknowledge and _acknowledges(model, master),
+        argument=str(model.key),
+        undo=f"forget {master.key} as its source",
+    )
+    events = stopping_events(server, required=False) if server.scheduled_events else ()
+    return [*steps, *events, *_without_semi_sync(server, rules), join]
+
+
+def _without_semi_sync(server: Instance, rules: RejoinRules) -> list[Step]:
+    off = step(server, StepKind.SEMI_SYNC_REPLICA, "disable semi-sync until it has caught up", argument="0")
+    return [off] if rules.is_managed and server.semi_sync_replica_enabled else []
+
+
+def _acknowledges(model: Instance, new: Instance) -> bool:
+    return new.semi_sync_master_enabled if model == new else model.semi_sync_replica_enabled
+
+
+def _model(old: Instance, new: Instance, servers: Servers, *, queries_account: bool) -> Instance:
+    """The server from which account and TLS settings are taken: a replica of the new master."""
+    replicas = [one for one in servers.replicas_of(new.key) if one.key != old.key and one.is_last_check_valid]
+    by_gtid = [one for one in replicas if uses_gtid(one)]
+    if replicas and not by_gtid:
+        raise RefusedError(f"the replicas of {new.key} do not replicate by GTID: make {old.key} one by hand")
+    if not queries_account and (old.is_mariadb or not by_gtid):
+        why = "MariaDB keeps it in no table" if old.is_mariadb else f"{new.key} has no reachable replica"
+        other_way = "" if old.is_mariadb else "attach another replica first, or "
+        raise RefusedError(
+            f"the account by which {old.key} would replicate is not known, because {why}: {other_way}set "
+            "ReplicationCredentialsQuery"
+        )
+    return max(by_gtid, key=lambda one: one.semi_sync_replica_enabled, default=new)
+
+
+def _check(old: Instance, new: Instance, servers: Servers, had: str) -> None:
+    if old.downtime_reason == REBUILDING:
+        raise RefusedError(way_back(old, new))
+    if (new.read_only and not awaits_reopening(new)) or (new.is_replica and not new.is_co_master):
+        raise RefusedError(f"{new.key} is not a master that takes writes")
+    reason = why_not_comparable(old, new)
+    if reason:
+        raise RefusedError(reason)
+    if extra_transactions(old, new):
+        raise RefusedError(way_back(old, new))
+    before, ours, theirs = (
+        parse_gtids(text, mariadb=old.is_mariadb) for text in (had, old.executed, new.executed)
+    )
+    reason = forgotten(before, ours, theirs) or lacks_own(old, new)
+    if reason:
+        raise RefusedError(f"{old.key}: {reason}; correct its GTID state, or {rebuild_advice(old)}")
+    if reason := why_not_follow(old, new, servers.policy):
+        raise RefusedError(f"{reason}; fix that, or {rebuild_advice(old)}")

@@ -1,0 +1,1 @@
+"""Decides which replicas acknowledge commits, and checks that no plan blocks commits."""

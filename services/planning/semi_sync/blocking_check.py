@@ -1,0 +1,148 @@
+"""Checks that a plan never leaves a writable master with fewer acknowledging replicas than it waits for.
+
+The plan is played stage by stage on a small model of the cluster.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from services.model.instance import Instance, ThreadState
+from services.model.keys import NO_KEY, InstanceKey
+from services.planning.plan import FOLLOWING, MOVING, Step, StepKind, stages_of
+from services.planning.semi_sync.commit_holders import clients_of
+
+__all__ = ["Shortage", "first_shortage", "is_acknowledging", "shortages_after"]
+
+_POINTING = MOVING | FOLLOWING | {StepKind.REPOINT, StepKind.REATTACH}
+_DISCONNECTING = frozenset(
+    {
+        StepKind.STOP_RECEIVER,
+        StepKind.STOP_REPLICATION,
+        StepKind.EXECUTE_RETRIEVED,
+        StepKind.DETACH,
+        StepKind.FORGET_SOURCE,
+    }
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Shortage:
+    master: InstanceKey
+    awaited: int
+    replicas: int
+
+    def __str__(self) -> str:
+        return (
+            f"{self.master} would have too few acknowledging replicas: its semi-sync wait count is "
+            f"{self.awaited}, and {self.replicas or 'none'} would be left; run enable-semi-sync-replica on "
+            "another direct replica, or disable-semi-sync-master"
+        )
+
+
+def is_acknowledging(replica: Instance) -> bool:
+    return _is_receiving(replica) and replica.semi_sync_replica_status
+
+
+def first_shortage(steps: Sequence[Step], cluster: Sequence[Instance]) -> Shortage | None:
+    """The first that these steps cause. A takeover may pass on one that the old master already had."""
+    model = _Model(cluster)
+    known = model.shortages()
+    known |= {
+        one.instance: known[one.source]
+        for one in steps
+        if one.kind is StepKind.SWITCH and one.source in known
+    }
+    for stage in stages_of(steps):
+        model.play(stage)
+        if caused := [found for key, found in model.shortages().items() if key not in known]:
+            return caused[0]
+    return None
+
+
+def shortages_after(steps: Sequence[Step], cluster: Sequence[Instance]) -> dict[InstanceKey, Shortage]:
+    model = _Model(cluster)
+    model.play(steps)
+    return model.shortages()
+
+
+def _is_receiving(replica: Instance) -> bool:
+    return replica.is_last_check_valid and replica.receiver_state is ThreadState.RUNNING
+
+
+@dataclass(slots=True)
+class _Server:
+    source: InstanceKey
+    acknowledges: bool
+    is_enabled: bool
+    """Replica-side semi-sync, which takes effect when the IO thread connects."""
+    is_writable: bool
+    waits: bool
+    wait_count: int
+
+
+class _Model:
+    def __init__(self, cluster: Sequence[Instance]) -> None:
+        self._before = {one.key: one for one in cluster}
+        self._servers = {
+            one.key: _Server(
+                source=one.master_key,
+                acknowledges=is_acknowledging(one),
+                is_enabled=one.semi_sync_replica_enabled,
+                is_writable=(one.is_last_check_valid or one.may_await_acknowledgement) and not one.read_only,
+                waits=one.semi_sync_master_enabled,
+                wait_count=max(1, one.semi_sync_master_wait_count),
+            )
+            for one in cluster
+        }
+        self._undiscovered = Counter(
+            {
+                one.key: clients_of(one, [other for other in cluster if other.master_key == one.key]).unknown
+                for one in cluster
+                if one.semi_sync_master_enabled and not one.read_only
+            }
+        )
+
+    def shortages(self) -> dict[InstanceKey, Shortage]:
+        clients = self._undiscovered + Counter(
+            one.source for one in self._servers.values() if one.acknowledges
+        )
+        return {
+            key: Shortage(key, one.wait_count, clients[key])
+            for key, one in self._servers.items()
+            if one.is_writable and one.waits and clients[key] < one.wait_count
+        }
+
+    def play(self, steps: Iterable[Step]) -> None:
+        for step in steps:
+            if step.instance in self._servers:
+                self._as_replica(step, self._servers[step.instance])
+                self._as_source(step, self._servers[step.instance])
+
+    def _as_replica(self, step: Step, server: _Server) -> None:
+        before = self._before[step.instance]
+        if step.kind in _POINTING:
+            server.source, server.is_enabled = step.source, server.is_enabled or step.semi_sync_replica
+            server.acknowledges = server.is_enabled and step.starts("receiver")
+        elif step.kind in _DISCONNECTING:
+            server.acknowledges = False
+            if step.kind is StepKind.FORGET_SOURCE:
+                server.source = NO_KEY
+        elif step.kind is StepKind.SEMI_SYNC_REPLICA:
+            server.is_enabled = step.argument == "1"
+        elif step.kind in (StepKind.START_REPLICATION, StepKind.RESTART_RECEIVER):
+            server.acknowledges = server.is_enabled
+        elif step.kind in (StepKind.RESTORE_THREADS, StepKind.RESTORE_SEMI_SYNC_REPLICA):
+            server.acknowledges = before.semi_sync_replica_enabled and _is_receiving(before)
+
+    def _as_source(self, step: Step, server: _Server) -> None:
+        if step.semi_sync is not None:
+            server.waits, server.wait_count = True, max(1, step.semi_sync.wait_count)
+        if step.kind is StepKind.SWITCH:
+            server.is_writable, self._servers[step.source].is_writable = True, False
+        elif step.kind in (StepKind.OPEN, StepKind.CLOSE):
+            server.is_writable = step.kind is StepKind.OPEN
+        elif step.kind in (StepKind.SEMI_SYNC_SOURCE_ON, StepKind.SEMI_SYNC_SOURCE_OFF):
+            server.waits = step.kind is StepKind.SEMI_SYNC_SOURCE_ON

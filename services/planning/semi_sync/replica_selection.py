@@ -1,0 +1,55 @@
+"""Chooses the replicas that acknowledge: for managed policies, failovers and the semi-sync repairs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from services.model.durability_policy import DurabilityPolicy, is_remote, why_not_acknowledge
+from services.model.instance import Instance
+from services.model.records.durability_record import DurabilityRecord, Protection
+from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
+from services.planning.eligibility import rule_order
+from services.planning.operations.control_subject import step
+from services.planning.plan import SemiSync, Step, StepKind
+
+__all__ = ["by_preference", "full_count", "lossless", "recording", "suitable", "with_count"]
+
+_RECORDED = {
+    Protection.UNRECORDED: "remove its durability record",
+    Protection.PENDING: "record the semi-sync replicas: {replicas}",
+    Protection.PROTECTED: "record that each commit reaches {count} of: {replicas}",
+    Protection.SUSPENDED: "record that it is unprotected, which suspends automatic failover",
+}
+
+
+def by_preference(replicas: Iterable[Instance]) -> list[Instance]:
+    return sorted(replicas, key=lambda one: (-one.semi_sync_priority, rule_order(one), one.key))
+
+
+def suitable(master: Instance, replicas: Iterable[Instance], policy: DurabilityPolicy) -> list[Instance]:
+    """Those that may acknowledge, the best first. Under cross-zone, local ones are a last resort."""
+    able = by_preference(one for one in replicas if not why_not_acknowledge(one, policy))
+    if not policy.is_cross_zone:
+        return able
+    remote = [one for one in able if is_remote(one, master)]
+    return remote if remote or policy.insists_on_zones(master) else able
+
+
+def full_count(master: Instance) -> int:
+    """The wait count that the DBA has set."""
+    return max(1, master.semi_sync_master_wait_count, master.durability.full_count)
+
+
+def with_count(record: DurabilityRecord, count: int, full: int) -> DurabilityRecord:
+    return replace(record, wait_count=count, full_count=full if count < full else 0)
+
+
+def lossless(like: Instance, count: int) -> SemiSync:
+    return SemiSync("AFTER_SYNC", count, max(LOSSLESS_TIMEOUT_MS, like.semi_sync_master_timeout_ms))
+
+
+def recording(master: Instance, record: DurabilityRecord) -> Step:
+    names = ", ".join(map(str, record.replicas)) or "none"
+    what = _RECORDED[record.protection].format(count=record.wait_count, replicas=names)
+    return step(master, StepKind.RECORD_DURABILITY, what, argument=record.to_json())

@@ -1,0 +1,69 @@
+"""The key-value stores that the configuration names."""
+
+from __future__ import annotations
+
+import os
+
+from services.config import Settings
+from services.integrations.publish.consul import Consul, OtherDataCenters
+from services.integrations.publish.etcd import Etcd
+from services.integrations.publish.key_values import KeyValueStore, StoreTls
+from services.integrations.publish.webhooks import WebhookPolicy
+from services.integrations.publish.zookeeper import ZooKeeper
+
+__all__ = ["key_value_stores", "publishes_masters", "webhook_policy"]
+
+
+def publishes_masters(settings: Settings) -> bool:
+    return (
+        bool(settings.ConsulAddress or settings.EtcdAddress or settings.ZkAddress)
+        and not settings.ObserveOnly
+    )
+
+
+def key_value_stores(settings: Settings) -> list[KeyValueStore]:
+    """Nothing is connected yet."""
+    found: list[KeyValueStore] = []
+    if settings.ObserveOnly:
+        return found
+    if settings.ConsulAddress:
+        url = _with_scheme(settings.ConsulAddress, settings.ConsulScheme)
+        token, tls = (
+            settings.ConsulAclToken.reveal() or os.environ.get("CONSUL_HTTP_TOKEN", ""),
+            _tls(settings, "Consul"),
+        )
+        found.append(Consul(url, token, tls=tls))
+        if settings.ConsulCrossDataCenterDistribution:
+            found.append(OtherDataCenters(url, token, tls))
+    if settings.EtcdAddress:
+        scheme = "https" if settings.EtcdSSLCAFile or settings.EtcdSSLCertFile else "http"
+        urls = [_with_scheme(one.strip(), scheme) for one in settings.EtcdAddress.split(",") if one.strip()]
+        found.append(Etcd(urls, settings.EtcdUser, settings.EtcdPassword.reveal(), _tls(settings, "Etcd")))
+    if settings.ZkAddress:
+        found.append(ZooKeeper(settings.ZkAddress))
+    return found
+
+
+def _with_scheme(address: str, scheme: str) -> str:
+    return address if "://" in address else f"{scheme}://{address}"
+
+
+def _tls(settings: Settings, store: str) -> StoreTls:
+    keys = [f"{store}SSL{file}File" for file in ("CA", "Cert", "PrivateKey")]
+    return StoreTls(", ".join(keys), *(getattr(settings, key) for key in keys))
+
+
+def webhook_policy(settings: Settings) -> WebhookPolicy:
+    if settings.ObserveOnly:
+        return WebhookPolicy()
+    return WebhookPolicy(
+        addresses={
+            "WebhookURL": settings.WebhookURL.reveal(),
+            "SlackWebhookURL": settings.SlackWebhookURL.reveal(),
+            "TeamsWebhookURL": settings.TeamsWebhookURL.reveal(),
+            "PagerDutyURL": settings.PagerDutyURL,
+        },
+        secret=settings.WebhookSecret.reveal(),
+        pagerduty_key=settings.PagerDutyRoutingKey.reveal(),
+        retry_seconds=float(settings.WebhookRetrySeconds),
+    )

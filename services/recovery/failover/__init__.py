@@ -1,0 +1,1 @@
+"""Decides when a failover starts, and predicts what one would do."""

@@ -1,0 +1,219 @@
+"""The replacement of a failed master, as a change for the runner."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from services.analysis import RecoveryKind, ReplicationAnalysis
+from services.changes.change import ChangeRun, Conclusion, Registration
+from services.changes.cluster_states import State
+from services.changes.cluster_view import ClusterView
+from services.changes.errors import ChangeRefusedError
+from services.changes.failover.dead_master import DeadMasterRecovery
+from services.changes.results import RecoveryResult
+from services.host.times import seconds_until, utc_now
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.records.notes import Note, NoteCode
+from services.model.records.recoveries import MASTER_RECOVERY, JournalEntry
+from services.model.request_errors import NodeError
+from services.model.topology.aliases import LOST_IN_RECOVERY
+from services.mysql.session import Mandate
+from services.planning.failover.frozen_cluster import indirect_replicas
+from services.policies.recovery import promotion_policy
+from services.recovery.detections import entry_of
+from services.recovery.downtimes import register_downtimes
+from services.recovery.failover.pre_failover import view_after_hooks
+from services.recovery.failover.ready_sessions import ReadySessions
+from services.recovery.recovery_change import RecoveryChange, RecoveryContext, RecoveryRequest, outcome_of
+from services.recovery.silent_master.member_views import MemberViews
+from services.recovery.silent_master.silent_masters import SilentMasters
+from services.recovery.start_queue import Urgency, urgency_of
+
+__all__ = ["Failover", "FailoverContext", "resume_failover"]
+
+
+@dataclass(frozen=True, slots=True)
+class FailoverContext:
+    recovery: RecoveryContext
+    member_views: MemberViews
+    ready: ReadySessions
+    silent: SilentMasters
+    forced: dict[str, InstanceKey] = field(default_factory=dict)
+    """By cluster, while a request that accepts a loss waits for a running failover: its candidate."""
+
+
+class Failover(RecoveryChange):
+    state = State.CONFIRMING
+
+    def __init__(
+        self,
+        context: FailoverContext,
+        view: ClusterView,
+        finding: ReplicationAnalysis,
+        request: RecoveryRequest,
+        mandate: Mandate,
+    ) -> None:
+        super().__init__(context.recovery, view, finding, request)
+        self._shared, self._mandate, self.backoff_name = context, mandate, view.cluster.id
+        self._is_alive = finding.recovery is RecoveryKind.LIVING_MASTER
+
+    def urgency(self) -> Urgency:
+        return urgency_of(self.view, self.finding, self.context.runner.settings_of(self.view))
+
+    @asynccontextmanager
+    async def scope(self) -> AsyncIterator[None]:
+        async with super().scope():
+            # Sessions take a moment to open, and change nothing. Meanwhile members and store are asked.
+            replicas = self.view.replicas_of(self.subject)
+            self.sessions, self._opening = self._shared.ready.take(self.view, replicas, self._mandate)
+            self.sessions.is_connect_unanswered = self._shared.silent.is_connect_unanswered
+            try:
+                yield
+            finally:
+                self._opening.cancel()
+                await self.sessions.close()
+
+    async def confirm(self) -> Registration:
+        members, began = self._shared.member_views, time.monotonic()
+        if members.decide_on(self.finding):
+            agreement = await members.agree(self.view, self.subject)
+            if not agreement.is_dead:
+                raise ChangeRefusedError(f"{self.subject} is disputed: {'; '.join(agreement.facts)}")
+            self.context.detections.report(self.view, self.finding, skip_hooks=self.skips_hooks)
+            waited = f"a majority of the raft members sees it; waited for {time.monotonic() - began:.3f} s"
+            self.finding = replace(self.finding, reasons=(*self.finding.reasons, waited, *agreement.facts))
+        await self._read_doubtful()
+        return Registration(entry_of(self.view, self.finding), MASTER_RECOVERY, "MasterRecoveryGTID")
+
+    async def _read_doubtful(self) -> None:
+        """Poll again what the freeze does not read: detached members, and a master that has lost data."""
+        fresh_view_of = self.context.runner.observer.fresh_view_of
+        if self.finding.recovery is RecoveryKind.LOST_DATA:
+            self.view = await fresh_view_of(self.subject)
+            if not any(one.recovery is RecoveryKind.LOST_DATA for one in self.view.findings):
+                raise ChangeRefusedError(f"{self.subject} no longer has to be replaced")
+        if keys := tuple(one.key for one in self.view.strays if one.is_last_check_valid):
+            with suppress(NodeError):  # the last polls still count
+                polled = await fresh_view_of(keys[0], keys[1:])
+                strays = {one.key: polled.instance(one.key) or one for one in self.view.strays}
+                self.view = replace(self.view, strays=tuple(strays.values()))
+
+    async def begin(self, run: ChangeRun) -> None:
+        await super().begin(run)
+        if (failed := self.view.instance(self.subject)) is not None:
+            seconds = round(_out_of_service_seconds(failed), 3)
+            text = f"last good contact with {self.subject}: {seconds:.3f} s ago"
+            await run.journal.note(Note.of(NoteCode.LAST_CONTACT, text, seconds=seconds))
+        with run.env.waits.for_(
+            "sessions on the replicas (a previous leader may still hold its locks there)"
+        ):
+            await self._opening
+
+    async def refresh(self, run: ChangeRun, hook_seconds: float) -> None:
+        if not self._is_alive:
+            await self.veto_if_back(run, hook_seconds)
+        self.view = await view_after_hooks(self.context, self.view, self.finding, automatic=self.is_automatic)
+
+    async def execute(self, run: ChangeRun) -> Conclusion:
+        view, key, runner = self.view, self.subject, self.context.runner
+        if run.settings.DurabilityPolicy != "unmanaged":
+            view = view.with_durability(await runner.store.durability.of_cluster(view.cluster.id))
+        failed = view.instance(key) or Instance(key=key)
+        policy = replace(
+            promotion_policy(run.settings),
+            designated=self.request.designated,
+            fences=run.hooks is not None and run.hooks.fences,
+            forced=self.request.accept_loss,
+        )
+        replicas = self._shared.silent.as_they_were(view.replicas_of(key))
+        below = (*indirect_replicas(failed, view.instances), *view.side_replicas)
+        with runner.clients.kept_from_failed(view.cluster.id):
+            result = await _promotion(self._shared, run).run(
+                failed, replicas, policy, is_alive=self._is_alive, below=below, strays=view.strays
+            )
+        return _conclusion(self._shared, run, result, view)
+
+    def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
+        return replace(_conclusion(self._shared, run, RecoveryResult(errors=(why,))), for_hooks=None)
+
+
+def _out_of_service_seconds(master: Instance) -> float:
+    if master.commit_wait is not None:
+        return float(master.commit_wait.seconds)
+    if master.is_last_check_valid:
+        return 0.0
+    if contact := max(master.contact_at, master.seen_at):
+        return time.monotonic() - contact
+    seen = master.last_seen_timestamp  # before this node started
+    return max(0.0, -seconds_until(seen)) if seen else 0.0
+
+
+async def resume_failover(
+    context: FailoverContext, run: ChangeRun, entries: Sequence[JournalEntry]
+) -> Conclusion:
+    return _conclusion(context, run, await _promotion(context, run).resume(entries))
+
+
+def _promotion(context: FailoverContext, run: ChangeRun) -> DeadMasterRecovery:
+    cluster_id = run.recovery.analysis_entry.cluster_id
+    env = replace(run.env, forced=partial(context.forced.get, cluster_id))
+    return DeadMasterRecovery(env, cluster_id, run.subject, partial(context.recovery.runner.announce, run))
+
+
+def _conclusion(
+    context: FailoverContext, run: ChangeRun, result: RecoveryResult, view: ClusterView | None = None
+) -> Conclusion:
+    cluster_id, errors = run.recovery.analysis_entry.cluster_id, "; ".join(result.errors)
+    preconditions, runner = context.recovery.preconditions, context.recovery.runner
+
+    async def afterwards() -> None:
+        if not result.succeeded:
+            preconditions.failed(cluster_id, errors)
+            if result.refusal is not None and view is not None:
+                preconditions.refused(view)
+            return
+        preconditions.succeeded(cluster_id)
+        context.silent.replaced(cluster_id)
+        # If the successor died too, downtimes on its replicas would block the next failover.
+        lost = [key for key in result.lost if result.verified and (view is None or view.instance(key))]
+        if run.settings.RejoinPolicy in ("auto", "rebuild"):  # an operator's downtime must keep pausing it
+            downtimes = await runner.store.registrations.downtimes(utc_now())
+            kept = {one.key for one in downtimes if one.reason != LOST_IN_RECOVERY}
+            lost = [key for key in lost if key not in kept]
+        await register_downtimes(
+            runner.store.registrations,
+            [run.subject, *lost],
+            result.successor,
+            owner=runner.hostname,
+            minutes=run.settings.MasterFailoverLostInstancesDowntimeMinutes,
+        )
+
+    return Conclusion(
+        outcome=outcome_of(result, is_successful=result.succeeded and result.verified and not result.warning),
+        summary=_summary_of(result, run.subject, run.seconds),
+        refusal="" if result.succeeded else errors or "no replica was promoted",
+        for_hooks=result,
+        afterwards=afterwards,
+        blocks=result.verified,  # a successor that was not seen to be writable may be dead too
+    )
+
+
+def _summary_of(result: RecoveryResult, key: InstanceKey, took: float) -> str:
+    """The result in one line, for the audit and the events."""
+    if not result.succeeded:
+        return f"nobody was promoted in place of {key}: {'; '.join(result.errors)}"
+    message = f"promoted {result.successor} in place of {key} in {took:.3f} s"
+    message += "" if result.opened else ", and left it read-only"
+    if result.warning:
+        message += f"; {result.warning}"
+    if result.abandoned:
+        message += f"; transactions lost: {result.abandoned}"
+    if result.lost:
+        lost = ", ".join(f"{lost} ({why})" for lost, why in sorted(result.lost.items()))
+        message += f"; lost: {lost}"
+    return message

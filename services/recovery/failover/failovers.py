@@ -1,0 +1,115 @@
+"""Decides when a failover starts, and lets a request join one that is running."""
+
+from __future__ import annotations
+
+from services.analysis import ReplicationAnalysis
+from services.changes.cluster_view import ClusterView
+from services.changes.errors import ChangeRefusedError, TryAgainError
+from services.changes.reasons import WhyNot, only_observed
+from services.changes.runner import ActiveChange
+from services.model.instance import Instance
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import MASTER_RECOVERY, Recovery
+from services.mysql.session import Mandate
+from services.planning.failover.rehearsal import rehearse
+from services.planning.plan import Refusal
+from services.policies.recovery import promotion_policy
+from services.recovery.cluster_ids import ClusterIds, NoClusterIdError
+from services.recovery.failover.change import Failover, FailoverContext
+from services.recovery.recovery_change import RecoveryRequest
+from services.recovery.resumption import Resumption
+
+__all__ = ["Failovers"]
+
+
+class Failovers:
+    """Belongs to the leader's event loop."""
+
+    def __init__(self, context: FailoverContext, cluster_ids: ClusterIds, resumption: Resumption) -> None:
+        self._context, self._runner = context, context.recovery.runner
+        self._cluster_ids = cluster_ids
+        self._resumption = resumption
+
+    def may_start(self, view: ClusterView) -> bool:
+        """None is ever under way in a cluster without an id."""
+        return not view.cluster.id or self._runner.locks.is_free(view.cluster.id, Failover.state)
+
+    def consider(self, view: ClusterView, finding: ReplicationAnalysis, mandate: Mandate) -> WhyNot | None:
+        """Start the failover, or return the reason why not. None also while one is running."""
+        context, locks, key = self._context, self._runner.locks, finding.analyzed_instance_key
+        preconditions = context.recovery.preconditions
+        preconditions.seen(key)
+        if locks.yielding(view.cluster.id) is None and not self.may_start(view):
+            return None
+        why = (
+            preconditions.why_not(view, finding)
+            or context.member_views.why_not(finding)
+            or self._cluster_ids.why_not(view)
+            or self._observed(view, key)
+            or context.silent.why_not(view, key)
+            or locks.preempt(view.cluster.id, key)
+        )
+        if why is None:
+            preconditions.begun(finding)
+            Failover(context, view, finding, RecoveryRequest(automatic=True), mandate).start(mandate)
+        return why
+
+    def _observed(self, view: ClusterView, key: InstanceKey) -> WhyNot | None:
+        if not self._runner.observes_only:
+            return None
+        master, policy = (
+            view.instance(key) or Instance(key=key),
+            promotion_policy(self._runner.settings_of(view)),
+        )
+        decided = rehearse(
+            view.cluster.id, master, view.replicas_of(key), policy, view.instances, strays=view.strays
+        ).decided
+        return only_observed(
+            f"refuse the failover: {decided}"
+            if isinstance(decided, Refusal)
+            else f"promote {decided.candidate}"
+        )
+
+    async def request(
+        self, view: ClusterView, finding: ReplicationAnalysis, request: RecoveryRequest, mandate: Mandate
+    ) -> Recovery:
+        """Without the preconditions of automatic failovers. Raises ChangeRefusedError."""
+        if not view.cluster.id:
+            try:
+                view = await self._cluster_ids.identify(view)
+            except NoClusterIdError as error:
+                raise ChangeRefusedError(str(error)) from None
+        await self._context.silent.check_ended(view.cluster.id)
+        if request.accept_loss:
+            await self._resumption.resume_now(view.cluster.id, mandate)
+        active = self._runner.active(view.cluster.id)
+        if active is None or active.lock.yields_to_failover:
+            active = Failover(self._context, view, finding, request, mandate).start(mandate)
+            self._context.recovery.detections.report(view, finding, skip_hooks=request.skip_hooks)
+        if isinstance(active.change, Failover) and active.change.request == request:
+            return await active.result()
+        return await self._join(active, view, request)
+
+    async def _join(self, active: ActiveChange, view: ClusterView, request: RecoveryRequest) -> Recovery:
+        """Wait for a recovery that runs with other parameters, and return it if it did what is requested."""
+        cluster, key = view.cluster, view.cluster.master_key
+        text = "another recovery of this cluster is running; waiting for it to end"
+        if request.accept_loss:
+            text = "a recovery of this cluster is already running; it now accepts a loss of transactions"
+            self._context.forced[cluster.id] = request.designated
+        self._runner.observer.event("recovery", f"recover {key}: {text}", key, cluster.name)
+        try:
+            ended = await active.result()
+        except ChangeRefusedError as error:
+            raise TryAgainError(f"the recovery that was running did not promote a server: {error}") from None
+        finally:
+            if request.accept_loss:
+                self._context.forced.pop(cluster.id, None)
+        promoted = ended.successor_key
+        if ended.type != MASTER_RECOVERY or promoted == NO_KEY:
+            raise TryAgainError("the recovery that was running did not promote a server")
+        if request.designated not in (NO_KEY, promoted):
+            raise ChangeRefusedError(
+                f"{promoted} was promoted, not {request.designated}, by a recovery that was already running"
+            )
+        return ended

@@ -1,0 +1,46 @@
+"""When a master that lives is replaced: if `ReplaceLivingMasterAfterSeconds` has its failure, and once."""
+
+from __future__ import annotations
+
+from services.analysis import AnalysisCode, ReplicationAnalysis
+from services.changes.cluster_view import ClusterView
+from services.changes.reasons import WhyNot
+from services.config import Settings
+from services.planning.failover.loss import loss_of
+
+__all__ = ["why_not_replace"]
+
+_KEY = "ReplaceLivingMasterAfterSeconds"
+
+
+def why_not_replace(
+    view: ClusterView, finding: ReplicationAnalysis, settings: Settings, *, lasted: float, was_tried: bool
+) -> WhyNot | None:
+    """``lasted``: seconds. An attempt interrupts all clients, so one that failed is not repeated."""
+    key, code = finding.analyzed_instance_key, finding.analysis
+    seconds = settings.ReplaceLivingMasterAfterSeconds.get(code.value)
+    if seconds is None:
+        return WhyNot(
+            "switch",
+            "the master is up, and this failure is only reported",
+            f'to have it set read-only and replaced, add "{code}" to {_KEY} and reload the configuration',
+        )
+    if lasted < seconds:
+        return WhyNot("hold-down", f"the failure has not lasted {seconds} s yet ({_KEY})")
+    if was_tried:
+        return WhyNot(
+            "tried",
+            "it was already set read-only once for this failure, and had to be made writable again",
+            f"repeat it with `orchestray -c recover -i {key}`",
+        )
+    master = view.instance(key)
+    if code is not AnalysisCode.MASTER_CUT_OFF_FROM_REPLICAS or master is None:
+        return None
+    loss = loss_of(master, view.replicas_of(key))
+    if not loss.at_least:
+        return None
+    return WhyNot(
+        "ahead",
+        "it has transactions that no replica has, which another master would lack",
+        "restore the network between them",
+    )

@@ -1,0 +1,1 @@
+"""Starts the recoveries that promote no server."""

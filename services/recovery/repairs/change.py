@@ -1,0 +1,234 @@
+"""A recovery that promotes no server, as a change for the runner."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from services.analysis import RecoveryKind, ReplicationAnalysis
+from services.changes.change import ChangeRun, Conclusion, Registration
+from services.changes.cluster_states import State
+from services.changes.cluster_view import ClusterView
+from services.changes.environment import Environment
+from services.changes.errors import ChangeRefusedError
+from services.changes.operation_run import OperationRun
+from services.changes.reasons import WhyNot
+from services.changes.results import RecoveryResult
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import NOT_MASTER_RECOVERY, JournalEntry
+from services.model.topology.aliases import LOST_IN_RECOVERY
+from services.planning.failover.orphans import Rounds
+from services.planning.operation import OperationPlan
+from services.planning.plan import StepKind
+from services.recovery.detections import entry_of
+from services.recovery.downtimes import begin_downtime
+from services.recovery.preconditions import repair_name
+from services.recovery.recovery_change import RecoveryChange, RecoveryContext, RecoveryRequest, outcome_of
+from services.recovery.repairs.kinds import REPAIR_TYPES, REPAIRS, Repair, plan_repair, replaces_master
+from services.recovery.start_queue import Urgency
+
+__all__ = ["MASTER_FIRST", "RepairChange", "left_behind", "master_has_failed", "resume_repair", "run_rounds"]
+
+MASTER_FIRST = WhyNot("master", "the recovery of the cluster's master goes first", is_news=False)
+_ROUNDS_MAX = 20
+
+
+class RepairChange(RecoveryChange):
+    state = State.REPAIRING
+
+    def __init__(
+        self,
+        context: RecoveryContext,
+        view: ClusterView,
+        finding: ReplicationAnalysis,
+        request: RecoveryRequest,
+    ) -> None:
+        super().__init__(context, view, finding, request)
+        self._repair, self._members = REPAIRS[finding.recovery], tuple(one.key for one in view.with_strays)
+        self._deposed: frozenset[InstanceKey] = frozenset()
+        self.backoff_name = repair_name(view.cluster.id, self.subject)
+        self.hooks_before = self.hooks_before if self._repair.runs_pre_hooks else ()
+        self.left: str | None = None
+        """Once it has run: what it could not do."""
+
+    def urgency(self) -> Urgency:
+        return Urgency.NO_PROMOTION
+
+    async def confirm(self) -> Registration:
+        self.finding = _still(await self._poll(), self.finding)
+        self._deposed = await self.context.runner.deposed_masters()
+        return Registration(entry_of(self.view, self.finding), self._repair.type, NOT_MASTER_RECOVERY)
+
+    async def refresh(self, run: ChangeRun, hook_seconds: float) -> None:
+        if not self.finding.last_check_valid:
+            await self.veto_if_back(run, hook_seconds)
+        await self._poll()
+
+    async def execute(self, run: ChangeRun) -> Conclusion:
+        plan = partial(plan_repair, self.finding, run.settings, self._deposed)
+        result = await run_rounds(
+            run.env, self._repair, plan, self.view, poll=self._poll, stop_reason=run.lock.stop_reason
+        )
+        self.left, conclusion = left_behind(result.lost.items()), _conclusion(self.context, run, result)
+        is_preempted = result.errors and run.lock.stop_reason()  # it begins again after the failover
+        return replace(conclusion, for_hooks=None) if is_preempted else conclusion
+
+    def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
+        return replace(_conclusion(self.context, run, RecoveryResult(errors=(why,))), for_hooks=None)
+
+    async def _poll(self) -> ClusterView:
+        self.view = await self.context.runner.observer.fresh_view_of(self.subject, self._members)
+        return self.view
+
+
+async def resume_repair(
+    context: RecoveryContext, run: ChangeRun, entries: Sequence[JournalEntry]
+) -> Conclusion:
+    """Complete the round that was begun. What is left after that is a failure of its own."""
+    resumed = OperationRun(run.env)
+    outcome = await resumed.resume(entries)
+    result = RecoveryResult(
+        successor=resumed.plan.successor if resumed.plan is not None and not outcome.error else NO_KEY,
+        lost=dict(outcome.failures),
+        participants=resumed.plan.servers if resumed.plan is not None else (),
+        errors=(outcome.error,) if outcome.error else (),
+    )
+    return _conclusion(context, run, result)
+
+
+@dataclass(slots=True)
+class _Progress:
+    """Of all rounds together."""
+
+    done: list[InstanceKey] = field(default_factory=list)
+    failed: dict[tuple[InstanceKey, InstanceKey], str] = field(default_factory=dict)
+    """By server and the source that it was to have."""
+    first: InstanceKey = NO_KEY
+    successor: InstanceKey = NO_KEY
+    left: dict[InstanceKey, str] = field(default_factory=dict)
+    error: str = ""
+
+    def add(self, plan: OperationPlan, failures: dict[InstanceKey, str], *, regroups: bool) -> None:
+        for step in plan.steps:
+            if step.instance in failures:
+                source = step.source if step.source != NO_KEY else plan.subject
+                self.failed[step.instance, source] = failures[step.instance]
+            elif step.instance not in self.done and not (regroups and step.kind is StepKind.RELEASE_WRITES):
+                self.done.append(step.instance)
+        if self.first == NO_KEY and plan.successor not in failures:
+            self.successor = plan.successor
+            if regroups and plan.successor in self.done:
+                self.first = plan.successor
+
+    def result(self, repair: Repair) -> RecoveryResult:
+        errors: tuple[str, ...] = (self.error,) if self.error else ()
+        if not repair.moves_replicas:
+            errors += tuple(f"{key}: {why}" for (key, _), why in self.failed.items())
+            errors += tuple(f"{key}: {why}" for key, why in self.left.items())
+            done = not errors
+            return RecoveryResult(
+                successor=self.successor if done else NO_KEY, participants=tuple(self.done), errors=errors
+            )
+        return RecoveryResult(
+            successor=self.successor if self.done else NO_KEY,
+            lost=self.left,
+            participants=tuple(self.done),
+            errors=errors + tuple(f"{key}: {why}" for key, why in self.left.items()),
+        )
+
+
+async def run_rounds(
+    env: Environment,
+    repair: Repair,
+    plan_of: Callable[[ClusterView, Rounds], OperationPlan],
+    view: ClusterView,
+    *,
+    poll: Callable[[], Awaitable[ClusterView]],
+    stop_reason: Callable[[], str],
+) -> RecoveryResult:
+    """Until a plan has no steps. What fails in one round is done otherwise in the next, if it can be."""
+    progress, number = _Progress(), 0
+    for _ in range(_ROUNDS_MAX):
+        plan = plan_of(view, Rounds(progress.failed, progress.first))
+        progress.left = dict(plan.left_out)
+        if not plan.steps:
+            break
+        for note in plan.notes:
+            await env.journal.note(note)
+        plan = replace(plan, steps=tuple(replace(step, number=step.number + number) for step in plan.steps))
+        number = plan.steps[-1].number
+        outcome = await OperationRun(env, stop_reason).run(plan, view.instances)
+        if outcome.error:
+            progress.error = outcome.error
+            break
+        progress.add(plan, dict(outcome.failures), regroups=repair.moves_replicas)
+        if not repair.moves_replicas and not outcome.failures:
+            break
+        view = await poll()
+    return progress.result(repair)
+
+
+def _conclusion(context: RecoveryContext, run: ChangeRun, result: RecoveryResult) -> Conclusion:
+    repair, errors = REPAIR_TYPES[run.recovery.type], "; ".join(result.errors)
+    name = repair_name(run.recovery.analysis_entry.cluster_id, run.subject)
+
+    async def afterwards() -> None:
+        runner = context.runner
+        if result.succeeded and repair is REPAIRS[RecoveryKind.DEAD_CO_MASTER]:
+            minutes = run.settings.MasterFailoverLostInstancesDowntimeMinutes
+            await begin_downtime(
+                runner.store.registrations, run.subject, runner.hostname, LOST_IN_RECOVERY, minutes
+            )
+        if result.succeeded and repair.blocks:
+            context.preconditions.succeeded(name)
+        else:
+            context.preconditions.failed(name, errors or "it may take effect in a moment")
+
+    return Conclusion(
+        outcome=outcome_of(result, is_successful=result.succeeded),
+        summary=_summary_of(repair, result, run.subject, run.seconds),
+        refusal="" if result.succeeded else errors or "nothing could be done",
+        for_hooks=result,
+        afterwards=afterwards,
+        blocks=repair.blocks and not result.lost,  # what was left behind is moved as soon as it can be
+    )
+
+
+def left_behind(left: Iterable[tuple[InstanceKey, str]]) -> str:
+    """In words, the same for the same replicas and reasons."""
+    return "; ".join(f"{key} is lost: {why}" for key, why in sorted(left))
+
+
+def _summary_of(repair: Repair, result: RecoveryResult, key: InstanceKey, took: float) -> str:
+    """The result in one line, for the audit and the events."""
+    if not result.succeeded:
+        return f"the recovery of {key} failed: {'; '.join(result.errors) or 'nothing could be done'}"
+    if not repair.moves_replicas:
+        return f"{repair.done} {key} in {took:.3f} s"
+    moved = ", ".join(map(str, result.participants))
+    message = f"replicas of {key} replicate again after {took:.3f} s, most from {result.successor}: {moved}"
+    return f"{message}; {left_behind(result.lost.items())}" if result.lost else message
+
+
+def master_has_failed(view: ClusterView) -> bool:
+    """Also if co-masters swapped roles so recently that the read-only one is still recorded as the master."""
+    master = view.instance(view.cluster.master_key)
+    is_passive = master is not None and master.read_only
+    return any(
+        replaces_master(view, one)
+        or (is_passive and one.recovery is RecoveryKind.DEAD_CO_MASTER and not one.is_read_only)
+        for one in view.findings
+        if one.actionable
+    )
+
+
+def _still(view: ClusterView, finding: ReplicationAnalysis) -> ReplicationAnalysis:
+    """The same failure as it is seen now."""
+    key = finding.analyzed_instance_key
+    if master_has_failed(view):
+        raise ChangeRefusedError(str(MASTER_FIRST))
+    for one in view.findings:
+        if one.analyzed_instance_key == key and one.actionable and one.recovery is finding.recovery:
+            return one
+    raise ChangeRefusedError(f"{finding.analysis} of {key} is over")

@@ -1,0 +1,1 @@
+"""Gathers evidence on whether a master that times out is really down."""

@@ -1,0 +1,101 @@
+"""What one raft member sees of a master: it connects to it, and to some of its replicas.
+
+The acting node does this itself, and sends the other members a question; each answers with its own view. Both
+are JSON, and members of different versions exchange them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from services.analysis import MemberView
+from services.host.times import utc_now
+from services.model.instance import CheckOutcome
+from services.model.keys import InstanceKey
+from services.mysql.connection import Connection, Login
+from services.mysql.errors import ConnectError
+
+__all__ = ["REPLICAS_MAX", "answer_with", "question_about", "view_from", "view_of"]
+
+REPLICAS_MAX = 5
+_CONNECT_SECONDS = 0.3
+_ERROR_CHARACTERS = 120
+_logins: set[asyncio.Task[Any]] = set()
+
+
+async def view_of(master: InstanceKey, replicas: Sequence[InstanceKey], login: Login) -> MemberView:
+    """Connect to all of them at once; return once the master, and one replica that answers, is known."""
+    dialled = replicas[:REPLICAS_MAX]
+    at_master = asyncio.ensure_future(_dial(master, login))
+    waiting = {asyncio.ensure_future(_is_reachable(key, login)) for key in dialled}
+    every: list[asyncio.Task[Any]] = [at_master, *waiting]
+    reached = 0
+    try:
+        outcome, error = await at_master
+        if not outcome.is_answer:
+            while waiting and not reached:
+                done, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
+                reached += sum(task.result() for task in done)
+        return MemberView(outcome=outcome, error=error, reached=reached, dialled=len(dialled), at=utc_now())
+    finally:
+        for task in every:
+            task.cancel()
+        await asyncio.gather(*every, return_exceptions=True)
+
+
+async def _is_reachable(key: InstanceKey, login: Login) -> bool:
+    """Known at the greeting. The login goes on: aborted handshakes count towards ``max_connect_errors``."""
+    known = asyncio.Event()
+    task = asyncio.ensure_future(_dial(key, login, known.set))
+    _logins.add(task)
+    task.add_done_callback(_logins.discard)
+    task.add_done_callback(lambda _: known.set())
+    await known.wait()
+    return not task.done() or task.result()[0].is_answer
+
+
+async def _dial(
+    key: InstanceKey, login: Login, greeted: Callable[[], None] = lambda: None
+) -> tuple[CheckOutcome, str]:
+    try:
+        connection = await Connection.open(key, login, timeout=_CONNECT_SECONDS, greeted=greeted)
+    except ConnectError as error:
+        return error.outcome, error.text[:_ERROR_CHARACTERS]
+    connection.abort()
+    return CheckOutcome.OK, ""
+
+
+async def answer_with(login: Login, question: bytes) -> bytes:
+    """This member's answer to another one's question. Raises ValueError if it is none."""
+    asked = json.loads(question)
+    if not isinstance(asked, dict) or asked.get("ask") != "look":
+        raise ValueError("this is a question of another version of orchestray")
+    seen = await view_of(
+        InstanceKey(*asked["master"]), [InstanceKey(*one) for one in asked["replicas"]], login
+    )
+    return json.dumps(
+        {"outcome": seen.outcome.value, "error": seen.error, "reached": seen.reached, "dialled": seen.dialled}
+    ).encode()
+
+
+def question_about(master: InstanceKey, replicas: Sequence[InstanceKey]) -> bytes:
+    return json.dumps({"ask": "look", "master": _pair(master), "replicas": [*map(_pair, replicas)]}).encode()
+
+
+def _pair(key: InstanceKey) -> list[Any]:
+    return [key.hostname, key.port]
+
+
+def view_from(answer: bytes) -> MemberView:
+    """Another member's view. Raises ValueError, KeyError or TypeError if the answer has none."""
+    values = json.loads(answer)
+    return MemberView(
+        outcome=CheckOutcome(values["outcome"]),
+        error=str(values["error"])[:_ERROR_CHARACTERS],
+        reached=int(values["reached"]),
+        dialled=int(values["dialled"]),
+        at=utc_now(),
+    )

@@ -1,0 +1,108 @@
+"""Read-only checks for signs that a silent master is up: traffic on its replicas, a reply, or commits."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from typing import NamedTuple
+
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.mysql.channels_from_rows import default_channel
+from services.mysql.connection import Connection, Login
+from services.mysql.dialect import dialect_for
+from services.mysql.errors import ConnectError, MySQLError, StatementError
+
+__all__ = ["Traffic", "replies", "wait_for_acknowledgement"]
+
+_TIMEOUT_SECONDS = 2.0
+_RETRY_SECONDS = 1.0
+_ACKNOWLEDGEMENT_SECONDS = 1.5
+"""A MySQL master that had no semi-sync replica reads the acknowledgements of a new one after up to 1 s."""
+_POLL_SECONDS = 0.05
+
+
+class _Reading(NamedTuple):
+    source: str
+    is_connected: bool
+    position: str
+    heartbeats: object
+
+
+class Traffic:
+    """What one replica receives from its master. Keeps a connection until `close`."""
+
+    def __init__(self, replica: Instance, login: Login) -> None:
+        self._replica = replica
+        self._login = login
+        self._connection: Connection | None = None
+        self._last: _Reading | None = None
+
+    async def has_advanced(self) -> bool:
+        """Whether the replica has connected, or received events or a heartbeat, since the last call."""
+        last = self._last
+        try:
+            now = await self._read()
+        except MySQLError:
+            self.close()
+            await asyncio.sleep(_RETRY_SECONDS)
+            return False
+        if last is not None and now.source != last.source:  # it was re-pointed
+            return False
+        self._last = now
+        return last is not None and now.is_connected and now != last
+
+    async def _read(self) -> _Reading:
+        replica, dialect = self._replica, dialect_for(self._replica.version)
+        if self._connection is None:
+            self._connection = await Connection.open(replica.key, self._login, timeout=_TIMEOUT_SECONDS)
+        (rows,) = await self._connection.query(dialect.channels, timeout=_TIMEOUT_SECONDS)
+        channel = default_channel(rows, replica.channel_name) or {}
+        counters = channel
+        if dialect.received_heartbeats:
+            with contextlib.suppress(StatementError):  # SELECT on performance_schema is optional
+                (rows,) = await self._connection.query(dialect.received_heartbeats, timeout=_TIMEOUT_SECONDS)
+                counters = default_channel(rows, replica.channel_name) or {}
+        return _Reading(
+            f"{channel.get('Source_Host')}:{channel.get('Source_Port')}",
+            channel.get("Replica_IO_Running") == "Yes",
+            f"{channel.get('Source_Log_File')}:{channel.get('Read_Source_Log_Pos')}",
+            counters.get("Replica_received_heartbeats"),
+        )
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._connection.abort()
+            self._connection = None
+
+
+async def replies(master: InstanceKey, login: Login, *, timeout: float) -> bool:
+    """Whether the server answers a new connection, even with an error."""
+    try:
+        connection = await Connection.open(master, login, timeout=timeout)
+    except ConnectError as error:
+        return error.outcome.is_answer
+    connection.abort()
+    return True
+
+
+async def wait_for_acknowledgement(master: Instance, login: Login) -> None:
+    """Return when no commit waits on the master or one is acknowledged, but at the latest after a limit."""
+    if not master.semi_sync_master_enabled:
+        return
+    waiting, done = (
+        f"Rpl_semi_sync_{master.semi_sync_source_names.source}_{end}" for end in ("wait_sessions", "yes_tx")
+    )
+    sql = f"SHOW GLOBAL STATUS WHERE Variable_name IN ('{waiting}', '{done}')"
+    deadline, first = time.monotonic() + _ACKNOWLEDGEMENT_SECONDS, None
+    with contextlib.suppress(MySQLError), contextlib.ExitStack() as stack:
+        connection = await Connection.open(master.key, login, timeout=_ACKNOWLEDGEMENT_SECONDS)
+        stack.callback(connection.abort)
+        while (left := deadline - time.monotonic()) > 0:
+            (rows,) = await connection.query(sql, timeout=left)
+            counts = {row["Variable_name"]: int(row["Value"]) for row in rows}
+            first = first or counts
+            if not counts.get(waiting) or counts[done] != first[done]:
+                return
+            await asyncio.sleep(_POLL_SECONDS)

@@ -1,0 +1,280 @@
+"""One period in which a master does not answer this node, and the evidence gathered during it.
+
+The *deadline* is ``UnresponsiveMasterSeconds`` after the last sign of life. Every check is timed to end
+there, so that a short stall changes as little as possible and a failover loses no time:
+
+- Throughout, the replicas are read. Any event or heartbeat that one of them receives moves the deadline.
+- Witnesses are restarted so that their connects time out just before it. They can then be re-pointed at once.
+- Around it, this node connects to the master several times, because a lost SYN is resent only after a second.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import time
+from collections.abc import Callable, Coroutine
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+from services.changes.cluster_states import ClusterStates, State
+from services.changes.cluster_view import ClusterView
+from services.changes.failover.witness_receiver import Found, Report, stop_seconds
+from services.config import Settings, settings_for
+from services.host import round_trips
+from services.host.times import utc_now
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AuditEntry
+from services.planning.failover.witness import Witness, choose_witnesses
+from services.policies.polling import login
+from services.recovery.silent_master.signs_of_life import Traffic, replies
+from services.recovery.silent_master.witnesses import Witnesses
+from services.store.errors import StoreError
+from services.store.store import Store
+
+__all__ = ["Silence", "SilenceContext", "SilenceObserver"]
+
+_TICK_SECONDS = 0.05
+_READ_SECONDS = 0.15
+_CONNECT_EVERY_SECONDS = 0.1
+_CRASH_SECONDS = 0.5
+"""After a refused connection, replicas get this long to notice a crash by themselves."""
+_HEAD_START_SECONDS = 0.15
+"""Of the first witness: if it connects, the others are left alone."""
+_MARGIN_SECONDS = 0.1
+_PAUSE_SECONDS = 5.0
+"""After a witness has connected, and between renewals of a result."""
+_RETRY_SECONDS = 1.5
+"""After a test that gave no evidence."""
+_STALE_SECONDS = 5.0
+"""Topology reports a silent master each second."""
+
+
+class SilenceObserver(Protocol):
+    def event(self, kind: str, message: str, instance: InstanceKey, cluster: str) -> None: ...
+
+    def poll_again(self, key: InstanceKey) -> None: ...
+
+    def witnessed(self, master: InstanceKey, failed: bool = True) -> None:
+        """Record whether the witnesses of this master failed, and have its cluster considered at once."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class SilenceContext:
+    store: Store
+    settings: Callable[[], Settings]
+    observer: SilenceObserver
+    states: ClusterStates
+    witnesses: Witnesses
+
+
+class Silence:
+    """`run` watches the master until `is_over`. Times are of the monotonic clock."""
+
+    def __init__(self, context: SilenceContext, view: ClusterView, master: Instance) -> None:
+        self._context = context
+        self.master = master
+        self.is_over = False
+        self._was_alive = False
+        self.restarted: dict[InstanceKey, Instance] = {}
+        self.update(view, may_test=True)
+        # An older check says nothing about the time since.
+        self._since = max(master.checked_at, self._updated_at - 2 * self._heartbeat)
+        self._not_before = 0.0
+        self._is_confirmed = False  # by witnesses, since the last sign of life
+        self._concluded_at = -math.inf
+        self._connects: list[float] = []  # when the unanswered ones began
+        self._must_resume = False
+        self._reported = ""
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._read: set[InstanceKey] = set()
+
+    def update(self, view: ClusterView, *, may_test: bool) -> None:
+        self._view, self._may_test, self._updated_at = view, may_test, time.monotonic()
+        self._is_view_outdated = False
+        self._settings = settings_for(self._context.settings(), view.cluster.name, view.cluster.alias)
+        self._heartbeat = self._settings.InstanceHeartbeatMilliseconds / 1000
+
+    @property
+    def has_lasted(self) -> bool:
+        """Whether the master has shown no sign of life for ``UnresponsiveMasterSeconds``."""
+        return not self.is_over and time.monotonic() >= self._deadline
+
+    @property
+    def is_connect_unanswered(self) -> bool:
+        """Whether a connection attempt has been waiting for a heartbeat, and no later one was answered."""
+        oldest = min(self._connects, default=math.inf)
+        patience = self._heartbeat + round_trips.allowance(round_trips.LOGIN, self.master.key.hostname)
+        return self.has_lasted and time.monotonic() - oldest >= patience
+
+    @property
+    def _deadline(self) -> float:
+        return self._since + self._settings.UnresponsiveMasterSeconds
+
+    @property
+    def _wait_seconds(self) -> float:
+        """For a witness to log in. Its distance to the master is unknown: the longest measured counts."""
+        return self._settings.WitnessWaitMilliseconds / 1000 + round_trips.allowance(round_trips.LOGIN)
+
+    async def run(self) -> None:
+        try:
+            if not self.master.last_check_outcome.is_unanswered:
+                await asyncio.sleep(_CRASH_SECONDS)
+            self._not_before = time.monotonic() + _READ_SECONDS + _TICK_SECONDS
+            self._spawn(self._connect_around_deadline())
+            while not self.is_over and time.monotonic() - self._updated_at < _STALE_SECONDS:
+                await self._step()
+                left = self._deadline - time.monotonic()
+                await asyncio.sleep(left if 0 < left < _TICK_SECONDS else _TICK_SECONDS)
+            master = self._view.instance(self._view.cluster.master_key)
+            if master is not None and master.key == self.master.key and master.last_check_outcome.is_answer:
+                await self._resume_witnesses()
+        finally:
+            self.is_over = True
+            for task in self._tasks:
+                task.cancel()
+
+    async def _step(self) -> None:
+        context, cluster_id = self._context, self._view.cluster.id
+        if cluster_id in context.states.recovering():
+            self._is_view_outdated = True
+        if self._is_view_outdated:
+            return
+        witnesses = choose_witnesses(self.master, self._view.replicas_of(self.master.key))
+        for replica in (one.replica for one in witnesses if one.replica.key not in self._read):
+            self._read.add(replica.key)
+            self._spawn(self._read_traffic(replica))
+        if self._must_resume:
+            await self._resume_witnesses()
+        begin = min(map(self._restart_at, witnesses), default=self._deadline) - _HEAD_START_SECONDS
+        is_due = not self._is_confirmed and time.monotonic() >= max(begin, self._not_before)
+        if is_due and self._may_test and context.states.may_enter(cluster_id, State.CHECKING_BY_WITNESS):
+            await self._test(witnesses)
+        if self.has_lasted and time.monotonic() - self._concluded_at >= _PAUSE_SECONDS:
+            self._concluded_at = time.monotonic()
+            if self._is_confirmed:
+                self._report(f"{self.master.key} is dead: no replica receives from it or can connect to it")
+            context.observer.witnessed(self.master.key, self._is_confirmed)
+
+    def _alive(self, sign: str) -> None:
+        self._since, self._concluded_at = time.monotonic(), -math.inf
+        self._not_before = max(self._not_before, self._since + 2 * _READ_SECONDS)
+        self._must_resume = True
+        if self._is_confirmed:
+            self._context.observer.witnessed(self.master.key, False)
+        if self._is_confirmed or not self._was_alive:
+            self._report(f"{self.master.key} is alive: {sign}")
+            self._context.observer.poll_again(self.master.key)
+        self._is_confirmed, self._was_alive = False, True
+
+    async def _read_traffic(self, replica: Instance) -> None:
+        with contextlib.closing(Traffic(replica, login(self._settings))) as traffic:
+            while True:
+                if await traffic.has_advanced():
+                    self._alive(f"{replica.key} receives from it")
+                await asyncio.sleep(_READ_SECONDS)
+
+    async def _connect_around_deadline(self) -> None:
+        """Only a few times: the master counts abandoned handshakes against ``max_connect_errors``."""
+        last = -math.inf
+        while True:
+            now, left = time.monotonic(), self._deadline - time.monotonic()
+            pause = max(_CONNECT_EVERY_SECONDS, self._heartbeat / 5)
+            if -self._heartbeat / 2 < left <= self._heartbeat + _TICK_SECONDS and now - last >= pause:
+                last = now
+                self._spawn(self._connect(now))
+            await asyncio.sleep(_TICK_SECONDS)
+
+    async def _connect(self, began: float) -> None:
+        self._connects.append(began)
+        try:
+            if await replies(self.master.key, login(self._settings), timeout=2 * self._heartbeat):
+                self._alive("it accepts connections")
+        finally:
+            self._connects.remove(began)
+
+    def _restart_at(self, witness: Witness) -> float:
+        connect_seconds = math.ceil(self._wait_seconds)
+        return self._deadline - _MARGIN_SECONDS - connect_seconds - stop_seconds(witness.replica)
+
+    async def _test(self, witnesses: tuple[Witness, ...]) -> None:
+        began = time.monotonic()
+        if self.has_lasted and self._was_alive:  # an idle master may have been up until now
+            self._since, self._concluded_at = began, -math.inf
+        since = self._since
+        hold = self._context.states.enter(self._view.cluster.id, State.CHECKING_BY_WITNESS)
+        try:
+            times = [max(self._restart_at(one), began + _HEAD_START_SECONDS) for one in witnesses]
+            if times:
+                times[0] = min(times) - _HEAD_START_SECONDS
+            reports = await asyncio.gather(*map(self._ask, witnesses, times))
+        finally:
+            hold.end()
+        if any(report.found is Found.ALIVE for report in reports):
+            self._not_before = time.monotonic() + _PAUSE_SECONDS
+        if self._since != since or self.is_over:
+            return
+        # A replica that was already disconnected does not outweigh a connected one whose test broke down.
+        is_contested = any(
+            report.found is Found.UNKNOWN
+            and not witness.obstacle
+            and witness.replica.receiver_state is ThreadState.RUNNING
+            for witness, report in zip(witnesses, reports, strict=True)
+        )
+        failed = [report for report in reports if report.found is Found.DEAD]
+        self._is_confirmed = any(report.was_restarted or not is_contested for report in failed)
+        self._not_before = time.monotonic() + (0.0 if self._is_confirmed else _RETRY_SECONDS)
+        self._concluded_at, self._was_alive = -math.inf, False
+        found = "; ".join(report.text for report in reports) or "no reachable replica has a running IO thread"
+        self._report(f"{self.master.key} is unreachable, testing whether it hangs: {found}")
+
+    async def _ask(self, witness: Witness, at: float) -> Report:
+        since = self._since
+        while self._since == since and not self.is_over and (left := at - time.monotonic()) > 0:
+            pause = min(_TICK_SECONDS, left)
+            await asyncio.sleep(pause)
+        if self._since != since or self.is_over:
+            return Report(Found.UNKNOWN, "")
+        report = await self._context.witnesses.test(
+            self._view.cluster.id, self.master, witness, self._wait_seconds
+        )
+        if report.found is Found.ALIVE:
+            self._alive(report.text)
+        if report.was_restarted:
+            self.restarted[witness.replica.key] = witness.replica
+        return report
+
+    async def _resume_witnesses(self) -> None:
+        context, cluster_id = self._context, self._view.cluster.id
+        if not context.states.may_enter(cluster_id, State.CHECKING_BY_WITNESS):
+            return
+        replicas, self.restarted, self._must_resume = self.restarted.values(), {}, False
+        if not replicas:
+            return
+        hold = context.states.enter(cluster_id, State.CHECKING_BY_WITNESS)
+        try:
+            await asyncio.gather(
+                *(context.witnesses.resume(cluster_id, self.master, one) for one in replicas)
+            )
+        finally:
+            hold.end()
+        context.observer.poll_again(self.master.key)
+
+    def _report(self, text: str) -> None:
+        if text != self._reported:
+            self._reported = text
+            self._context.observer.event("witness", text, self.master.key, self._view.cluster.name)
+            self._spawn(self._audit(text))
+
+    async def _audit(self, text: str) -> None:
+        entry = AuditEntry(at=utc_now(), type="witness", instance=self.master.key, message=text)
+        with contextlib.suppress(StoreError):
+            await self._context.store.audit.add(entry)
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.ensure_future(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)

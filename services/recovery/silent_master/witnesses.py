@@ -1,0 +1,188 @@
+"""Restarts the IO thread of a witness, and restores the replica afterwards.
+
+The witness connects with a short ``replica_net_timeout``, because a failover cannot re-point it while the
+connect hangs. The original value is in the store until it is restored, so that a later term can do that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import zlib
+from collections.abc import AsyncIterator, Callable, Mapping
+from dataclasses import replace
+from weakref import WeakValueDictionary
+
+import structlog
+
+from services.changes.cluster_states import ClusterStates, State
+from services.changes.failover.witness_receiver import (
+    Found,
+    Report,
+    choose_channel,
+    reconnect,
+    set_net_timeout,
+    watch,
+)
+from services.config import Settings
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import ReportEvent
+from services.mysql.errors import MySQLError
+from services.mysql.session import ActingSession, Mandate, MandateOverError
+from services.planning.failover.witness import Witness
+from services.policies.polling import login
+from services.recovery.silent_master.signs_of_life import wait_for_acknowledgement
+from services.store.errors import StoreError
+from services.store.store import Store
+
+__all__ = ["Witnesses"]
+
+_ERRORS = (MySQLError, MandateOverError, StoreError)
+_SETTLE_SECONDS = 0.2
+_OPEN_SECONDS = 1.0
+"""A witness that was lost with the master must not delay the verdict of the others."""
+_log = structlog.get_logger(__name__)
+
+
+class Witnesses:
+    """Belongs to the leader's event loop. Callers of `test` and `resume` hold the cluster."""
+
+    def __init__(
+        self,
+        store: Store,
+        settings: Callable[[], Settings],
+        mandate: Callable[[], Mandate | None],
+        event: ReportEvent,
+        states: ClusterStates,
+    ) -> None:
+        self._store = store
+        self._settings = settings
+        self._mandate = mandate
+        self._event = event
+        self._states = states
+        self._net_timeouts: dict[InstanceKey, int] = {}  # still to be restored
+        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    async def test(self, cluster_id: str, master: Instance, witness: Witness, wait_seconds: float) -> Report:
+        """Whether the witness can connect to the master."""
+        key = witness.replica.key
+        try:
+            async with self._session(key) as session:
+                now = await choose_channel(session)
+                if not _follows(now, witness.replica, master):
+                    text = f"{key} gives no evidence: it replicates from {now.master_key} now"
+                    return Report(Found.UNKNOWN, text)
+                if now.receiver_state is not ThreadState.RUNNING:
+                    return await watch(session, wait_seconds, was_restarted=False)
+                if witness.obstacle or not _keeps_relay_log(session, now):
+                    why = witness.obstacle or "its SQL thread is stopped"
+                    return Report(Found.UNKNOWN, f"{key} gives no evidence: {why}")
+                async with self._recorded(cluster_id, session) as net_timeout:
+                    await reconnect(session, math.ceil(wait_seconds))
+                    report = await watch(session, wait_seconds, was_restarted=True)
+                    await set_net_timeout(session, net_timeout)
+                return replace(report, was_restarted=True)
+        except _ERRORS as error:
+            return Report(Found.UNKNOWN, f"{key} gives no evidence: {error}")
+
+    async def resume(self, cluster_id: str, master: Instance, replica: Instance) -> None:
+        """Reconnect a witness, with its own timeout, to a master that is up.
+
+        After a failed connect it would wait a minute by default; a connection with the short timeout would
+        break whenever the master is idle. Connected witnesses take turns, so that others keep acknowledging.
+        Each waits until the master has read what it acknowledged: after a restart, it does not acknowledge a
+        transaction again, and the commit would wait for the next one.
+        """
+        try:
+            async with self._session(replica.key) as session, contextlib.AsyncExitStack() as turn:
+                now = await choose_channel(session)
+                if not now.last_io_errno:
+                    await turn.enter_async_context(self._turns.setdefault(cluster_id, asyncio.Lock()))
+                    await asyncio.sleep(_SETTLE_SECONDS)
+                    await wait_for_acknowledgement(master, login(self._settings()))
+                    now = await choose_channel(session)
+                is_started = now.receiver_state is not ThreadState.STOPPED
+                if is_started and _follows(now, replica, master) and _keeps_relay_log(session, now):
+                    async with self._recorded(cluster_id, session) as net_timeout:
+                        await reconnect(session, net_timeout)
+        except _ERRORS as error:
+            _log.warning("a witness was not reconnected", instance=str(replica.key), reason=str(error))
+
+    def _current_mandate(self) -> Mandate:
+        mandate = self._mandate()
+        if mandate is None:
+            raise MandateOverError("this node is not the leader")
+        return mandate
+
+    @contextlib.asynccontextmanager
+    async def _session(self, key: InstanceKey) -> AsyncIterator[ActingSession]:
+        settings, mandate = self._settings(), self._current_mandate()
+        session = await ActingSession.open(key, login(settings), mandate, timeout=_OPEN_SECONDS)
+        try:
+            yield session
+        finally:
+            await session.close()
+
+    @contextlib.asynccontextmanager
+    async def _recorded(self, cluster_id: str, session: ActingSession) -> AsyncIterator[int]:
+        """Yields the replica's own timeout. If the body fails, the record stays for `restore`."""
+        key = session.key
+        # A host name may be too long for the store.
+        name = f"{cluster_id}/{zlib.crc32(str(key).encode()):08x}"
+        (row,) = await session.read(f"SELECT @@global.{session.dialect.net_timeout} AS seconds")
+        net_timeout = self._net_timeouts.get(key, int(row["seconds"]))
+        await self._store.witnesses.begin(name, key, net_timeout, term=self._current_mandate().term)
+        self._net_timeouts[key] = net_timeout
+        yield net_timeout
+        with contextlib.suppress(StoreError):  # then `restore` repeats it
+            await self._forget(name, key)
+
+    async def _forget(self, name: str, key: InstanceKey) -> None:
+        self._net_timeouts.pop(key, None)
+        await self._store.witnesses.end(name)
+
+    async def restore(self, left: Mapping[str, tuple[InstanceKey, int]]) -> None:
+        """Restore the stored witnesses of interrupted tests, unless a recovery is running."""
+        self._net_timeouts = dict(left.values())
+
+        async def of_cluster(cluster_id: str) -> None:
+            if not self._states.may_enter(cluster_id, State.RESTORING_WITNESS):
+                return
+            hold = self._states.enter(cluster_id, State.RESTORING_WITNESS)
+            try:
+                # A test may have ended since ``left`` was read. Without its record, an interrupted
+                # restart of the IO thread would never be repeated.
+                stored = await self._store.witnesses.open()
+                names = [name for name in stored if name.partition("/")[0] == cluster_id]
+                if self._states.hold_of(cluster_id) is hold:
+                    await asyncio.gather(*(self._restore(name, *stored[name]) for name in names))
+            finally:
+                hold.end()
+
+        await asyncio.gather(*map(of_cluster, {name.partition("/")[0] for name in left}))
+
+    async def _restore(self, name: str, key: InstanceKey, net_timeout: int) -> None:
+        try:
+            deposed = {one.key for one in await self._store.clusters.deposed_masters()}
+            async with self._session(key) as session:
+                now = await choose_channel(session)
+                # A failover may have promoted it since, or left it behind with a stopped IO thread.
+                has_source = now.master_key.names_a_server and now.master_key not in deposed
+                restore = reconnect if has_source and _keeps_relay_log(session, now) else set_net_timeout
+                await restore(session, net_timeout)
+            await self._forget(name, key)
+        except _ERRORS as error:
+            _log.warning("a witness was not restored", instance=str(key), reason=str(error))
+        else:
+            self._event("witness", f"{key} was restored after an interrupted witness test", key, "")
+
+
+def _follows(now: Instance, known: Instance, master: Instance) -> bool:
+    as_configured = InstanceKey(known.source_host, master.key.port)
+    return now.master_key in (master.key, as_configured, *master.also_known_as)
+
+
+def _keeps_relay_log(session: ActingSession, replica: Instance) -> bool:
+    return not session.dialect.mariadb or replica.applier_state is ThreadState.RUNNING

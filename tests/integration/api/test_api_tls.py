@@ -1,0 +1,57 @@
+"""The API over TLS, with certificates of the callers."""
+
+from __future__ import annotations
+
+import ssl
+import urllib.error
+import urllib.request
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from services.leadership.raft.config import TlsFiles
+from tests.support.hosts.certificates import Authority
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import Node
+
+
+def _status(node: Node, path: str, authority: Path, caller: TlsFiles | None = None) -> int:
+    context = ssl.create_default_context(cafile=str(authority))
+    if caller is not None:
+        context.load_cert_chain(caller.certificate, caller.key)
+    try:
+        with urllib.request.urlopen(
+            f"https://127.0.0.1:{node.port}/{path}", timeout=20, context=context
+        ) as reply:
+            return int(reply.status)
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.code
+
+
+def test_mutual_tls(tmp_path: Path, make_node: Callable[..., Node]) -> None:
+    authority = Authority(tmp_path / "ca")
+    own = authority.files("127.0.0.1")
+    node = make_node(
+        {
+            "UseSSL": True,
+            "UseMutualTLS": True,
+            "SSLCertFile": str(own.certificate),
+            "SSLPrivateKeyFile": str(own.key),
+            "SSLCAFile": str(authority.file),
+            "SSLValidOUs": ["dba"],
+        }
+    )
+    node.launch()
+    node.wait_said("serving https://127.0.0.1", 60)
+    wait_until(lambda: _status(node, "api/lb-check", authority.file) == 200, 20, lambda: node.said)
+    assert _status(node, "api/clusters", authority.file) == 401
+    assert _status(node, "api/clusters", authority.file, authority.files("dba1", "dba")) == 200
+    assert _status(node, "api/clusters", authority.file, authority.files("app1", "app")) == 401
+    stranger = Authority(tmp_path / "other").files("dba1", "dba")
+    with pytest.raises(OSError, match=r"(?i)unknown ca|reset|eof|alert|remote end"):
+        _status(node, "api/clusters", authority.file, stranger)
+    with pytest.raises(OSError, match=r"(?i)reset|remote end|disconnected|aborted|refused"):
+        node.get("clusters")
+    node.wait_said("leads with term", 20)  # the events come over TLS, too

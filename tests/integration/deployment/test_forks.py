@@ -1,0 +1,143 @@
+"""Worker processes are forks of one server, in which everything is imported: `actors.processes`.
+
+A script stands for Ray's worker, this process for the raylet.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from actors.processes.launch import WORKER_VARIABLE
+from tests.support.mysql.servers import wait_until
+from tests.support.paths import ROOT
+
+WORKER = """
+import json, os, sys
+print(json.dumps({
+    "server": os.getppid(),
+    "is_forked": "services.model.topology.tree" in sys.modules,
+    "arguments": sys.argv[1:],
+    "folder": os.getcwd(),
+    "mark": os.environ["MARK"],
+}))
+"""
+Start = Callable[..., dict[str, object]]
+
+
+@pytest.fixture
+def source(tmp_path: Path) -> Path:
+    """A copy of the program, so that a test can change it."""
+    for name in ("actors", "api", "services"):
+        shutil.copytree(ROOT / name, tmp_path / "source" / name, ignore=shutil.ignore_patterns("__pycache__"))
+    return tmp_path / "source"
+
+
+@pytest.fixture
+def start(source: Path, tmp_path: Path) -> Iterator[Start]:
+    """Start a worker as the raylet does; what it says of itself."""
+    worker = tmp_path / "worker.py"
+    worker.write_text(WORKER)
+    servers = set()
+
+    def started(mark: str = "", folder: Path = tmp_path) -> dict[str, object]:
+        done = subprocess.run(
+            [
+                sys.executable,
+                str(source / "actors" / "processes" / "launch.py"),
+                f"--raylet-name={tmp_path}/raylet",
+                "--more=1",
+            ],
+            stdout=subprocess.PIPE,
+            env={**os.environ, WORKER_VARIABLE: str(worker), "MARK": mark, "RAY_AUTH_MODE": "token"},
+            cwd=folder,
+            check=True,
+            timeout=60,
+        )
+        facts: dict[str, object] = json.loads(done.stdout)
+        assert facts["arguments"] == [f"--raylet-name={tmp_path}/raylet", "--more=1"]
+        if facts["is_forked"]:
+            servers.add(facts["server"])
+        return facts
+
+    yield started
+    for server in servers:
+        if _lives(server):
+            os.kill(server, signal.SIGKILL)
+
+
+def _lives(pid: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+    except OSError:
+        return False
+
+
+def test_workers_share_a_server_and_have_their_own_surroundings(start: Start, tmp_path: Path) -> None:
+    first, second = start("a"), start("b", ROOT)
+    assert first["is_forked"]
+    assert first["server"] == second["server"]
+    assert (first["mark"], first["folder"]) == ("a", str(tmp_path))
+    assert (second["mark"], second["folder"]) == ("b", str(ROOT))
+
+
+@pytest.mark.long
+def test_a_late_request_is_refused_so_that_it_is_repeated(start: Start, tmp_path: Path) -> None:
+    """As on a host whose processors are taken. It would else wait for minutes, and with it the actor."""
+    server = start()["server"]
+    with socket.socket(socket.AF_UNIX) as late:
+        late.connect(f"{tmp_path}/forks")
+        late.settimeout(20)
+        assert late.recv(1) == b""
+    assert start()["server"] == server
+
+
+@pytest.mark.long
+def test_a_server_that_was_killed_is_replaced(start: Start) -> None:
+    server = start()["server"]
+    os.kill(server, signal.SIGKILL)
+    again = start()
+    assert again["is_forked"]
+    assert again["server"] != server
+
+
+@pytest.mark.long
+def test_after_an_upgrade_workers_run_the_new_version(start: Start, source: Path) -> None:
+    server = start()["server"]
+    module = source / "services" / "topology" / "tree.py"
+    module.write_text(module.read_text() + "\n")
+    again = start()
+    assert again["is_forked"]
+    assert again["server"] != server
+    wait_until(lambda: not _lives(server), 10)
+
+
+def test_without_a_server_the_worker_starts_all_the_same(start: Start, source: Path) -> None:
+    (source / "actors" / "processes" / "fork_server.py").write_text("raise SystemExit('broken')")
+    assert not start()["is_forked"]
+
+
+@pytest.mark.long
+def test_the_server_ends_with_its_raylet(tmp_path: Path) -> None:
+    """Here that is the shell which starts the launcher."""
+    command = f"{sys.executable} {ROOT}/actors/processes/launch.py --raylet-name={tmp_path}/other; true"
+    worker = tmp_path / "worker.py"
+    worker.write_text(WORKER)
+    done = subprocess.run(
+        ["sh", "-c", command],
+        stdout=subprocess.PIPE,
+        env={**os.environ, WORKER_VARIABLE: str(worker), "MARK": "", "RAY_AUTH_MODE": "token"},
+        check=True,
+        timeout=60,
+    )
+    server = json.loads(done.stdout)["server"]
+    wait_until(lambda: not _lives(server), 10)

@@ -1,0 +1,111 @@
+"""The wheel, installed where another program has packages of the same names as ours."""
+
+from __future__ import annotations
+
+import shutil
+import signal
+import subprocess
+import sys
+import sysconfig
+import venv
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.integration.conftest import MakeNode
+from tests.support.mysql.servers import short_directory, wait_until
+from tests.support.nodes.node import ask
+from tests.support.paths import ROOT
+
+NAMES = ("actors", "api", "services")
+
+
+@pytest.fixture(scope="module")
+def installed() -> Iterator[Path]:
+    """The environment's folder. It has the packages of the tests' own environment, but not orchestray's."""
+    folder = short_directory()
+    try:
+        home = folder / "venv"
+        venv.create(home, symlinks=True)
+        site = next(home.glob("lib/python*/site-packages"))
+        (site / "dependencies.pth").write_text(f"{sysconfig.get_paths()['purelib']}\n")
+        _pip("wheel", "--no-build-isolation", "--wheel-dir", folder, ROOT)
+        (wheel,) = folder.glob("orchestray-*.whl")
+        _pip("--python", home, "install", "--ignore-installed", wheel)
+        yield home
+    finally:
+        shutil.rmtree(folder)
+
+
+def _pip(*words: object) -> None:
+    command = [sys.executable, "-m", "pip", "--disable-pip-version-check", *map(str, words), "--no-deps"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.fixture
+def beside_others(installed: Path) -> Iterator[Path]:
+    """The same environment, with the other program in it."""
+    site = next(installed.glob("lib/python*/site-packages"))
+    for name in NAMES:
+        assert not (site / name).exists()
+        (site / name).mkdir()
+        (site / name / "__init__.py").write_text("OWNER = 'another program'\n")
+    yield installed
+    for name in NAMES:
+        shutil.rmtree(site / name)
+
+
+def _python(home: Path, *words: str) -> str:
+    command = [home / "bin" / "python", *words]
+    done = subprocess.run(
+        command, cwd=home, capture_output=True, text=True, timeout=60, check=False, env={"PATH": "/usr/bin"}
+    )
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+@pytest.mark.long
+def test_a_node_runs_beside_another_program(beside_others: Path, make_node: MakeNode) -> None:
+    node = make_node(program=(str(beside_others / "bin" / "orchestray"),)).start()
+    wait_until(lambda: node.leads, 20)
+    assert node.api("health")["Hostname"]
+    assert ask(f"{node.url}/web/main.js")[0] == 200
+
+    # What Ray starts again finds ours too.
+    topology = node.actor("topology")
+    assert topology.signal(signal.SIGKILL)
+    wait_until(lambda: [one for one in node.actors("topology") if one.pid != topology.pid], 30)
+    wait_until(lambda: node.answers("clusters") == [] and node.leads, 30, lambda: node.said)
+    assert node.stop() == 0
+
+
+def test_the_other_program_finds_its_own(beside_others: Path) -> None:
+    program = "import actors, api, services; print(actors.OWNER, api.OWNER, services.OWNER, sep=', ')"
+    assert _python(beside_others, "-c", program) == ", ".join(["another program"] * 3) + "\n"
+
+
+def test_names_of_earlier_releases_work_where_they_are_free(installed: Path) -> None:
+    """``python -m api.cli.main`` in scripts, and ``RAY_START_HOOK=actors.ray_start.lighten`` in ray.env."""
+    assert _python(installed, "-m", "api.cli.main", "--version").startswith("orchestray ")
+    hook = "from ray._common.utils import load_class; print(load_class('actors.ray_start.lighten').__name__)"
+    assert _python(installed, "-c", hook) == "lighten\n"
+
+
+def test_it_brings_the_script_that_fetches_a_mysql(installed: Path, tmp_path: Path) -> None:
+    """Which runs, and here finds no apt-get."""
+    for tool in ("bash", "uname", "env", "timeout"):
+        (tmp_path / tool).symlink_to(shutil.which(tool) or "")
+    program = f"""
+import os, sys
+sys.modules["rattler"] = None  # or it would download a server from conda-forge
+os.environ.update(PATH={str(tmp_path)!r}, XDG_CACHE_HOME={str(tmp_path)!r})
+from services.sandbox import binaries
+binaries._SYSTEM_FOLDERS = ()
+try:
+    binaries.find_mysqld()
+except binaries.BinaryNotFoundError as error:
+    print(error)
+"""
+    assert "install-mysql: apt-get is missing" in _python(installed, "-c", program)

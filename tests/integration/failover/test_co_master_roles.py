@@ -1,0 +1,46 @@
+"""Of two co-masters the writable one is the master, whichever was recorded before."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.conftest import MakeTopology
+from tests.integration.repairs.test_intermediate import recovered, source_names
+from tests.support.changes.moving import Moves
+from tests.support.nodes.live_node import live_node
+
+pytestmark = pytest.mark.long
+
+
+@pytest.mark.parametrize("dies", ["later", "at once", "while the node is down"])
+async def test_roles_swapped_by_hand_are_followed(
+    make_each_topology: MakeTopology, tmp_path: Path, dies: str
+) -> None:
+    topology = make_each_topology(replicas=2, semi_sync=None)
+    moves = Moves.fresh(topology)
+    await moves("relocate b a")
+    await moves("make-co-master a")
+    passive, active = topology.master, moves.servers["a"]
+    async with live_node(topology, tmp_path) as node:
+        passive.execute("SET GLOBAL read_only = 1")
+        active.execute("SET GLOBAL read_only = 0")
+        if dies == "at once":
+            node.look(active.key)
+            await node.until(lambda: not node.seen(active.key).read_only)
+        else:
+            node.look(active.key, passive.key)
+            await node.until(lambda: node.views()[0].cluster.master_key == active.key)
+        if dies != "while the node is down":
+            active.kill()
+            await recovered(node)
+        else:
+            node._store_sync.save(node.inventory.instances.values())
+    if active.is_running:
+        active.kill()
+        async with live_node(topology, tmp_path) as node:
+            await recovered(node)
+    assert node.promoted_to == [passive.key], node.said
+    assert moves.world.writable() == [passive]
+    assert source_names(moves, "b") == ["m"]

@@ -1,0 +1,186 @@
+"""Transactions that only the binary logs of the dead master have, and what the new master has of them.
+
+Asynchronous replication; the hook is that of ``deploy/hooks``, as docs/hooks.md has it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from services.changes.errors import ChangeRefusedError
+from services.host.ports import free_port
+from services.host.times import utc_now
+from services.recovery.coordinator import Coordinator
+from services.sandbox.binaries import Mysqld, cache_directory, find_mariadbd
+from services.sandbox.server import MySQLServer
+from services.sandbox.topology import TopologySpec
+from services.store.clusters import ClusterRecord
+from services.store.recoveries import RecoveryFilter
+from services.store.store import Store
+from tests.support.changes.leader_process import CLUSTER, Events, Order, actionable_view, settings_of
+from tests.support.changes.recovery_world import FakeMandate, World, follows, login_of
+from tests.support.hosts import ssh_hosts
+from tests.support.mysql.client_programs import client_programs
+from tests.support.mysql.servers import Stage, remove_folders_of_killed_runs, wait_until
+from tests.support.paths import ROOT
+
+HOOK = ROOT / "deploy" / "hooks" / "apply-missing-binlogs"
+
+
+def _mysql(request: pytest.FixtureRequest) -> Mysqld:
+    found: Mysqld = request.getfixturevalue("mysqld")
+    return found
+
+
+def _mariadb(_request: pytest.FixtureRequest) -> Mysqld:
+    """The one that was unpacked with its client programs."""
+    path = cache_directory() / "mariadb-10.5" / "bin" / "mariadbd"
+    if not path.exists():
+        pytest.skip("there is no MariaDB with mariadb-binlog: scripts/install-mariadb 10.5")
+    remove_folders_of_killed_runs()
+    return find_mariadbd("10.5")
+
+
+@dataclass
+class Scene:
+    """A master with rows that its replicas lack, and what is needed to read them from its files."""
+
+    world: World
+    folder: Path
+    programs: dict[str, str]
+
+    def hook(self, source: str, flags: str = "") -> str:
+        options = self.folder / "client.cnf"
+        options.touch(mode=0o600)
+        options.write_text("[client]\nuser=applier\npassword=secret\n")
+        programs = " ".join(f"{name}='{path}'" for name, path in self.programs.items())
+        return f"{programs} {HOOK} {flags} {options} {source}"
+
+    @asynccontextmanager
+    async def coordinator(self, *pre_failover: str) -> AsyncIterator[Coordinator]:
+        order = Order(
+            database=self.folder / "orchestray.db",
+            login=login_of(self.world.topology),
+            failed=self.world.master.key,
+            seen=tuple(self.world.seen.values()),
+            settings=(("PreFailoverProcesses", list(pre_failover)),),
+        )
+        store, mandate, settings = await Store.open(order.database), FakeMandate(term=1), settings_of(order)
+        if not await store.clusters.load():
+            await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
+        coordinator = Coordinator(
+            store, lambda: settings, lambda: mandate, Events(order, store), ("host", "token")
+        )
+        await coordinator.synchronise()
+        self.order, self.store = order, store
+        try:
+            yield coordinator
+        finally:
+            await coordinator.stop()
+            await store.close()
+
+    async def recover(self, *pre_failover: str) -> MySQLServer:
+        """Returns the promoted server."""
+        async with self.coordinator(*pre_failover) as coordinator:
+            view = await actionable_view(self.order)
+            finding = next(one for one in view.findings if one.analyzed_instance_key == self.order.failed)
+            try:
+                promoted = await asyncio.wait_for(coordinator.recover_now(view, finding), 90)
+            finally:
+                found = await self.store.recoveries.page(RecoveryFilter(), now=utc_now())
+                steps = [step.message for one in found for step in await self.store.journal.steps(one.uid)]
+                print("\n".join(steps))
+        return self.world.server(promoted)
+
+
+@pytest.fixture(params=[_mysql, _mariadb], ids=["mysql", "mariadb"])
+def scene(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Scene]:
+    """Rows 1 to 3 are everywhere, 4 and 5 on the second replica too, 6 to 9 on the master alone."""
+    program: Mysqld = request.param(request)
+    programs = client_programs(program, tmp_path)
+    stage = Stage(program)
+    try:
+        world = World(stage.topology(TopologySpec(replicas=2)))
+        world.create_table()
+        world.master.execute(
+            "CREATE USER applier@'%' IDENTIFIED BY 'secret'", "GRANT ALL ON *.* TO applier@'%'"
+        )
+        world.write(1, 2, 3)
+        first, second = world.replicas
+        wait_until(lambda: all(world.rows(one) == {1, 2, 3} for one in world.replicas))
+        first.execute("STOP REPLICA IO_THREAD")
+        world.write(4, 5)
+        wait_until(lambda: world.rows(second) == {1, 2, 3, 4, 5})
+        second.execute("STOP REPLICA IO_THREAD")
+        world.write(6)
+        world.master.execute("FLUSH BINARY LOGS")
+        world.master.execute(
+            "INSERT INTO app.t VALUES (7), (8)",
+            "CREATE TABLE app.u (x VARCHAR(9))",
+            "INSERT INTO app.u VALUES ('ü\\n''')",
+        )
+        world.write(9)
+        asyncio.run(world.look())
+        world.master.kill()
+        for replica in world.replicas:
+            replica.execute("START REPLICA IO_THREAD")
+        yield Scene(world, tmp_path, programs)
+    finally:
+        stage.clear()
+
+
+@pytest.mark.long
+async def test_what_only_the_dead_master_had_is_on_the_new_one(scene: Scene) -> None:
+    world = scene.world
+    promoted = await scene.recover(scene.hook(str(world.master.data_directory)))
+    assert world.rows(promoted) == set(range(1, 10))
+    assert promoted.query("SELECT x FROM app.u") == [{"x": "ü\n'"}]
+    assert world.writable() == [promoted]
+    (other,) = set(world.replicas) - {promoted}
+    promoted.execute("INSERT INTO app.t VALUES (10)")
+    wait_until(lambda: world.rows(other) == set(range(1, 11)), 20, other.log_tail)
+    assert follows(other, promoted)
+
+
+@pytest.mark.long
+async def test_a_transaction_that_was_not_written_whole_was_never_acknowledged(scene: Scene) -> None:
+    world = scene.world
+    newest = max(world.master.data_directory.glob("binlog.0*"))
+    with newest.open("r+b") as file:
+        file.truncate(newest.stat().st_size - 5)
+    promoted = await scene.recover(scene.hook(str(world.master.data_directory)))
+    assert world.rows(promoted) == set(range(1, 9))
+
+
+@pytest.mark.long
+async def test_logs_that_cannot_be_read_end_the_recovery_or_are_passed_over(scene: Scene) -> None:
+    world, nowhere = scene.world, "/no/such/directory"
+    before = world.state()
+    with pytest.raises(ChangeRefusedError, match="PreFailoverProcesses 1 of 1: exit code 1"):
+        await scene.recover(scene.hook(nowhere))
+    assert world.state() == before
+    promoted = await scene.recover(scene.hook(nowhere, "--if-readable"))
+    assert world.rows(promoted) == {1, 2, 3, 4, 5}
+
+
+@pytest.mark.skipif(bool(ssh_hosts.why_none()), reason=ssh_hosts.why_none())
+@pytest.mark.long
+async def test_the_files_come_from_another_host_by_ssh(scene: Scene) -> None:
+    folder, port, address = scene.folder, free_port(), "127.0.0.5"
+    key = ssh_hosts.make_key(folder)
+    ssh = folder / "with-key"
+    ssh.write_text(
+        f"#!/bin/sh\nexec ssh -F none -i {key} -p {port} -o StrictHostKeyChecking=no "
+        f'-o UserKnownHostsFile={folder}/known "$@"\n'
+    )
+    ssh.chmod(0o755)
+    scene.programs["SSH"] = str(ssh)
+    with ssh_hosts.host(folder / "host", address, port, key):
+        promoted = await scene.recover(scene.hook(f"root@{address}:{scene.world.master.data_directory}"))
+    assert scene.world.rows(promoted) == set(range(1, 10))

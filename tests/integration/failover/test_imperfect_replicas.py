@@ -1,0 +1,352 @@
+"""Failovers with delayed, stopped, locked or filtered replicas, on MySQL and MariaDB."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+from dataclasses import replace
+
+import pymysql
+import pytest
+
+from services.changes.executor import Executor
+from services.changes.failover.dead_master import DeadMasterRecovery
+from services.model.records.recoveries import JournalPhase
+from services.mysql.poll import PolledServer
+from services.planning.eligibility import PromotionPolicy
+from services.planning.failover.rehearsal import rehearse
+from services.planning.plan import Step, StepKind
+from tests.support.changes.recovery_world import follows, login_of
+from tests.support.mysql.replica_setup import (
+    channel,
+    delay,
+    dialect,
+    reconfigure,
+    semi_sync,
+    stop_acknowledging,
+)
+from tests.support.mysql.servers import wait_until
+
+FORCED = PromotionPolicy(forced=True)
+
+
+@pytest.fixture
+def make_world(make_cluster):
+    return lambda **spec: replace(make_cluster(**spec), detach_lost=True)
+
+
+@pytest.fixture
+def world(make_world):
+    return make_world()
+
+
+def log_end(server):
+    return server.query(dialect(server).binary_log_status)[0]["Position"]
+
+
+def await_received(world, *servers):
+    wait_until(lambda: all(channel(one)["Read_Source_Log_Pos"] == log_end(world.master) for one in servers))
+
+
+def write_unacknowledged(world, row):
+    with pytest.raises(pymysql.OperationalError):
+        world.master.execute(f"INSERT INTO app.t VALUES ({row})", timeout_seconds=1)
+
+
+async def kill_master(world):
+    await world.look()
+    world.master.kill()
+
+
+def rehearsal(world):
+    replicas = [world.seen[one.key] for one in world.replicas]
+    return rehearse(
+        "c", world.seen[world.master.key], replicas, PromotionPolicy(), tuple(world.seen.values())
+    )
+
+
+async def test_a_stopped_sql_thread_stays_stopped(world):
+    stopped, other = sorted(world.replicas, key=lambda one: one.key)
+    world.stop_appliers(stopped)
+    world.master.execute("DROP TABLE app.t")
+    await_received(world, stopped, other)
+    await kill_master(world)
+    outcome = await world.recover()
+    assert (outcome.successor, outcome.lost, outcome.warning) == (other.key, {}, "")
+    other.execute("CREATE TABLE app.later (id INT)")
+    assert (channel(stopped)["Source_Port"], channel(stopped)["Replica_SQL_Running"]) == (other.port, "No")
+    assert world.has_table(stopped)
+
+
+async def test_a_downtimed_replica_is_passed_over(world):
+    downtimed, other = sorted(world.replicas, key=lambda one: one.key)
+    world.write(1)
+    await kill_master(world)
+    world.register(downtimed, is_downtimed=True, promotion_rule="prefer")
+    assert world.assert_sound(await world.recover(), rows=(1,)) is other
+
+
+async def test_a_refusal_keeps_the_only_copy_until_its_sql_thread_is_started(world):
+    stopped, _ = world.replicas
+    world.only_receives(stopped)
+    world.stop_appliers(stopped)
+    world.write(1)
+    await kill_master(world)
+    assert "its SQL thread is stopped" in (await world.recover()).refusal.reason
+    assert world.rows(stopped) == set()
+    stopped.execute("START REPLICA SQL_THREAD")
+    await world.look()
+    world.assert_sound(await world.recover(), rows=(1,))
+
+
+async def test_a_refusal_does_not_roll_back_a_replica_that_was_dead_all_along(world):
+    dead, _ = world.replicas
+    await kill_master(world)
+    dead.kill()
+    outcome = await world.recover()
+    assert outcome.errors == (str(outcome.refusal),)
+    assert f"{dead.key}: {dead.key}" not in "".join(world.journal.said)
+
+
+async def test_an_unacknowledged_surplus_of_a_delayed_replica_is_discarded(world):
+    late, other = world.replicas
+    stop_acknowledging(late)
+    delay(late)
+    world.write(1)
+    world.only_receives(late)
+    write_unacknowledged(world, 2)
+    await_received(world, late)
+    await kill_master(world)
+    outcome = await world.recover()
+    assert (outcome.successor, outcome.lost, outcome.abandoned) == (other.key, {}, "")
+    assert (channel(late)["SQL_Delay"], world.rows(late)) == (3600, set())
+    reconfigure(late, dialect(late).change_options({"DELAY": "0"}))
+    world.assert_sound(outcome, rows=(1,))
+
+
+async def test_an_acknowledged_surplus_is_given_up_only_by_force(world):
+    late, other = world.replicas
+    delay(late)
+    world.only_receives(late)
+    world.write(1)
+    await kill_master(world)
+    assert "--accept-loss" in (await world.recover()).refusal.way
+    outcome = await world.recover(FORCED)
+    assert (outcome.successor, set(outcome.lost)) == (other.key, {late.key})
+    assert outcome.abandoned
+    other.execute("INSERT INTO app.t VALUES (2)", timeout_seconds=3)
+
+
+async def test_the_only_replica_is_promoted_on_request_although_it_is_delayed(make_world):
+    world = make_world(replicas=1)
+    (late,) = world.replicas
+    delay(late)
+    world.write(1, 2)
+    await kill_master(world)
+    assert f"-d {late.key} --accept-loss" in (await world.recover()).refusal.way
+    world.assert_sound(await world.recover(replace(FORCED, designated=late.key)), rows=(1, 2))
+
+
+async def test_a_filtered_replica_is_not_used_to_catch_up(world):
+    filtered, _ = world.replicas
+    statement = "CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE = (app.t)"
+    reconfigure(
+        filtered, "SET GLOBAL replicate_ignore_table = 'app.t'" if dialect(filtered).mariadb else statement
+    )
+    world.only_receives(filtered)
+    world.write(1)
+    await kill_master(world)
+    assert "it has replication filters" in (await world.recover()).refusal.reason
+
+
+@pytest.mark.parametrize("is_seen", [True, False], ids=["predicted", "after the last poll"])
+async def test_a_relay_log_that_the_new_master_has_purged_is_kept(world, is_seen):
+    slow, fresh = world.replicas
+    world.stop_appliers(slow)
+    world.write(1, 2)
+    await_received(world, slow)
+    wait_until(lambda: world.rows(fresh) == {1, 2})
+    await world.look()
+    fresh.execute("FLUSH LOCAL BINARY LOGS")
+
+    def purge():
+        fresh.execute(f"PURGE BINARY LOGS TO '{fresh.query('SHOW BINARY LOGS')[-1]['Log_name']}'")
+        return len(fresh.query("SHOW BINARY LOGS")) == 1
+
+    wait_until(purge)
+    env, move = (
+        world.environment(),
+        Step(number=1, stage=1, kind=StepKind.MOVE, instance=slow.key, source=fresh.key, required=False),
+    )
+    assert "has purged" in (await Executor(env).run([move]))[slow.key]
+    await env.sessions.close()
+    wait_until(lambda: channel(slow)["Replica_IO_Running"] == "Yes", describe="a refused move is undone")
+    world.write(3)
+    await_received(world, slow, fresh)
+    if is_seen:
+        await world.look()
+        assert "error 1236" in rehearsal(world).decided.lost[slow.key]
+    world.master.kill()
+    outcome = await world.recover()
+    assert "has purged" in outcome.lost[slow.key]
+    assert "will hang" in outcome.warning
+    slow.execute("START REPLICA SQL_THREAD")
+    wait_until(lambda: world.rows(slow) == {1, 2, 3})
+
+
+async def test_a_replica_under_a_backup_lock_follows_and_acknowledges(world):
+    locked, other = world.replicas
+    with world.block_applier(locked, "FLUSH TABLES WITH READ LOCK"):
+        world.write(1)
+        await_received(world, locked)
+        wait_until(lambda: world.rows(other) == {1})
+        await kill_master(world)
+        outcome = await world.recover(patience_seconds=8)
+        other.execute("INSERT INTO app.t VALUES (2)", timeout_seconds=3)
+    world.assert_sound(outcome, rows=(1, 2))
+
+
+async def test_force_promotes_a_replica_that_cannot_apply_its_relay_log(make_world):
+    world = make_world(replicas=1)
+    (only,) = world.replicas
+    world.write(1)
+    wait_until(lambda: world.rows(only) == {1})
+    with world.block_applier(only):
+        world.write(2)
+        await kill_master(world)
+        assert "--accept-loss" in (await world.recover()).refusal.way
+        outcome = await world.recover(FORCED)
+    assert outcome.abandoned
+    world.assert_sound(outcome, rows=(1,))
+
+
+async def test_a_master_that_restarts_read_only_hands_over_its_last_transaction(world):
+    world.write(1)
+    await kill_master(world)
+
+    async def come_back():
+        await asyncio.to_thread(world.master.start)
+        alone = f"SET GLOBAL {semi_sync(world.master, 'source_enabled')} = 0"
+        world.master.execute(alone, "INSERT INTO app.t VALUES (2)", "SET GLOBAL read_only = 1")
+
+    world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back)
+    world.assert_sound(await world.recover(), rows=(1, 2))
+
+
+async def test_the_last_server_does_not_wait_out_a_semi_sync_timeout(make_world):
+    world = make_world(replicas=1)
+    world.master.execute(f"SET GLOBAL {semi_sync(world.master, 'source_timeout')} = 10000")
+    await kill_master(world)
+    outcome = await world.recover()
+    assert not outcome.warning
+    world.server(outcome.successor).execute("INSERT INTO app.t VALUES (1)", timeout_seconds=3)
+
+
+async def test_a_promoted_intermediate_master_gets_acknowledgements_from_its_replica(make_world):
+    world = make_world(replicas=1, below_last=1)
+    stop_acknowledging(*world.topology.below)
+    world.write(1)
+    await kill_master(world)
+    assert not rehearsal(world).decided.warning
+    world.assert_sound(await world.recover(), rows=(1,))
+
+
+async def test_another_replica_acknowledges_if_the_planned_one_dies(make_world):
+    world = make_world(replicas=3)
+    chosen, dies, spare = world.replicas
+    stop_acknowledging(spare)
+    world.write(1)
+    await kill_master(world)
+    waiting = []
+
+    async def die():
+        dies.kill()
+        waiting.append(
+            asyncio.ensure_future(asyncio.to_thread(chosen.execute, "INSERT INTO app.t VALUES (2)"))
+        )
+
+    world.journal.at(StepKind.REPOINT, JournalPhase.INTENT, die)
+    outcome = await world.recover(PromotionPolicy(designated=chosen.key))
+    await waiting[0]
+    assert not outcome.warning
+    world.assert_sound(outcome, rows=(1, 2), lost=[dies])
+
+
+async def test_a_partly_received_transaction_delays_nothing(make_world):
+    world = make_world(options={"max-allowed-packet": "64M"})
+    world.master.execute("CREATE TABLE app.big (id INT PRIMARY KEY, text LONGBLOB)")
+    world.master.execute("INSERT INTO app.t VALUES " + ", ".join(f"({row})" for row in range(400)))
+    await_received(world, *world.replicas)
+    await world.look()
+    for one in world.replicas:  # only what fits into the socket buffers is sent
+        one.pause()
+
+    def write_large():
+        with suppress(pymysql.MySQLError):
+            world.master.execute(
+                "INSERT INTO app.big SELECT id, REPEAT('x', 60000) FROM app.t", timeout_seconds=60
+            )
+
+    writing = asyncio.get_running_loop().run_in_executor(None, write_large)
+    wait_until(
+        lambda: (
+            sum(
+                row["State"] in ("Sending to client", "Writing to net")
+                for row in world.master.query("SHOW PROCESSLIST")
+            )
+            >= 2
+        ),
+        60,
+    )
+    world.master.kill()
+    await writing
+    for one in world.replicas:
+        one.resume()
+    wait_until(lambda: all(channel(one)["Read_Source_Log_Pos"] > 100_000 for one in world.replicas))
+    began = time.monotonic()
+    outcome = await world.recover()
+    assert time.monotonic() - began < 15
+    promoted = world.assert_sound(outcome, rows=range(400))
+    assert not promoted.query("SELECT id FROM app.big")
+
+
+async def test_a_promotion_is_announced_while_a_replica_is_slow_to_follow(world):
+    chosen, slow = world.replicas
+    await kill_master(world)
+    env, announced = world.environment(), []
+
+    async def hang():
+        slow.pause()
+
+    async def announce(result):
+        announced.append((result.successor, StepKind.FORGET_SOURCE.value in world.journal.kinds()))
+        slow.resume()
+
+    world.journal.at(StepKind.REPOINT, JournalPhase.INTENT, hang)
+    master, *replicas = world.seen.values()
+    await DeadMasterRecovery(env, "c", master.key, announce).run(
+        master, replicas, PromotionPolicy(designated=chosen.key)
+    )
+    await env.sessions.close()
+    assert announced == [(chosen.key, False)]
+    wait_until(lambda: follows(slow, chosen))
+
+
+async def test_a_heartbeat_notices_changes_of_semi_sync(world):
+    master = world.master
+    server = await PolledServer.connect(master.key, login_of(world.topology), timeout=5)
+
+    def disconnect():
+        stop_acknowledging(world.replicas[0])
+        wait_until(lambda: master.status(semi_sync(master, "source_clients").capitalize()) == "1")
+
+    for change in (
+        disconnect,
+        lambda: master.execute(f"SET GLOBAL {semi_sync(master, 'source_timeout')} = 5"),
+    ):
+        await server.poll(timeout=5)
+        assert not await server.heartbeat(timeout=5)
+        change()
+        assert await server.heartbeat(timeout=5)
+    await server.connection.close()

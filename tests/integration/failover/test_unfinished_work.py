@@ -1,0 +1,206 @@
+"""A DBA promotes or restores a server only in part, or takes a long time over it."""
+
+import time
+
+import pytest
+
+from services.planning.cluster_record_updates import SETTLED_SECONDS
+from tests.support.changes.by_hand import (
+    WATCH_SECONDS,
+    backed_up,
+    commit,
+    detach,
+    follow,
+    is_writable,
+    purge_logs,
+    restore,
+    rows_of,
+    run,
+    stays_read_only,
+)
+from tests.support.changes.healing import healing
+
+pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
+
+
+def test_a_replica_that_was_only_made_writable_is_not_passed_over(program):
+    with healing(program) as cluster:
+        old, *replicas = cluster.servers
+        cluster.watch().settled()
+        usual = cluster.rehearsal(old)["SuccessorKey"]["Port"]
+        other, new = sorted(replicas, key=lambda one: one.port != usual)
+        run(cluster, "begin-downtime", "-i", old.key, "-r", "disk")
+        old.kill()
+        new.execute("SET GLOBAL read_only = 0")  # its IO thread keeps reconnecting
+        commit(new)
+        run(cluster, "end-downtime", "-i", old.key)
+        cluster.until(lambda: "promoted by hand" in cluster.node.said)
+        assert stays_read_only(other)
+
+
+def test_the_old_master_stays_read_only_when_a_replica_promoted_in_place_restarts(program):
+    with healing(program) as cluster:
+        old, new, _ = cluster.servers
+        cluster.watch().settled()
+        run(cluster, "disable-global-recoveries")
+        old.kill()
+        new.execute(new.flavour.worded("STOP REPLICA"), "SET GLOBAL read_only = 0")
+        commit(new)
+        old.start()
+        cluster.until(lambda: f"{new.key} has written" in cluster.findings(old))
+        new.restart()
+        run(cluster, "enable-global-recoveries")
+        assert stays_read_only(old)
+
+
+def test_a_diverged_replica_is_not_promoted_after_start_replica(program):
+    with healing(program) as cluster:
+        master, *replicas = cluster.servers
+        backed_up(cluster, [master])
+        cluster.watch(OnLastReplicaLost="continue").settled()
+        commit(master)
+        cluster.synchronise()
+        run(cluster, "begin-downtime", "-i", master.key, "-r", "restore")
+        master.stop()
+        restore(master)
+        master.start()
+        cluster.until(lambda: "has lost data" in cluster.findings(master))
+        run(cluster, "set-writeable", "-i", master.key)
+        run(cluster, "end-downtime", "-i", master.key)
+        time.sleep(WATCH_SECONDS)
+        commit(master, 20)  # reuses the GTIDs of the rows that the replicas have
+        for one in replicas:
+            one.execute(*map(one.flavour.worded, ("STOP REPLICA", "START REPLICA")))
+        time.sleep(WATCH_SECONDS)
+        assert "was restored or reinstalled" in cluster.findings(master)
+        master.kill()
+        assert stays_read_only(replicas[0]) and not is_writable(replicas[1])
+
+
+def test_a_replica_that_was_restored_to_recover_rows_is_not_rebuilt(program):
+    with healing(program) as cluster:
+        master, _, spare = cluster.servers
+        rows = commit(master)
+        backed_up(cluster, [spare])
+        cluster.watch().settled()
+        master.execute("DELETE FROM app.written")
+        cluster.synchronise()
+        purge_logs(cluster, master)
+        cluster.node.api(f"refresh/{spare.host}/{spare.port}")
+        spare.stop()
+        restore(spare)
+        spare.start()
+        cluster.until(lambda: "there is no record of the server" in cluster.node.said)
+        assert rows <= rows_of(spare)
+
+
+def test_the_idle_master_of_a_slow_migration_is_not_reopened(program):
+    with healing(program) as cluster:
+        old, new, other = cluster.servers
+        cluster.watch(OnLastReplicaLost="continue").settled()
+        cluster.node.api(f"set-cluster-alias/{old.key}?alias=shop")
+        detach(new)
+        new.execute("SET GLOBAL read_only = 0")
+        follow(cluster, other, new)
+        commit(new)
+        time.sleep(SETTLED_SECONDS + 2 * WATCH_SECONDS)
+        old.stop()
+        cluster.until(lambda: cluster.node.api("master/shop")["Key"]["Port"] == new.port)
+        old.start()
+        assert stays_read_only(old)
+
+
+def test_a_promotion_that_a_replica_missed_is_followed_on_request(program):
+    with healing(program) as cluster:
+        old, new, absent = cluster.servers
+        cluster.watch().settled()
+        run(cluster, "disable-global-recoveries")
+        cluster.synchronise()
+        old.kill()
+        old.start()
+        cluster.until(lambda: cluster.source_of(absent))
+        detach(new)
+        new.execute("SET GLOBAL read_only = 0")
+        rows = commit(new)
+        command = f"follow-promotion -i {old.key} -d {new.key}"
+        cluster.until(lambda: command in cluster.findings(old))
+        assert "is a replica" in cluster.client("follow-promotion", "-i", old.key, "-d", absent.key).stderr
+        run(cluster, *command.split())
+        run(cluster, "enable-global-recoveries")
+        assert cluster.settled() is new
+        cluster.until(lambda: rows <= rows_of(old) & rows_of(absent))
+
+
+def test_taking_back_the_replica_of_a_split_off_server_keeps_the_cluster(program):
+    with healing(program, 3) as cluster:
+        master, _, split, below = cluster.servers
+        follow(cluster, below, split)
+        cluster.watch().until(lambda: len(cluster.acknowledging()) == 2)
+        cluster.node.api(f"set-cluster-alias/{master.key}?alias=shop")
+        detach(split)
+        cluster.until(lambda: len(cluster.node.api("clusters")) == 2)
+        time.sleep(WATCH_SECONDS)
+        follow(cluster, below, master)
+        time.sleep(WATCH_SECONDS)
+        assert cluster.node.api("master/shop")["Key"]["Port"] == master.port
+        assert "is deposed" not in cluster.node.said
+
+
+@pytest.mark.parametrize("keeps_uuid", [True, False], ids=["snapshot", "backup"])
+def test_a_restored_master_does_not_rejoin_without_its_own_transactions(program, keeps_uuid):
+    with healing(program) as cluster:
+        old, *replicas = cluster.servers
+        backed_up(cluster, [old])
+        cluster.watch(InstancePollSeconds=1).settled()
+        rows = commit(old)
+        cluster.synchronise()
+        run(cluster, "begin-downtime", "-i", old.key, "-r", "disk")
+        old.stop()
+        restore(old, keeps_uuid=keeps_uuid)
+        old.start()
+        cluster.until(lambda: "has lost data" in cluster.findings(old))
+        run(cluster, "end-downtime", "-i", old.key)
+        cluster.master(replicas)
+        cluster.until(lambda: f"{old.key} does not rejoin by itself" in cluster.node.said)
+        assert not cluster.source_of(old)
+        cluster.supervise(old)
+        run(cluster, "rebuild", "-i", old.key, "--confirm")
+        cluster.until(lambda: cluster.source_of(old) and rows <= rows_of(old), 90)
+
+
+def test_a_failback_by_hand_that_no_node_saw_is_followed(program):
+    with healing(program) as cluster:
+        old = cluster.servers[0]
+        cluster.watch(RejoinPolicy="none").settled()
+        old.kill()
+        new = cluster.master()
+        cluster.until(lambda: "promoted" in cluster.node.said)
+        others = [one for one in cluster.servers if one is not old]
+        with cluster.node_down():
+            old.start()
+            new.execute("SET GLOBAL read_only = 1", f"SET GLOBAL rpl_semi_sync_{cluster.source}_enabled = 0")
+            for one in (old, new) if cluster.is_mariadb else ():
+                one.execute("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
+            old.execute("SET GLOBAL read_only = 0")
+            for one in others:
+                follow(cluster, one, old)
+            commit(old)
+        assert cluster.settled() is old
+        old.kill()
+        assert cluster.master() in others
+
+
+def test_the_address_of_a_deposed_master_is_free_once_its_cluster_is_forgotten(program):
+    with healing(program) as cluster:
+        old = cluster.servers[0]
+        cluster.watch().settled()
+        old.kill()
+        new = cluster.master()
+        cluster.until(lambda: "promoted" in cluster.node.said)
+        run(cluster, "forget", "-i", old.key)
+        run(cluster, "forget-cluster", "-i", new.key)
+        old.start()
+        old.execute("SET GLOBAL read_only = 0")
+        run(cluster, "discover", "-i", old.key)
+        time.sleep(WATCH_SECONDS)
+        assert is_writable(old)

@@ -1,0 +1,348 @@
+"""Masters that live and do not work: full disks, locks, used-up connections, a cut to their replicas.
+
+Each is found by what the servers show, only reported by default, and closed before another takes its place.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+import pymysql
+import pytest
+
+from services.analysis import facts
+from services.changes.failover.dead_master import DeadMasterRecovery
+from services.changes.results import RecoveryResult
+from services.model.commit_wait import WaitCause
+from services.model.records.recoveries import JournalPhase
+from services.planning.eligibility import PromotionPolicy
+from services.planning.plan import StepKind
+from services.sandbox.binaries import Mysqld
+from services.sandbox.server import MySQLServer
+from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.conftest import MakeTopology
+from tests.support.changes.recovery_world import FakeMandate, World, follows
+from tests.support.hosts.namespaces import cut, switched, why_none
+from tests.support.mysql.full_disk import Writers, small_disk, why_no_disk
+from tests.support.mysql.hosted_servers import HostedTopology
+from tests.support.mysql.servers import connect, wait_until
+from tests.support.nodes.live_node import LiveNode, live_node
+
+QUICK = {"StuckCommitSeconds": 2, "InstancePollSeconds": 1, "MySQLDiscoveryReadTimeoutSeconds": 3}
+
+
+@pytest.fixture(params=["mysql", "mariadb"])
+def topology(request: pytest.FixtureRequest) -> MySQLTopology:
+    make: MakeTopology = request.getfixturevalue(
+        "make_topology" if request.param == "mysql" else "make_mariadb_topology"
+    )
+    return make(replicas=2, semi_sync=None)
+
+
+def finding(node: LiveNode, code: str) -> str:
+    """Its description and reasons, once the master has it; "" before."""
+    found = [one for view in node.views() for one in view.findings if one.analysis.value == code]
+    return "; ".join((found[0].description, *found[0].reasons)) if found else ""
+
+
+def assert_only_reported(node: LiveNode) -> None:
+    assert node.promoted_to == []
+    assert World(node.topology).writable() == [node.topology.master]
+    assert node.heard("the master is up, and this failure is only reported")
+
+
+# A full disk
+
+
+@pytest.fixture
+def needs_disk() -> None:
+    if reason := why_no_disk():
+        pytest.skip(reason)
+
+
+@contextmanager
+def full_disk(topology: MySQLTopology) -> Iterator[None]:
+    with small_disk(topology.master):
+        topology.master.execute("CREATE TABLE app.big (id INT PRIMARY KEY, t LONGTEXT)")
+        yield
+
+
+def has_rows(server: MySQLServer, rows: set[int]) -> bool:
+    return rows <= {row["id"] for row in server.query("SELECT id FROM app.big")}
+
+
+@pytest.mark.usefixtures("needs_disk")
+@pytest.mark.long
+async def test_a_full_disk_is_found_and_only_reported(topology: MySQLTopology, tmp_path: Path) -> None:
+    """The polls hang too, because they read the end of the binary log."""
+    with full_disk(topology):
+        async with live_node(topology, tmp_path, **QUICK) as node:
+            Writers(topology.master, topology.accounts.application)
+            await node.until(lambda: finding(node, "MasterWithStuckCommits"))
+            assert "its disk is full" in finding(node, "MasterWithStuckCommits")
+            await node.until(lambda: node.heard("only reported"))
+            await asyncio.sleep(2)
+            assert_only_reported(node)
+
+
+REPLACE_STUCK = {**QUICK, "ReplaceLivingMasterAfterSeconds": {"MasterWithStuckCommits": 1}}
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("needs_disk")
+async def test_a_master_with_a_full_disk_is_replaced_on_demand(
+    make_topology: MakeTopology, tmp_path: Path
+) -> None:
+    """MySQL ends when the session that waits for space is ended: it is recovered as a dead master then."""
+    topology = make_topology(replicas=2, semi_sync=None)
+    with full_disk(topology):
+        async with live_node(topology, tmp_path, **REPLACE_STUCK) as node:
+            writers = Writers(topology.master, topology.accounts.application)
+            await node.until(lambda: node.promoted_to, 40)
+            (promoted,) = node.promoted_to
+            assert not topology.master.is_running
+            assert writers.written
+            assert has_rows(topology.server(promoted), writers.written)
+            assert [one.key for one in World(topology).writable()] == [promoted]
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("needs_disk")
+async def test_mariadb_numbers_what_it_could_not_write_and_stays_the_master(
+    make_mariadb_topology: MakeTopology, tmp_path: Path
+) -> None:
+    """Whether it has more than its replicas cannot be known then: it is opened again, and not tried again."""
+    topology = make_mariadb_topology(replicas=2, semi_sync=None)
+    with full_disk(topology):
+        async with live_node(topology, tmp_path, **REPLACE_STUCK) as node:
+            Writers(topology.master, topology.accounts.application)
+            await node.until(lambda: node.heard("no replica has caught up with it: 0-"), 40)
+            await node.until(lambda: not node.coordinator.busy_clusters)
+            assert node.promoted_to == []
+            assert World(topology).writable() == [topology.master]
+            assert all(follows(server, topology.master) for server in topology.replicas)
+
+
+# The closing
+
+
+async def _replace(world: World) -> RecoveryResult:
+    """The master, which works, as if one of its failures were to be acted upon."""
+    env, key = world.environment(), world.master.key
+    replicas = [one for one in world.seen.values() if one.master_key == key]
+    try:
+        work = DeadMasterRecovery(env, "c", key)
+        return await work.run(world.seen[key], replicas, PromotionPolicy(), is_alive=True)
+    finally:
+        await env.sessions.close()
+
+
+async def test_a_busy_master_loses_nothing_that_it_acknowledged(topology: MySQLTopology) -> None:
+    world = World(topology)
+    world.create_table()
+    await world.look()
+    written: set[int] = set()
+
+    def write() -> None:
+        with suppress(pymysql.MySQLError), connect(world.master, topology.accounts.application) as session:
+            for row in range(1, 100_000):
+                session.cursor().execute(f"INSERT INTO app.t VALUES ({row})")
+                written.add(row)
+
+    client = threading.Thread(target=write, daemon=True)
+    client.start()
+    await asyncio.to_thread(wait_until, lambda: len(written) > 50)
+    outcome = await _replace(world)
+    client.join(10)
+    assert not client.is_alive()
+    assert outcome.succeeded, outcome
+    promoted = world.server(outcome.successor)
+    assert world.writable() == [promoted]
+    assert written <= world.rows(promoted)
+
+
+@pytest.mark.long
+async def test_a_leader_that_dies_after_the_closing_leaves_nobody_closed(topology: MySQLTopology) -> None:
+    """The next term opens the master again."""
+    world = World(topology)
+    await world.look()
+
+    class DiedError(Exception):
+        pass
+
+    async def die() -> None:
+        raise DiedError
+
+    world.journal.at(StepKind.STOP_RECEIVER, JournalPhase.INTENT, die)
+    with pytest.raises(DiedError):
+        await _replace(world)
+    assert world.writable() == []
+    outcome = await world.resume(FakeMandate(term=8))
+    assert not outcome.succeeded
+    assert world.writable() == [world.master]
+    assert all(follows(server, world.master) for server in world.replicas)
+
+
+# What looks like it
+
+
+class _Holder:
+    """A session that holds a lock until ``end``, and a client that waits for it."""
+
+    def __init__(self, topology: MySQLTopology, *statements: str) -> None:
+        self._holder = connect(topology.master, topology.accounts.application)
+        self._root = topology.master.root()
+        with self._root.__enter__().cursor() as cursor:
+            for statement in statements:
+                cursor.execute(statement)
+        self._client = threading.Thread(target=self._write, args=(topology,), daemon=True)
+        self._client.start()
+
+    @staticmethod
+    def _write(topology: MySQLTopology) -> None:
+        with suppress(pymysql.MySQLError), connect(topology.master, topology.accounts.application) as session:
+            session.cursor().execute("CREATE TABLE app.waits (id INT PRIMARY KEY)")
+
+    def end(self) -> None:
+        self._root.__exit__(None, None, None)
+        self._holder.close()
+        self._client.join(10)
+
+
+@pytest.mark.long
+async def test_a_global_read_lock_is_told_apart(topology: MySQLTopology, tmp_path: Path) -> None:
+    settings = {**QUICK, "ReplaceLivingMasterAfterSeconds": {"MasterWithStuckCommits": 1}}
+    async with live_node(topology, tmp_path, **settings) as node:
+        holder = _Holder(topology, "FLUSH TABLES WITH READ LOCK")
+        try:
+            await node.until(lambda: finding(node, "MasterWithStuckCommits"))
+            assert "wait for a global read lock" in finding(node, "MasterWithStuckCommits")
+            await asyncio.sleep(2)
+            assert node.promoted_to == []
+        finally:
+            holder.end()
+        await node.until(lambda: not finding(node, "MasterWithStuckCommits"))
+
+
+@pytest.mark.long
+async def test_an_idle_master_is_none_and_is_looked_at_rarely(
+    topology: MySQLTopology, tmp_path: Path
+) -> None:
+    async with live_node(topology, tmp_path, **QUICK) as node:
+        before = int(topology.master.status("Com_show_processlist") or 0)
+        await asyncio.sleep(6)
+        assert not finding(node, "MasterWithStuckCommits")
+        if topology.flavour.name == "mariadb":
+            looks = int(topology.master.status("Com_show_processlist")) - before
+            assert looks <= 3, "after 1, 5 and 13 s"
+
+
+@pytest.mark.long
+async def test_an_acknowledgement_that_does_not_come_is_told_apart(
+    make_topology: MakeTopology, tmp_path: Path
+) -> None:
+    """Replicas that hang keep their connections: the master counts them as semi-sync replicas."""
+    topology = make_topology(replicas=1)
+    async with live_node(topology, tmp_path, **QUICK) as node:
+        topology.replicas[0].pause()
+        client = threading.Thread(target=_Holder._write, args=(topology,), daemon=True)
+        client.start()
+        await node.until(lambda: node.seen(topology.master.key).commit_wait)
+        wait = node.seen(topology.master.key).commit_wait
+        assert wait is not None
+        assert wait.cause is WaitCause.ACKNOWLEDGEMENT
+        await node.until(lambda: "an acknowledgement" in finding(node, "MasterWithStuckCommits"))
+        topology.replicas[0].resume()
+        await node.until(lambda: not finding(node, "MasterWithStuckCommits"))
+
+
+# No free connection
+
+
+@pytest.mark.long
+async def test_used_up_connections_are_found_by_the_one_that_the_node_has(
+    topology: MySQLTopology, tmp_path: Path
+) -> None:
+    """MySQL counts whom it refuses. On MariaDB only a replica that is refused shows it."""
+    master, account = topology.master, topology.accounts.application
+    async with live_node(topology, tmp_path, **QUICK) as node:
+        with ExitStack() as clients:
+            admin = clients.enter_context(master.root()).cursor()
+            for _ in range(12):
+                clients.enter_context(connect(master, account))
+            admin.execute("SET GLOBAL max_connections = 10")
+            clients.callback(admin.execute, "SET GLOBAL max_connections = 151")
+            admin.execute("SHOW PROCESSLIST")
+            for row in admin.fetchall():
+                if str(row["Command"]).startswith("Binlog Dump"):
+                    admin.execute(f"KILL {row['Id']}")
+
+            def is_found() -> bool:
+                with pytest.raises(pymysql.err.OperationalError, match="Too many connections"):
+                    connect(master, account)
+                return bool(finding(node, "MasterWithTooManyConnections"))
+
+            await node.until(is_found)
+            assert "raise max_connections" in finding(node, "MasterWithTooManyConnections")
+            assert node.seen(master.key).is_last_check_valid, "by the connection that it has"
+            assert node.promoted_to == []
+        await node.until(lambda: not finding(node, "MasterWithTooManyConnections"))
+
+
+@pytest.mark.long
+async def test_a_master_without_a_free_connection_is_closed_before_it_is_replaced(
+    make_topology: MakeTopology, tmp_path: Path
+) -> None:
+    """By the one connection that a server keeps for accounts with CONNECTION_ADMIN."""
+    topology = make_topology(replicas=2, semi_sync=None)
+    master, account = topology.master, topology.accounts.application
+    settings = {**QUICK, "ReplaceLivingMasterAfterSeconds": {"MasterWithTooManyConnections": 1}}
+    async with live_node(topology, tmp_path, **settings) as node:
+        in_use = len([row for row in master.query("SHOW PROCESSLIST") if row["User"] != "event_scheduler"])
+        master.execute(f"SET GLOBAL max_connections = {in_use + 3}")
+        with ExitStack() as clients:
+
+            def is_replaced() -> bool:
+                with suppress(pymysql.MySQLError):
+                    clients.push(suppress(pymysql.MySQLError))  # they are ended with the master
+                    clients.enter_context(connect(master, account))
+                return bool(node.promoted_to)
+
+            await node.until(is_replaced, 30)
+            assert [one.key for one in World(topology).writable()] == node.promoted_to
+            assert master.variable("super_read_only") == "1"
+
+
+# A network that fails between the master and its replicas
+
+
+@pytest.mark.long
+async def test_a_master_that_only_its_replicas_cannot_reach_is_closed_before_it_is_replaced(
+    mysqld: Mysqld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if reason := why_none():
+        pytest.skip(reason)
+    monkeypatch.setattr(facts, "_JUST_STARTED_SECONDS", 0)
+    settings = {**QUICK, "ReplaceLivingMasterAfterSeconds": {"MasterCutOffFromReplicas": 3}}
+    spec = TopologySpec(replicas=2, replica_net_timeout=2)
+    with switched(3) as (ours, first, second), ExitStack() as endings:
+        topology = HostedTopology(mysqld, spec, endings, master=first, replicas=second).start()
+        with ours.inside():
+            async with live_node(topology, tmp_path, **settings) as node:
+                cut(first, second)
+                await node.until(lambda: finding(node, "MasterCutOffFromReplicas"))
+                assert "IO thread in a network error (2003)" in finding(node, "MasterCutOffFromReplicas")
+                assert node.promoted_to == []
+                await node.until(lambda: node.promoted_to)
+                (promoted,) = node.promoted_to
+                assert [one.key for one in World(topology).writable()] == [promoted]
+                other = next(one for one in topology.replicas if one.key != promoted)
+                wait_until(lambda: follows(other, topology.server(promoted)))
+                await node.until(lambda: not node.coordinator.busy_clusters)
+                (recovery,) = await node.recoveries()
+                steps = "; ".join(one.message for one in await node.store.journal.steps(recovery.uid))
+                assert steps.index(f"{topology.master.key} is read-only") < steps.index("is writable")

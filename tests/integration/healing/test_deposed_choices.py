@@ -1,0 +1,62 @@
+"""A master that was replaced has transactions of its own: what docs/administration.md offers for it.
+
+A replica has to be able to follow afterwards, and the new master never takes over what only the old one had.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from services.changes.errors import ChangeRefusedError
+from services.planning.operations.request import OperationRequest
+from services.sandbox.server import MySQLServer
+from tests.conftest import MakeTopology
+from tests.integration.healing.test_rejoin import replaced, settings_of
+from tests.support.changes.recovery_world import World, follows
+from tests.support.nodes.live_node import LiveNode, live_node
+
+
+async def _make_harmless(name: str, node: LiveNode, old: MySQLServer) -> None:
+    request = OperationRequest(name=name, key=old.key, by="ann")
+    assert await node.deposed.is_about_one(request)
+    before = old.variable("gtid_executed")
+    shown = await node.deposed.rejoin(request, node.mandate, dry_run=True)
+    assert "stays in the data" in shown.plan.notes[0]
+    assert old.variable("gtid_executed") == before
+    with pytest.raises(ChangeRefusedError, match="has 1 transaction"):
+        await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.mandate)
+    await node.deposed.rejoin(request, node.mandate)
+
+
+async def diverged(world: World, folder: Path) -> MySQLServer:
+    """The old master runs again, not fenced yet, with row 666 of its own. Returns the new one."""
+    world.create_table()
+    world.write(1)
+    async with live_node(world.topology, folder, **settings_of(world, "none")) as node:
+        new = await replaced(node, world)
+    await asyncio.to_thread(world.master.start)
+    world.master.execute("INSERT INTO app.t VALUES (666)")
+    return new
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("choice", ["gtid-errant-inject-empty", "gtid-errant-reset-master"])
+async def test_what_only_the_old_master_has_is_made_harmless(
+    choice: str, make_topology: MakeTopology, tmp_path: Path
+) -> None:
+    world = World(make_topology(replicas=2, semi_sync=None))
+    old, new = world.master, await diverged(world, tmp_path)
+    async with live_node(world.topology, tmp_path, **settings_of(world, "none")) as node:
+        await node.until(lambda: old.variable("super_read_only") == "1")
+        await _make_harmless(choice, node, old)
+        await node.until(lambda: node.seen(old.key).is_last_check_valid)
+        await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.mandate)
+        new.execute("INSERT INTO app.t VALUES (2)")
+        await node.until(lambda: world.rows(old) == {1, 2, 666})
+        assert world.rows(new) == {1, 2}
+        assert follows(old, new)
+        assert world.writable() == [new]
+        await node.until(lambda: node.heard("it is no longer deposed"))

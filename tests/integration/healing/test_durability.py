@@ -1,0 +1,285 @@
+"""DurabilityPolicy on real servers, under a real node with the default poll interval."""
+
+import json
+import re
+import time
+
+import pytest
+
+from tests.support.changes.healing import healing
+from tests.support.hosts.promises import check_speed
+from tests.support.mysql.servers import general_log, start_general_log
+from tests.support.paths import ROOT
+
+pytestmark = pytest.mark.timeout(180)
+long = pytest.mark.long
+
+
+@long
+def test_settings_are_applied_restored_and_otherwise_left_alone(program):
+    with healing(program, 3) as cluster:
+        master, first, second, delayed = cluster.servers
+        delay = (
+            "CHANGE MASTER TO MASTER_DELAY"
+            if cluster.is_mariadb
+            else "CHANGE REPLICATION SOURCE TO SOURCE_DELAY"
+        )
+        delayed.execute(
+            "STOP REPLICA",
+            f"{delay} = 1",
+            f"SET GLOBAL rpl_semi_sync_{cluster.replica}_enabled = 1",
+            "START REPLICA",
+        )
+        cluster.write()
+        cluster.watch().settled({first, second})
+        for one in cluster.servers:
+            start_general_log(one)
+        time.sleep(6)  # more than a poll interval
+        assert [line for one in cluster.servers for line in general_log(one, "orchestray term")] == []
+
+        first.options |= {
+            f"rpl-semi-sync-{cluster.source}-enabled": "ON",
+            f"rpl-semi-sync-{cluster.source}-timeout": "4294967295",
+        }
+        first.restart()
+        cluster.until(lambda: not cluster.waits(first))
+        cluster.settled({first, second})
+
+        cluster.node.api("disable-global-recoveries")
+        master.execute(f"SET GLOBAL rpl_semi_sync_{cluster.source}_enabled = 0")
+        cluster.until(lambda: "UnprotectedMaster" in cluster.findings(master))
+        time.sleep(2)
+        assert not cluster.waits(master)
+        cluster.node.api("enable-global-recoveries")
+        cluster.settled({first, second})
+
+        assert cluster.client("graceful-master-takeover", "-i", master.key, "-d", second.key).returncode == 0
+        assert cluster.settled({master, first}) is second
+        assert cluster.client("relocate", "-i", first.key, "-d", master.key).returncode == 0
+        cluster.settled({master})
+        cluster.check_data()
+
+
+@long
+def test_a_restarted_master_is_made_writable_but_not_one_that_a_dba_set_read_only(program):
+    with healing(program) as cluster:
+        for one in cluster.topology.replicas:
+            retry = "CHANGE MASTER TO MASTER" if cluster.is_mariadb else "CHANGE REPLICATION SOURCE TO SOURCE"
+            one.execute("STOP REPLICA", f"{retry}_CONNECT_RETRY = 60", "START REPLICA")
+        master = cluster.watch(RecoverMasterClusterFilters=[]).settled()
+        cluster.write()
+        master.kill()
+        master.start()
+        cluster.resume()
+        assert cluster.waits(master) and master.status(f"Rpl_semi_sync_{cluster.source}_no_tx") == "0"
+        cluster.settled()
+        master.execute("SET GLOBAL read_only = 1", f"SET GLOBAL rpl_semi_sync_{cluster.source}_enabled = 0")
+        assert cluster.writers.are_blocked_for(4)
+        master.execute("SET GLOBAL read_only = 0")
+        cluster.check_data()
+
+
+@long
+@pytest.mark.alone
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+def test_a_pair_continues_without_its_replica_and_is_protected_again(program, fault):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        cluster.watch(OnLastReplicaLost="continue").settled()
+        survival = {str(master.key): "automatic-failover", str(replica.key): "writes-continue"}
+        cluster.until(lambda: cluster.survival(master) == survival)  # once the reconnected replica is polled
+        cluster.write()
+        getattr(replica, fault)()
+        print(f"alone after {(seconds := cluster.resume()):.1f} s")
+        check_speed(seconds, 5, cluster.story)
+        cluster.until(lambda: "UnprotectedMaster" in cluster.findings(master))
+        replica.start() if fault == "kill" else replica.resume()
+        cluster.settled()
+        assert cluster.operations("restore-protection")
+        cluster.check_data()
+
+
+@long
+def test_an_unprotected_master_is_not_replaced_even_by_the_next_leader(program):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        cluster.watch(OnLastReplicaLost="continue").settled()
+        cluster.write()
+        replica.kill()
+        cluster.resume()
+        cluster.node.stop()
+        master.kill()
+        replica.start()
+        cluster.node.start().wait_said("was unprotected", 30)
+        assert replica.variable("read_only") == "1"
+        master.start()
+        cluster.resume()
+        assert cluster.settled() is master
+        cluster.check_data()
+
+
+@long
+def test_a_pair_that_blocks_waits_for_its_replica(program):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        cluster.watch().settled()
+        assert set(cluster.survival(master).values()) == {"needs-human"}
+        cluster.write(timeout=40)
+        replica.kill()
+        assert cluster.writers.are_blocked_for(6)
+        replica.start()
+        cluster.resume()
+        cluster.settled()
+        cluster.check_data()
+
+
+@long
+def test_the_survivor_of_a_pair_writes_alone_and_rebuilds_the_other(program):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        cluster.watch(OnLastReplicaLost="continue").settled()
+        cluster.write()
+        cluster.crash_with_extra(master)
+        assert cluster.resume() < 3
+        cluster.supervise()
+        assert cluster.settled() is replica
+        cluster.check_data()
+
+
+@long
+def test_the_blocked_survivor_of_a_pair_is_the_donor_and_commits_again(program):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        cluster.watch().settled()
+        cluster.write(timeout=60)
+        cluster.crash_with_extra(master)
+        cluster.until(lambda: "semi-sync ACK" in str(replica.query("SHOW PROCESSLIST")))
+        cluster.supervise()
+        assert cluster.settled(seconds=60) is replica
+        assert cluster.operations("hold-writes")
+        cluster.resume()
+        cluster.check_data()
+
+
+@long
+def test_a_replica_dies_and_later_the_master_and_both_return(program):
+    with healing(program, 3) as cluster:
+        master, lost, *others = cluster.servers
+        cluster.watch(RejoinPolicy="auto").settled()
+        cluster.write()
+        lost.kill()
+        cluster.node.wait_said("no longer blocks a failover", 20)
+        cluster.writers.stop()
+        master.kill()
+        new = cluster.master(others)
+        lost.start()
+        cluster.until(lambda: cluster.source_of(lost) == new.port)
+        master.start()
+        cluster.settled()
+        cluster.until(lambda: not cluster.node.api("downtimed"))
+        cluster.check_data()
+
+
+@long
+def test_master_and_an_acknowledging_replica_die_together(program):
+    with healing(program, 2) as cluster:
+        master, dead, left = cluster.servers
+        cluster.watch(OnLastReplicaLost="continue").settled()
+        dead.signal_kill()
+        master.kill()
+        cluster.node.wait_said(f"{dead.key} may hold or still acknowledge")
+        assert left.variable("read_only") == "1"
+
+
+@long
+@pytest.mark.parametrize(
+    ("zones", "lost_before", "last"),
+    [("abc", "", "block"), ("aabbcc", "", "block"), ("aabbcc", "c", "block"), ("aabb", "", "continue")],
+)
+def test_the_loss_of_a_zone(program, zones, lost_before, last):
+    """After `lost_before`, the master alone dies; otherwise its whole zone."""
+    with healing(program, len(zones) - 1) as cluster:
+        zone = dict(zip(cluster.servers, zones, strict=True))
+        cluster.watch(DurabilityPolicy="cross-zone", OnLastReplicaLost=last, **cluster.in_zones(zones))
+        master = cluster.settled(one for one in zone if zone[one] != "a")
+        assert cluster.survival(master)["a"] == "automatic-failover"
+        cluster.write()
+        for one in (gone := [one for one in zone if zone[one] == lost_before]):
+            one.kill()
+        for one in gone:
+            cluster.node.wait_said(f"{one.key} is down and other replicas have all", 20)
+        for one in reversed([master] if gone else [one for one in zone if zone[one] == "a"]):
+            one.kill()
+        assert cluster.resume() < 6, cluster.story()
+        new = cluster.master()
+        remote = {one for one in cluster.running if zone[one] != zone[new]}
+        cluster.settled(remote or set(cluster.running) - {new})
+        cluster.check_data()
+
+
+@long
+def test_the_wait_count_follows_the_replicas_that_are_left(mysqld):
+    count = "rpl_semi_sync_source_wait_for_replica_count"
+    with healing(mysqld, 3, options={count: "2"}) as cluster:
+        master, dead, *left = cluster.servers
+        cluster.watch().settled()
+        cluster.until(lambda: cluster.rehearsal(master)["Durability"]["WaitCount"] == 2)
+        cluster.write()
+        dead.kill()
+        master.kill()
+        cluster.resume()
+        new = cluster.master(left)
+        assert new.variable(count) == "1"
+        dead.start()
+        cluster.until(lambda: new.variable(count) == "2")
+        dead.kill()
+        assert cluster.resume() < 5
+        assert cluster.waits(new)
+        cluster.check_data()
+
+
+@long
+@pytest.mark.parametrize("why", ["no replica outside data centre a", "lacks the semi-sync plugins"])
+def test_an_impossible_policy_is_a_finding_and_blocks_nothing(mysqld, why):
+    with healing(mysqld, 1, options={"plugin-load-add": ""} if "plugins" in why else {}) as cluster:
+        cluster.watch(DurabilityPolicy="cross-zone", **cluster.in_zones("aa"))
+        cluster.node.wait_said(f"DurabilityPolicyNotMet.*{why}", 20)
+        cluster.write()
+
+
+@pytest.mark.long
+def test_the_advice_for_a_replica_that_semi_sync_blocks_works(mariadbd):
+    with healing(mariadbd, 1) as cluster:
+        _, replica = cluster.servers
+        cluster.synchronise()
+        replica.execute(
+            "SET GLOBAL rpl_semi_sync_master_timeout = 4294967295, GLOBAL rpl_semi_sync_master_enabled = 1"
+        )
+        cluster.write()
+        cluster.watch(DurabilityPolicy="unmanaged")
+        cluster.until(lambda: f"-c disable-semi-sync-master -i {replica.key}" in cluster.findings(replica))
+        assert cluster.client("disable-semi-sync-master", "-i", replica.key).returncode == 0
+        cluster.check_data()
+
+
+@long
+def test_the_recommended_setup_works_as_documented(program):
+    """All servers restart with the documented option file, and nothing else is configured."""
+    page = (ROOT / "docs" / "servers.md").read_text(encoding="utf-8")
+    with healing(program) as cluster:
+        section = "mariadbd" if cluster.is_mariadb else "mysqld"
+        lines = re.search(rf"\[{section}\]\n((?: {{4}}.*\n)+)", page)[1]
+        documented = {
+            name.replace("_", "-"): value.strip('"') for name, value in re.findall(r"(\S+) = (.*)", lines)
+        }
+        for one in cluster.servers:
+            one.options = dict(documented)
+            one.restart()
+        keys = re.search(r'(?: {4}"(?:Durability|Rejoin|RecoveryPeriod).*\n)+', page)[0]
+        old = cluster.watch(**json.loads(f"{{{keys}}}")).settled()
+        cluster.write()
+        cluster.supervise()
+        old.signal_kill()
+        cluster.resume()
+        assert cluster.settled() is not old
+        cluster.check_data()

@@ -1,0 +1,107 @@
+"""Rebuilds on real servers after a DBA has restored or emptied the master."""
+
+import shutil
+
+import pytest
+
+from tests.integration.healing.test_saved_transactions import run_documented
+from tests.support.changes.healing import healing
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+
+
+def insert(server, *ids):
+    server.execute(*(f"INSERT INTO app.written VALUES ({one}, 0)" for one in ids))
+
+
+def analysis(cluster):
+    return str(cluster.node.api("replication-analysis"))
+
+
+def ids_on(server):
+    return {row["id"] for row in server.query("SELECT id FROM app.written")}
+
+
+@pytest.mark.parametrize("is_seen_read_only", [True, False])
+def test_a_replica_that_is_ahead_of_a_restored_master_is_saved(program, tmp_path, is_seen_read_only):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        insert(master, 1)
+        cluster.synchronise()
+        master.kill()
+        shutil.copytree(master.data_directory, tmp_path / "snapshot")
+        master.start()
+        master.execute("SET GLOBAL read_only = 0")
+        replica.execute(*map(replica.flavour.worded, ("STOP REPLICA", "START REPLICA")))
+        insert(master, 2, 3, 4)
+        cluster.synchronise()
+        cluster.watch(DurabilityPolicy="unmanaged", SavedTransactionsDirectory=str(tmp_path))
+        cluster.node.api(f"begin-downtime/{master.host}/{master.port}/dba/restore/1h")
+        replica.execute(replica.flavour.worded("STOP REPLICA"))
+
+        def restore():
+            master.kill()
+            shutil.rmtree(master.data_directory)
+            shutil.copytree(tmp_path / "snapshot", master.data_directory)
+            master.start()
+
+        if is_seen_read_only:
+            restore()
+            cluster.until(lambda: "before its restart" in analysis(cluster))
+            master.execute("SET GLOBAL read_only = 0")
+        else:
+            with cluster.node_down():
+                restore()
+                master.execute("SET GLOBAL read_only = 0")
+                insert(master, 10)
+        cluster.until(lambda: "was restored or reinstalled" in analysis(cluster))
+        insert(master, 11, 12, 13, 14)
+
+        cluster.supervise(replica)
+        reply = cluster.client("rebuild", "-i", replica.key, "--confirm")
+        assert not reply.returncode and "saved" not in reply.stdout, reply
+        cluster.node.wait_said(f"rebuild of {replica.key} done", 180)
+        assert not ids_on(replica) & {2, 3, 4}
+        (file,) = tmp_path.glob("*.binlog")
+        run_documented(program, file, master)
+        assert ids_on(master) >= {1, 2, 3, 4, 11}
+
+
+def test_a_master_without_transactions_is_a_donor(program):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        cluster.synchronise()
+        cluster.watch(DurabilityPolicy="unmanaged").supervise(replica)
+        replica.execute(replica.flavour.worded("STOP REPLICA"))
+        master.execute("RESET MASTER" if cluster.is_mariadb else "RESET BINARY LOGS AND GTIDS")
+        assert cluster.client("rebuild", "-i", replica.key, "--confirm").stderr == ""
+        cluster.node.wait_said(f"rebuild of {replica.key} done", 180)
+        insert(master, 1)
+        cluster.until(lambda: ids_on(replica))
+
+
+def test_a_server_whose_rebuild_failed_is_trusted_once_it_is_the_master(program):
+    with healing(program, 1) as cluster:
+        old, new = cluster.servers
+        cluster.synchronise()
+        cluster.watch(DurabilityPolicy="unmanaged", RebuildProcesses=["false"])
+        assert cluster.client("rebuild", "-i", new.key, "--confirm").stderr == ""
+        cluster.node.wait_said("may have incomplete data and stays downtimed", 60)
+        assert "incomplete-copy" in cluster.client("tags", "-i", new.key).stdout
+
+        account, worded = cluster.topology.accounts.replication, old.flavour.worded
+        position = (
+            "MASTER_USE_GTID = current_pos"
+            if cluster.is_mariadb
+            else "SOURCE_AUTO_POSITION = 1, GET_SOURCE_PUBLIC_KEY = 1"
+        )
+        change = (
+            f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{new.host}', SOURCE_PORT = {new.port}, "
+            f"SOURCE_USER = '{account.user}', SOURCE_PASSWORD = '{account.password}', {position}"
+        )
+        old.execute("SET GLOBAL read_only = 1", worded(change), worded("START REPLICA"))
+        cluster.until(lambda: f"-c end-downtime -i {new.key}" in analysis(cluster))
+        new.execute("SET GLOBAL read_only = 0")
+        cluster.node.wait_said(f"{new.key} is the writable master again", 30)
+        assert not cluster.client("tags", "-i", new.key).stdout.strip()
+        cluster.until(lambda: not cluster.node.api(f"instance/{new.host}/{new.port}")["IsDowntimed"])

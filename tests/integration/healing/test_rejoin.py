@@ -1,0 +1,131 @@
+"""``RejoinPolicy``: a master that was replaced comes back, and rejoins or is reported."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from services.changes.errors import ChangeRefusedError
+from services.planning.operations.request import OperationRequest
+from services.sandbox.server import MySQLServer
+from tests.conftest import MakeTopology
+from tests.support.changes.recovery_world import World, follows
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.live_node import LiveNode, live_node
+
+FLAVOURS = pytest.mark.parametrize("flavour", ["mysql", "mariadb"])
+
+
+def world_of(flavour: str, request: pytest.FixtureRequest) -> World:
+    """With a row that everybody has."""
+    fixture = "make_topology" if flavour == "mysql" else "make_mariadb_topology"
+    make: MakeTopology = request.getfixturevalue(fixture)
+    world = World(make(replicas=2))
+    world.create_table()
+    world.write(1)
+    return world
+
+
+def settings_of(world: World, policy: str) -> dict[str, object]:
+    account = world.topology.accounts.replication
+    return {
+        "RejoinPolicy": policy,
+        "InstancePollSeconds": 1,
+        "ReplicationCredentialsQuery": f"SELECT '{account.user}' AS user, '{account.password}' AS password",
+    }
+
+
+async def replaced(node: LiveNode, world: World) -> MySQLServer:
+    """The master is dead, and another server has its place."""
+    world.master.kill()
+    await node.until(lambda: node.promoted_to)
+    await node.until(lambda: not node.coordinator.busy_clusters)
+    return world.server(node.promoted_to[0])
+
+
+@FLAVOURS
+async def test_an_old_master_rejoins_by_itself(
+    flavour: str, request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
+    world = world_of(flavour, request)
+    old = world.master
+    async with live_node(world.topology, tmp_path, **settings_of(world, "auto")) as node:
+        new = await replaced(node, world)
+        new.execute("INSERT INTO app.t VALUES (2)")
+        await asyncio.to_thread(old.start)
+        await node.until(lambda: node.heard("it is no longer deposed"))
+        assert follows(old, new)
+        assert old.variable("read_only") != "0"
+        new.execute("INSERT INTO app.t VALUES (3)")
+        await node.until(lambda: world.rows(old) == {1, 2, 3})
+        assert world.writable() == [new]
+        await node.until(lambda: node.heard(f"rejoin of {old.key} done"))
+    clients = "Rpl_semi_sync_source_clients" if flavour == "mysql" else "Rpl_semi_sync_master_clients"
+    wait_until(lambda: new.status(clients) == "2", 10, "the old master acknowledges")
+
+
+@FLAVOURS
+async def test_one_with_a_transaction_of_its_own_is_only_reported(
+    flavour: str, request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
+    world = world_of(flavour, request)
+    old = world.master
+    async with live_node(world.topology, tmp_path, **settings_of(world, "auto")) as node:
+        new = await replaced(node, world)
+    await asyncio.to_thread(old.start)  # while no node fences it
+    semi_sync = "rpl_semi_sync_source_enabled" if flavour == "mysql" else "rpl_semi_sync_master_enabled"
+    old.execute(f"SET GLOBAL {semi_sync} = 0", "INSERT INTO app.t VALUES (666)")
+    async with live_node(world.topology, tmp_path, **settings_of(world, "auto")) as node:
+        await node.until(lambda: node.heard("save what you need of them"))
+        assert "1 transaction that" in node.heard("save what you need of them")[0]
+
+        def reasons() -> list[str]:
+            found = (one for view in node.views() for one in view.findings)
+            return [text for one in found if one.analyzed_instance_key == old.key for text in one.reasons]
+
+        await node.until(lambda: any("save what you need of them" in text for text in reasons()))
+        entries = await node.store.audit.page(instance=old.key)
+        assert any("save what you need of them" in entry.message for entry in entries)
+        with pytest.raises(ChangeRefusedError, match="has 1 transaction"):
+            await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.mandate)
+        await asyncio.sleep(3)  # more attempts would have been due
+        assert old.query("SHOW REPLICA STATUS") == []
+        assert world.rows(old) == {1, 666}
+        assert world.writable() == [new]
+
+
+@pytest.mark.long
+async def test_one_that_could_rejoin_is_reported_with_the_command(
+    request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
+    world = world_of("mysql", request)
+    old = world.master
+    async with live_node(world.topology, tmp_path, RejoinPolicy="report", InstancePollSeconds=1) as node:
+        new = await replaced(node, world)
+        await asyncio.to_thread(old.start)
+        await node.until(lambda: node.heard(f"`orchestray -c rejoin -i {old.key}`"))
+        asked = OperationRequest(name="rejoin", key=old.key, by="somebody")
+        shown = await node.deposed.rejoin(asked, node.mandate, dry_run=True)
+        assert [step.kind.value for step in shown.plan.steps][-1] == "rejoin"
+        assert old.query("SHOW REPLICA STATUS") == [], "a dry run changes nothing"
+        await node.deposed.rejoin(asked, node.mandate)
+        await node.until(lambda: follows(old, new))
+        await node.until(lambda: node.heard("it is no longer deposed"))
+
+
+@pytest.mark.long
+async def test_while_recoveries_are_switched_off_nothing_rejoins_by_itself(
+    request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
+    world = world_of("mysql", request)
+    old = world.master
+    async with live_node(world.topology, tmp_path, RejoinPolicy="auto", InstancePollSeconds=1) as node:
+        new = await replaced(node, world)
+        await node.store.registrations.disable_recoveries()
+        await asyncio.to_thread(old.start)
+        await node.until(lambda: node.heard(f"`orchestray -c rejoin -i {old.key}`"))
+        assert old.query("SHOW REPLICA STATUS") == []
+        await node.store.registrations.enable_recoveries()
+        await node.until(lambda: follows(old, new))

@@ -1,0 +1,172 @@
+"""The Leader dies while a deposed master rejoins: the next one completes it or puts it back.
+
+The old master takes no writes at any time, and in the end it replicates from the new one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import pickle
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from services.host.times import utc_now
+from services.model.records.recoveries import MASTER_RECOVERY, AnalysisEntry, DeposedMaster, Recovery
+from services.sandbox.server import MySQLServer
+from services.sandbox.topology import MySQLTopology, TopologySpec
+from services.store.clusters import ClusterRecord
+from services.store.recoveries import RecoveryOutcome
+from services.store.store import Store
+from tests.support.changes.leader_process import CLUSTER, Order
+from tests.support.changes.recovery_world import World, follows, login_of
+from tests.support.mysql.servers import short_directory, wait_until
+from tests.support.paths import ROOT
+
+pytestmark = pytest.mark.timeout(240)
+
+_ROWS = count(1)
+_WRITES = 6
+"""Of a rejoin without incident: the request, the intents of each stage, the last outcomes, the end."""
+
+
+@dataclass
+class Scene:
+    """``new`` has taken the place of ``old``, which is back as it was: a master that takes writes."""
+
+    world: World
+    old: MySQLServer
+    new: MySQLServer
+    order: Order
+    folder: Path
+
+    def come_back(self) -> None:
+        """Have the old one as after its return."""
+        flavour = self.world.topology.flavour
+        is_mariadb = flavour.name == "mariadb"
+        stop = "STOP SLAVE" if is_mariadb else "STOP REPLICA"
+        forget = "RESET SLAVE ALL" if is_mariadb else "RESET REPLICA ALL"
+        self.old.execute(
+            stop,
+            forget,
+            "SET GLOBAL read_only = 0",
+            f"SET GLOBAL {flavour.semi_sync_source.replace('-', '_')} = ON",
+            *(["SET GLOBAL gtid_slave_pos = ''"] if is_mariadb else []),
+        )
+
+    def run(self, ends_at: str = "", when: str = "before") -> tuple[int, dict[str, Any]]:
+        """A whole life of a Leader: its exit code, and what it reported."""
+        file = self.folder / "order"
+        file.write_bytes(pickle.dumps(replace(self.order, ends_at=ends_at, when=when)))
+        done = subprocess.run(
+            [sys.executable, "-m", "tests.support.changes.leader_process", str(file)],
+            capture_output=True,
+            text=True,
+            cwd=ROOT,
+            timeout=60,
+            check=False,
+        )
+        assert done.returncode in (0, -signal.SIGKILL), done.stderr
+        return done.returncode, json.loads(done.stdout.splitlines()[-1]) if done.stdout else {}
+
+    def assert_rejoined(self, report: dict[str, Any]) -> None:
+        assert (report["error"], report["open_recoveries"]) == ("", 0), report
+        assert follows(self.old, self.new), report
+        assert self.world.writable() == [self.new]
+        row = next(_ROWS)
+        self.new.execute(f"INSERT INTO app.t VALUES ({row})")
+        wait_until(lambda: row in self.world.rows(self.old), 10, "the new master's writes arrive")
+
+
+@pytest.fixture(scope="module", params=["mysql", "mariadb"])
+def topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
+    program = request.getfixturevalue("mysqld" if request.param == "mysql" else "mariadbd")
+    topology = MySQLTopology(
+        program, short_directory(), TopologySpec(semi_sync="lossless", replicas=2), die_with_parent=True
+    )
+    try:
+        topology.start().master.execute("CREATE TABLE app.t (id INT PRIMARY KEY)")
+        yield topology
+    finally:
+        topology.stop()
+
+
+@pytest.fixture
+def scene(topology: MySQLTopology, tmp_path: Path) -> Scene:
+    world = World(topology)
+    new, old = topology.master, topology.replicas[0]
+    wait_until(lambda: all(map(world.has_table, topology.servers)))
+    asyncio.run(world.look())
+    account = topology.accounts.replication
+    order = Order(
+        database=tmp_path / "orchestray.db",
+        login=login_of(topology),
+        failed=old.key,
+        seen=tuple(world.seen.values()),
+        rejoins=True,
+        settings=(
+            ("ReplicationCredentialsQuery", f"SELECT '{account.user}' AS u, '{account.password}' AS p"),
+        ),
+    )
+
+    async def depose() -> None:
+        store = await Store.open(order.database)
+        await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=old.key))
+        found = AnalysisEntry(
+            analyzed_instance_key=old.key, analysis="DeadMaster", cluster_name="", cluster_id=CLUSTER
+        )
+        recovery = Recovery(
+            uid="1:before", analysis_entry=found, recovery_start_timestamp=utc_now(), term=0,
+            type=MASTER_RECOVERY, recovery_type="MasterRecoveryGTID",
+        )  # fmt: skip
+        await store.recoveries.begin(recovery, automatic=True)
+        outcome = RecoveryOutcome(is_successful=True, successor_key=new.key)
+        await store.recoveries.resolve(recovery.uid, outcome, at=utc_now(), term=0, block_seconds=0.0)
+        deposed = DeposedMaster(
+            cluster_id=CLUSTER, key=old.key, deposed_at=utc_now(), until=utc_now(), term=0,
+            recovery_uid=recovery.uid, executed_gtid_set=world.seen[old.key].executed,
+        )  # fmt: skip
+        await store.clusters.promote(
+            CLUSTER, master=new.key, at=utc_now(), term=0, deposed=deposed, expected=old.key
+        )
+        await store.close()
+
+    asyncio.run(depose())
+    return Scene(world, old, new, order, tmp_path)
+
+
+def _is_survived(scene: Scene, ends_at: str, when: str, *, restarts: bool = False) -> None:
+    scene.come_back()
+    code, _ = scene.run(ends_at, when)
+    assert code == -signal.SIGKILL, f"it never came to {ends_at}"
+    assert scene.world.writable() == [scene.new]
+    if restarts:
+        scene.old.options.pop(scene.world.topology.flavour.read_only, None)  # it was configured as a master
+        scene.old.restart()
+    _, report = scene.run()
+    (state,) = [line for line in report["said"] if line.startswith("taken up: ")]
+    print(ends_at, when, state)
+    assert "read-only" in state
+    scene.assert_rejoined(report)
+
+
+@pytest.mark.long
+def test_where_it_changes_the_old_master(scene: Scene) -> None:
+    for when in ("before", "after"):
+        _is_survived(scene, "statement:CHANGE ", when)
+    _is_survived(scene, "statement:CHANGE ", "before", restarts=True)
+
+
+@pytest.mark.long
+def test_before_and_after_every_write(scene: Scene) -> None:
+    for number in range(_WRITES, 0, -1):
+        for when in ("before", "after"):
+            _is_survived(scene, f"write:{number}", when)

@@ -1,0 +1,137 @@
+"""A failover as people see it who are not there: by webhook, in the metrics, in a log that is collected."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import threading
+import time
+import urllib.request
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlencode
+
+import pytest
+from prometheus_client.parser import text_string_to_metric_families
+
+from services.host.ports import free_port
+from tests.conftest import MakeTopology
+from tests.integration.conftest import MakeNode
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.node import ask, settings_of
+from tests.support.outside.key_value_servers import served
+from tests.support.paths import ROOT
+
+
+@pytest.fixture
+def received() -> Iterator[tuple[str, list[dict[str, Any]]]]:
+    """The address of a receiver, and what it gets."""
+    got: list[dict[str, Any]] = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            got.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+            self.send_response(204)
+            self.end_headers()
+
+        def log_message(self, *arguments: object) -> None: ...
+
+    server = HTTPServer(("127.0.0.1", 0), Handler)
+    threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.05}, daemon=True).start()
+    yield f"http://127.0.0.1:{server.server_port}/hook", got
+    server.shutdown()
+    server.server_close()
+
+
+def _scraped(url: str) -> dict[tuple[str, ...], float]:
+    """By name and values of the labels."""
+    with urllib.request.urlopen(f"{url}/metrics", timeout=20) as reply:
+        text = reply.read().decode()
+    return {
+        (sample.name, *(sample.labels[name] for name in sorted(sample.labels))): sample.value
+        for family in text_string_to_metric_families(text)
+        for sample in family.samples
+    }
+
+
+@pytest.mark.long
+@pytest.mark.timeout(240)
+def test_a_failover_from_afar(
+    make_node: MakeNode, make_topology: MakeTopology, received: tuple[str, list[dict[str, Any]]]
+) -> None:
+    address, got = received
+    topology = make_topology(replicas=2)
+    settings = settings_of(topology.accounts.orchestray, topology.master)
+    node = make_node({**settings, "LogFormat": "json", "WebhookURL": address})
+    node.start()
+    node.wait_settled(topology.master, topology.replicas, 90)
+    ended = ("orchestrator_recoveries_total", "success", "DeadMaster")
+    assert _scraped(node.url)[ended] == 0
+    topology.master.kill()
+    wait_until(lambda: _scraped(node.url)[ended] == 1, 60, lambda: node.said)
+    found = _scraped(node.url)
+    assert found["orchestray_recoveries_unacknowledged", "success", "DeadMaster"] == 1
+    assert found["orchestray_recovery_stage_seconds_count", "open"] == 1
+    assert [value for (name, *_), value in found.items() if name == "orchestray_cluster_writable"] == [1]
+
+    (recovery,) = node.api("audit-recovery")
+    lines = [json.loads(line) for line in node.said.splitlines() if line.startswith("{")]
+    about = [line["message"] for line in lines if line.get("recovery") == recovery["UID"]]
+    assert any("recovering" in message for message in about), lines
+    assert any("promoted" in message for message in about), lines
+
+    node.api(f"ack-recovery/uid/{recovery['UID']}?comment=seen")
+    wait_until(lambda: len(got) == 3, 20, lambda: got)
+    stages = [message["type"] for message in got]
+    assert stages == ["failure.detected", "failure.recovered", "failure.acknowledged"]
+    assert {message["data"]["failed"] for message in got} == {str(topology.master.key)}
+
+
+@pytest.mark.long
+@pytest.mark.timeout(240)
+@pytest.mark.skipif(not shutil.which("prometheus"), reason="Prometheus is not here")
+def test_each_panel_of_the_dashboard_has_data_in_a_failover(
+    make_node: MakeNode, make_topology: MakeTopology, tmp_path: Path
+) -> None:
+    """Its queries, as Grafana would send them to a real Prometheus that has loaded the alert rules."""
+    deploy, topology, port = ROOT / "deploy", make_topology(replicas=2), free_port()
+    node = make_node(settings_of(topology.accounts.orchestray, topology.master))
+    node.configure(FailureHoldDownMilliseconds=3000, RecoveryPeriodBlockSeconds=3600)
+    node.start().wait_settled(topology.master, topology.replicas, 90)
+    configuration = {
+        "global": {"scrape_interval": "500ms", "evaluation_interval": "1s"},
+        "rule_files": [str(deploy / "prometheus" / "orchestray.rules.yml")],
+        "scrape_configs": [
+            {"job_name": "orchestray", "static_configs": [{"targets": [f"127.0.0.1:{node.port}"]}]}
+        ],
+    }
+    (tmp_path / "prometheus.yml").write_text(json.dumps(configuration))
+    panels, began = json.loads((deploy / "grafana" / "orchestray.json").read_text())["panels"], time.time()
+    queries = {one["expr"]: panel["title"] for panel in panels for one in panel.get("targets", ())}
+
+    def values(query: str) -> list[str]:
+        query = (
+            query.replace("$job", "orchestray").replace("$cluster", ".*").replace("$__rate_interval", "5s")
+        )
+        asked = urlencode({"query": query, "start": began, "end": time.time(), "step": 0.5})
+        status, reply = ask(f"http://127.0.0.1:{port}/api/v1/query_range?{asked}")
+        series = reply["data"]["result"] if status == 200 else ()
+        return [value for one in series for _, value in one["values"] if value != "NaN"]
+
+    def empty() -> list[str]:
+        return [title for query, title in queries.items() if not values(query)]
+
+    options = [
+        "--config.file=prometheus.yml",
+        "--storage.tsdb.path=data",
+        f"--web.listen-address=127.0.0.1:{port}",
+    ]
+    with served(tmp_path, port, [str(shutil.which("prometheus")), *options]):
+        wait_until(lambda: values("orchestray_leader"), 60)
+        topology.master.kill()
+        wait_until(lambda: not empty(), 60, empty)
+        (without_writer,) = (values(query) for query, title in queries.items() if "without a writer" in title)
+        assert (without_writer[0], max(without_writer), without_writer[-1]) == ("0", "1", "0")
+        assert values("ALERTS")

@@ -1,0 +1,184 @@
+"""Every poll that begins after a change of a server shows it, although a poll reads only what has changed."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+
+import pymysql
+import pytest
+
+from services.model.channel import ThreadState
+from services.model.instance import Instance, Observation
+from services.model.keys import InstanceKey
+from services.mysql.connection import Login
+from services.mysql.watcher import Watcher, WatchPolicy
+from services.sandbox.server import MySQLServer
+from services.sandbox.topology import MySQLTopology
+from tests.conftest import MakeTopology
+from tests.support.mysql.faulty_ports import Proxy
+from tests.support.mysql.servers import Stage, StandaloneServer, wait_until, wait_until_async
+
+POLICY = WatchPolicy(poll=0.25, heartbeat=0.2)
+
+
+class Polls:
+    """What a watcher reports, each with the moment when the poll began."""
+
+    def __init__(self) -> None:
+        self.seen: list[tuple[float, Instance]] = []
+
+    def add(self, observation: Observation) -> None:
+        if observation.instance is not None:
+            self.seen.append((time.monotonic() - observation.age_seconds, observation.instance))
+
+    async def next(self) -> Instance:
+        """The first poll that begins from now on."""
+        now = time.monotonic()
+        return await wait_until_async(lambda: next((one for at, one in self.seen if at > now), None), 5)
+
+
+@asynccontextmanager
+async def watched(key: InstanceKey, login: Login) -> AsyncIterator[Polls]:
+    polls = Polls()
+    watcher = Watcher(key, login, POLICY, polls.add)
+    watcher.start()
+    try:
+        await polls.next()
+        await polls.next()  # from here on it is compared with an earlier one
+        yield polls
+    finally:
+        await watcher.stop()
+
+
+def login_of(topology: MySQLTopology) -> Login:
+    return Login(topology.accounts.orchestray.user, topology.accounts.orchestray.password)
+
+
+@pytest.fixture(params=["make_topology", "make_mariadb_topology"])
+def topology(request: pytest.FixtureRequest) -> MySQLTopology:
+    make: MakeTopology = request.getfixturevalue(request.param)
+    return make(replicas=2)
+
+
+def _readers(server: MySQLServer) -> set[int]:
+    sessions = server.query("SHOW PROCESSLIST")
+    return {row["Id"] for row in sessions if str(row["Command"]).startswith("Binlog Dump")}
+
+
+def _has_replicas(server: MySQLServer, word: str, *replicas: MySQLServer) -> bool:
+    """These are registered and read, and no others."""
+    listed = server.query("SHOW SLAVE HOSTS" if word == "SLAVE" else "SHOW REPLICAS")
+    return {row["Port"] for row in listed} == {one.port for one in replicas} and len(_readers(server)) == len(
+        replicas
+    )
+
+
+@pytest.mark.long
+async def test_settings_threads_and_sources_of_a_replica(topology: MySQLTopology) -> None:
+    flavour, (other, replica) = topology.flavour, topology.replicas
+    word = "SLAVE" if flavour.name == "mariadb" else "REPLICA"
+    account = topology.accounts.replication
+    change_source = flavour.change_source.format(
+        host=other.host, port=other.port, user=account.user, password=account.password
+    )
+    steps: list[tuple[tuple[str, ...], Callable[[Instance], object], object]] = [
+        (("SET GLOBAL read_only = 0",), lambda one: one.read_only, False),
+        (("SET GLOBAL read_only = 1",), lambda one: one.read_only, True),
+        ((f"STOP {word} SQL_THREAD",), lambda one: one.applier_state, ThreadState.STOPPED),
+        ((f"STOP {word}", change_source), lambda one: one.master_key, other.key),
+        ((f"START {word}",), lambda one: one.applier_state, ThreadState.RUNNING),
+        ((f"STOP {word}", f"RESET {word} ALL"), lambda one: one.is_replica, False),
+    ]
+    async with watched(replica.key, login_of(topology)) as polls:
+        for statements, field, expected in steps:
+            await asyncio.to_thread(replica.execute, *statements)
+            assert field(await polls.next()) == expected, statements
+        before = (await polls.next()).self_coordinates
+        await asyncio.to_thread(replica.execute, "FLUSH BINARY LOGS")
+        assert (await polls.next()).self_coordinates > before
+
+
+@pytest.mark.long
+async def test_replicas_that_come_and_go(topology: MySQLTopology) -> None:
+    master, (first, second) = topology.master, topology.replicas
+    word = "SLAVE" if topology.flavour.name == "mariadb" else "REPLICA"
+    async with watched(master.key, login_of(topology)) as polls:
+        assert (await polls.next()).replicas == tuple(sorted((first.key, second.key)))
+        for _ in range(2):
+            second.execute(f"STOP {word}")
+            killed = _readers(master)  # an idle source does not notice that one is gone
+            for reader in killed:
+                with contextlib.suppress(pymysql.err.OperationalError):  # it has ended by itself meanwhile
+                    master.execute(f"KILL {reader}")
+            wait_until(lambda: _has_replicas(master, word, first) and not _readers(master) & killed)  # noqa: B023
+            assert (await polls.next()).replicas == (first.key,)
+            second.execute(f"START {word}")
+            wait_until(lambda: _has_replicas(master, word, first, second))
+            assert (await polls.next()).replicas == tuple(sorted((first.key, second.key)))
+
+
+@pytest.mark.parametrize("fixture", ["stage", "mariadb_stage"])
+@pytest.mark.long
+async def test_a_server_that_is_restarted_with_another_name_and_id(
+    request: pytest.FixtureRequest, fixture: str
+) -> None:
+    stage: Stage = request.getfixturevalue(fixture)
+    server = stage.server()
+    async with watched(server.key, Login(server.user, server.password)) as polls:
+        before = await polls.next()
+        server.options |= {"server-id": "4711", "report-host": "renamed.example"}
+        server.write_configuration()
+        await asyncio.to_thread(server.restart)
+        after = await polls.next()
+    assert (after.server_id, after.reported_host) == (4711, "renamed.example")
+    assert (before.server_id, before.reported_host) != (4711, "renamed.example")
+    assert after.uptime_seconds <= 5
+
+
+@pytest.mark.long
+async def test_another_server_behind_the_same_address(
+    mysql_server: StandaloneServer, mariadb_server: StandaloneServer
+) -> None:
+    """As after an upgrade, or where a proxy or an address has moved."""
+    for server in (mysql_server, mariadb_server):
+        server.execute(
+            "CREATE USER either@'%' IDENTIFIED BY 'x'", "GRANT ALL PRIVILEGES ON *.* TO either@'%'"
+        )
+    try:
+        async with Proxy(mysql_server.key) as proxy, watched(proxy.key, Login("either", "x")) as polls:
+            before = await polls.next()
+            proxy._target = mariadb_server.key
+            ours = "SELECT ID AS id FROM information_schema.processlist WHERE USER = 'either'"
+            for session in mysql_server.query(ours):
+                mysql_server.execute(f"KILL {session['id']}")
+            after = await polls.next()
+    finally:
+        for server in (mysql_server, mariadb_server):
+            server.execute("DROP USER either@'%'")
+    assert (before.flavor, after.flavor) == ("MySQL", "MariaDB")
+    assert before.server_uuid
+    assert after.server_uuid == ""
+
+
+@pytest.mark.long
+async def test_a_requested_check_is_made_and_reported_at_once_in_a_series_too(
+    mariadb_server: StandaloneServer,
+) -> None:
+    """Within a series, checks that find nothing new are not reported."""
+    polls, login = Polls(), Login(mariadb_server.user, mariadb_server.password)
+    watcher = Watcher(mariadb_server.key, login, WatchPolicy(poll=60.0), polls.add)
+    watcher.start()
+    try:
+        await wait_until_async(lambda: polls.seen)
+        watcher.check_now(burst=True)
+        await asyncio.sleep(0.1)
+        began = time.monotonic()
+        watcher.check_now()
+        await polls.next()
+        assert time.monotonic() - began < 0.5, "the series takes 0.8 s"
+    finally:
+        await watcher.stop()

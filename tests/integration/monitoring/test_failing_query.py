@@ -1,0 +1,28 @@
+"""A classification query of the configuration that fails."""
+
+from __future__ import annotations
+
+import pytest
+
+from services.host.times import shifted, utc_now
+from services.sandbox.topology import TopologySpec
+from tests.integration.conftest import MakeNode
+from tests.support.mysql.servers import Stage, wait_until
+from tests.support.nodes.node import settings_of
+
+pytestmark = pytest.mark.timeout(240)
+
+
+@pytest.mark.long
+def test_it_is_reported_once_and_by_its_key(stage: Stage, make_node: MakeNode) -> None:
+    topology = stage.topology(TopologySpec(replicas=1))
+    query = "SELECT alias FROM no_such_database.clusters"
+    node = make_node(
+        settings_of(topology.accounts.orchestray, topology.master, DetectClusterAliasQuery=query)
+    )
+    node.start()
+    node.wait_instances(topology.servers)
+    node.wait_said("DetectClusterAliasQuery fails: .*clusters.*SELECT on what the query reads", 30)
+    later = shifted(utc_now(), 12)  # the query has run again
+    wait_until(lambda: node.instances()[str(topology.master.key)]["LastSeenTimestamp"] > later, 30)
+    assert node.said.count("DetectClusterAliasQuery fails") == 1, node.said

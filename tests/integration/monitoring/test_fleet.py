@@ -1,0 +1,89 @@
+"""The responders of ``scripts/bench fleet`` look like the clusters that they stand for."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+
+import pytest
+
+from scripts.benchmarks.responders.fleet import Fleet
+from scripts.benchmarks.responders.members import Identity
+from scripts.benchmarks.responders.templates import start_templates
+from services.model.channel import ThreadState
+from services.model.instance import CheckOutcome, Instance
+from services.model.keys import InstanceKey
+from services.mysql.connection import Connection, Login
+from services.mysql.errors import ConnectError, StatementError
+from services.mysql.poll import PolledServer
+from services.sandbox.accounts import Accounts
+from services.sandbox.binaries import Mysqld
+from tests.support.mysql.servers import short_directory
+
+
+@pytest.fixture
+def fleet(mariadbd: Mysqld) -> Iterator[Fleet]:
+    folder = short_directory()
+    topology, templates = start_templates(mariadbd, folder / "t", Accounts.random())
+    try:
+        with Fleet(templates, 10, 5, 1) as started:
+            yield started
+    finally:
+        topology.stop()
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+@asynccontextmanager
+async def connected(fleet: Fleet, server: Identity) -> AsyncIterator[PolledServer]:
+    login = Login(fleet.account.user, fleet.account.password)
+    polled = await PolledServer.connect(InstanceKey(server.host, server.port), login, timeout=2)
+    yield polled
+    await polled.connection.close()
+
+
+async def instance(fleet: Fleet, server: Identity) -> Instance:
+    async with connected(fleet, server) as polled:
+        return await polled.poll(timeout=5)
+
+
+def keys(servers: list[Identity]) -> list[InstanceKey]:
+    return sorted(InstanceKey(server.host, server.port) for server in servers)
+
+
+async def test_each_is_polled_as_a_server_of_its_own_cluster(fleet: Fleet) -> None:
+    for cluster in fleet.clusters:
+        master = await instance(fleet, cluster.master)
+        assert list(master.replicas) == keys(list(cluster.replicas))
+        assert (master.server_id, master.reported_host) == (cluster.master.server_id, cluster.master.host)
+        assert not master.read_only
+        replica = await instance(fleet, cluster.replicas[1])
+        assert [replica.master_key] == keys([cluster.master])
+        assert replica.receiver_state is replica.applier_state is ThreadState.RUNNING
+        assert f"0-{cluster.master.server_id}-" in replica.gtid_slave_pos
+    assert str(fleet.clusters[0].master) not in fleet.unpolled()
+    assert str(fleet.clusters[0].replicas[2]) in fleet.unpolled()
+
+
+async def test_what_changes_a_server_is_refused(fleet: Fleet) -> None:
+    async with connected(fleet, fleet.clusters[0].master) as server:
+        for statement in ("SET GLOBAL read_only = 1", "SELECT 1; STOP SLAVE", "SELECT GET_LOCK('a', 0)"):
+            with pytest.raises(StatementError, match="responder of scripts/bench fleet"):
+                await server.connection.query(statement, timeout=2)
+        rows = await server.connection.query("SELECT 'STOP; SLAVE' AS a", timeout=2)
+    assert rows == [[{"a": "STOP; SLAVE"}]]
+
+
+async def test_some_die_in_each_way(fleet: Fleet) -> None:
+    deaths = fleet.die(0.5)
+    found = {}
+    for name, death in deaths.items():
+        login = Login(fleet.account.user, fleet.account.password)
+        with pytest.raises(ConnectError) as raised:
+            await Connection.open(InstanceKey.parse(name), login, timeout=0.5)
+        found[death] = raised.value.outcome
+    assert found == {
+        "refuses": CheckOutcome.REFUSED,
+        "hangs": CheckOutcome.SILENT,
+        "drops": CheckOutcome.UNREACHABLE,
+    }

@@ -1,0 +1,79 @@
+"""Polls that are late, or whose result will not last: neither waits for the usual time."""
+
+from __future__ import annotations
+
+from services.model.instance import CheckOutcome, Observation
+from services.mysql.connection import Login
+from services.mysql.poll_queries import PollQuery, Topic
+from services.mysql.watcher import Watcher, WatchPolicy
+from tests.conftest import MakeTopology
+from tests.support.mysql.servers import StandaloneServer, wait_until_async
+
+
+async def test_a_poll_that_does_not_end_is_told_as_a_check_that_failed(
+    mariadb_server: StandaloneServer,
+) -> None:
+    seen: list[Observation] = []
+    policy = WatchPolicy(poll=0.1, heartbeat=0.1, read_timeout=20.0, late_after=0.5)
+    login = Login(mariadb_server.user, mariadb_server.password)
+    watcher = Watcher(mariadb_server.key, login, policy, seen.append)
+    watcher.start()
+    try:
+        await wait_until_async(lambda: seen)
+        polled = watcher._server
+        assert polled is not None
+        polled._queries = (PollQuery(Topic.VARIABLES, "DO SLEEP(4)", is_vital=True),)
+        await wait_until_async(lambda: seen[-1].outcome is CheckOutcome.FAILED, 3, lambda: seen[-1])
+        assert seen[-1].error.startswith("accepts connections, but has not responded to a poll for ")
+        assert not any(one.outcome.is_silence for one in seen), "it is alive"
+    finally:
+        await watcher.stop()
+
+
+async def test_a_replica_that_mysql_counts_twice_is_counted_again_soon(make_topology: MakeTopology) -> None:
+    topology, counts = make_topology(replicas=2), []
+    account = topology.accounts.orchestray
+
+    def note(seen: Observation) -> None:
+        if seen.instance is not None:
+            counts.append(seen.instance.semi_sync_master_clients)
+
+    async def is_counted_twice() -> bool:
+        topology.replicas[0].execute("STOP REPLICA IO_THREAD")
+        topology.replicas[0].execute("START REPLICA IO_THREAD")
+        for _ in range(10):
+            counts.clear()
+            watcher.check_now()
+            if (await wait_until_async(lambda: counts))[-1] > 2:
+                return True
+        return False
+
+    watcher = Watcher(topology.master.key, Login(account.user, account.password), WatchPolicy(poll=600), note)
+    watcher.start()
+    try:
+        await wait_until_async(is_counted_twice, 40)
+        await wait_until_async(lambda: counts[-1] == 2, 20, lambda: counts)
+    finally:
+        await watcher.stop()
+
+
+async def test_a_light_poll_reports_the_current_uptime(
+    mysql_server: StandaloneServer, mariadb_server: StandaloneServer
+) -> None:
+    """After a refresh on another connection, an older uptime would count as a restart."""
+
+    async def check(server: StandaloneServer) -> None:
+        seen: list[Observation] = []
+        watcher = Watcher(server.key, Login(server.user, server.password), WatchPolicy(poll=600), seen.append)
+        watcher.start()
+        try:
+            first = (await wait_until_async(lambda: seen))[0].instance.uptime_seconds
+            await wait_until_async(lambda: int(server.status("Uptime")) > first)
+            seen.clear()
+            watcher.check_now(burst=True, light=True)
+            assert (await wait_until_async(lambda: seen))[0].instance.uptime_seconds > first
+        finally:
+            await watcher.stop()
+
+    await check(mysql_server)
+    await check(mariadb_server)

@@ -1,0 +1,281 @@
+"""Operations on one MySQL server that replicates by GTID: each does what it says, and nothing is lost."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from services.changes.errors import ChangeRefusedError
+from services.host.times import utc_now
+from services.model.gtid import GtidSet
+from services.model.records.recoveries import DeposedMaster
+from services.sandbox.binaries import Mysqld
+from services.sandbox.server import MySQLServer
+from services.sandbox.topology import TopologySpec
+from tests.support.changes.operated import Operated
+from tests.support.changes.recovery_world import Shared, follows
+from tests.support.mysql.servers import wait_until, wait_until_async
+from tests.support.nodes.live_node import CLUSTER, live_node
+
+
+@pytest.fixture(scope="module")
+def shared(mysqld: Mysqld) -> Iterator[Shared]:
+    shared = Shared(mysqld, TopologySpec(replicas=2, semi_sync="lossless"))
+    yield shared
+    shared.stop()
+
+
+@pytest.fixture
+async def operate(shared: Shared, tmp_path: Path) -> AsyncIterator[Operated]:
+    topology = shared.topology()
+    topology.master.execute("CREATE TABLE app.t (id INT PRIMARY KEY, text TEXT)")
+    for replica in topology.replicas:
+        wait_until(lambda replica=replica: executed(replica) == executed(topology.master))
+    async with live_node(topology, tmp_path) as node:
+        yield Operated(node)
+
+
+def executed(server: MySQLServer) -> GtidSet:
+    return GtidSet.parse(server.variable("gtid_executed"))
+
+
+def channel(server: MySQLServer) -> dict[str, Any]:
+    (row,) = server.query("SHOW REPLICA STATUS")
+    return row
+
+
+def retrieved(server: MySQLServer) -> GtidSet:
+    return GtidSet.parse(channel(server)["Retrieved_Gtid_Set"])
+
+
+def rows(server: MySQLServer) -> dict[int, str]:
+    return {row["id"]: row["text"] for row in server.query("SELECT id, text FROM app.t")}
+
+
+def write(master: MySQLServer, *numbers: int) -> None:
+    master.execute(*(f"INSERT INTO app.t VALUES ({number}, 'master')" for number in numbers))
+
+
+async def test_a_replica_stops_nicely_once_it_has_executed_what_it_received(operate: Operated) -> None:
+    master, replica, _ = operate.servers
+    replica.execute("STOP REPLICA SQL_THREAD")
+    write(master, 1, 2, 3)
+    wait_until(lambda: retrieved(replica) >= executed(master) - executed(replica))
+    await operate("stop-replica-nice", replica)
+    assert rows(replica) == rows(master)
+    assert {channel(replica)[f"Replica_{thread}_Running"] for thread in ("IO", "SQL")} == {"No"}
+    await operate("restart-replica", replica)
+    assert follows(replica, master)
+
+
+async def test_a_replica_that_cannot_execute_what_it_received_goes_on_receiving(operate: Operated) -> None:
+    master, replica, _ = operate.servers
+    conflict(replica, 1)
+    write(master, 1)
+    wait_until(lambda: channel(replica)["Last_SQL_Errno"])
+    with pytest.raises(ChangeRefusedError, match="its SQL thread stopped with"):
+        await operate("stop-replica-nice", replica)
+    assert channel(replica)["Replica_IO_Running"] in ("Yes", "Connecting")
+
+
+async def test_a_replica_is_detached_attached_and_reset(operate: Operated) -> None:
+    master, replica, _ = operate.servers
+    await operate("detach-replica", replica)
+    assert channel(replica)["Source_Host"] == f"//{master.host}"
+    with pytest.raises(ChangeRefusedError, match="already detached"):
+        await operate("detach-replica-master-host", replica)
+    write(master, 1)
+    await operate("reattach-replica", replica)
+    wait_until(lambda: follows(replica, master) and rows(replica) == rows(master))
+    await operate("reset-replica", replica)
+    assert replica.query("SHOW REPLICA STATUS") == []
+
+
+async def test_a_delay_keeps_the_relay_log_and_the_threads_that_are_stopped(operate: Operated) -> None:
+    master, replica, _ = operate.servers
+    replica.execute("STOP REPLICA SQL_THREAD")
+    write(master, 1)
+    wait_until(lambda: retrieved(replica) >= executed(master) - executed(replica))
+    received = retrieved(replica)
+    await operate("delay-replication", replica, argument="60")
+    state = channel(replica)
+    threads = state["Replica_IO_Running"], state["Replica_SQL_Running"]
+    assert (state["SQL_Delay"], threads) == (60, ("Yes", "No"))
+    assert retrieved(replica) == received
+    await operate("delay-replication", replica, argument="0")
+    await operate("start-replica", replica)
+    wait_until(lambda: rows(replica) == rows(master))
+
+
+async def test_binary_logs_are_flushed_and_purged_when_nobody_needs_them(operate: Operated) -> None:
+    master, first, second = operate.servers
+    before = master.query("SHOW BINARY LOGS")
+    await operate("flush-binary-logs", master)
+    assert len(master.query("SHOW BINARY LOGS")) == len(before) + 1
+    first.execute("STOP REPLICA")
+    await operate("flush-binary-logs", master)
+    latest = master.query("SHOW BINARY LOG STATUS")[0]["File"]
+    wait_until(lambda: channel(second)["Source_Log_File"] == latest)
+    with pytest.raises(ChangeRefusedError, match=f"its replica {first.key} has only applied up to"):
+        await operate("purge-binary-logs", master, argument="latest")
+    first.execute("START REPLICA")
+    wait_until(lambda: channel(first)["Relay_Source_Log_File"] == latest)
+    with pytest.raises(ChangeRefusedError, match=r"GRANT BINLOG_ADMIN ON \*\.\*"):
+        await operate("purge-binary-logs", master, argument="latest")
+    account = operate.node.topology.accounts.orchestray.user
+    master.execute("SET SESSION sql_log_bin = 0", f"GRANT BINLOG_ADMIN ON *.* TO '{account}'@'%'")
+    try:
+        await operate("purge-binary-logs", master, argument="latest")
+    finally:
+        master.execute("SET SESSION sql_log_bin = 0", f"REVOKE BINLOG_ADMIN ON *.* FROM '{account}'@'%'")
+    assert [row["Log_name"] for row in master.query("SHOW BINARY LOGS")] == [latest]
+
+
+async def test_a_statement_is_killed_and_its_session_stays(operate: Operated) -> None:
+    master = operate.servers[0]
+    with master.root(timeout_seconds=40) as session, session.cursor() as cursor:
+        running = asyncio.ensure_future(asyncio.to_thread(cursor.execute, "SELECT SLEEP(30) AS killed"))
+        await wait_until_async(lambda: _runs(master, session.thread_id()))
+        await operate("kill-query", master, argument=str(session.thread_id()))
+        await asyncio.wait_for(running, 5)
+        cursor.execute("SELECT 1")
+    with pytest.raises(ChangeRefusedError, match="Unknown thread id"):
+        await operate("kill-query", master, argument="99999999")
+
+
+def _runs(server: MySQLServer, thread_id: int) -> bool:
+    sessions = server.query("SHOW PROCESSLIST")
+    return any(row["Id"] == thread_id and "SLEEP" in str(row["Info"]) for row in sessions)
+
+
+async def test_semi_sync_is_switched_on_both_sides_and_takes_effect(operate: Operated) -> None:
+    master, replica, _ = operate.servers
+    await operate("disable-semi-sync-replica", replica)
+    assert replica.status("Rpl_semi_sync_replica_status") == "OFF"
+    await operate("enable-semi-sync-replica", replica)
+    assert replica.status("Rpl_semi_sync_replica_status") == "ON"
+    await operate("disable-semi-sync-master", master)
+    assert master.variable("rpl_semi_sync_source_enabled") == "0"
+    await operate("enable-semi-sync-master", master)
+    assert master.variable("rpl_semi_sync_source_enabled") == "1"
+
+
+async def test_a_replica_gets_the_account_that_is_configured(operate: Operated) -> None:
+    master, replica, _ = operate.servers
+    master.execute(
+        "CREATE USER 'other'@'%' IDENTIFIED BY 'its password'",
+        "GRANT REPLICATION SLAVE ON *.* TO 'other'@'%'",
+    )
+    node = operate.node
+    node.settings = replace(node.settings, ReplicationCredentialsQuery="SELECT 'other', 'its password'")
+    await operate("change-master-credentials", replica)
+    wait_until(lambda: follows(replica, master))
+    assert channel(replica)["Source_User"] == "other"
+    master.execute("DROP USER 'other'@'%'")
+
+
+async def test_gtid_is_disabled_and_enabled_without_a_gap(operate: Operated) -> None:
+    master, replica, _ = operate.servers
+    await operate("disable-gtid", replica)
+    assert channel(replica)["Auto_Position"] == 0
+    write(master, 1)
+    wait_until(lambda: follows(replica, master) and rows(replica) == rows(master))
+    await operate("enable-gtid", replica)
+    assert channel(replica)["Auto_Position"] == 1
+    write(master, 2)
+    wait_until(lambda: follows(replica, master) and rows(replica) == rows(master))
+
+
+def conflict(server: MySQLServer, *numbers: int) -> None:
+    """Rows of its own that the applier will stumble over."""
+    inserts = (f"INSERT INTO app.t VALUES ({number}, 'replica')" for number in numbers)
+    server.execute(
+        "SET SESSION sql_log_bin = 0",
+        "SET GLOBAL super_read_only = 0",
+        *inserts,
+        "SET GLOBAL super_read_only = 1",
+    )
+
+
+async def test_exactly_the_transaction_that_failed_is_skipped(operate: Operated) -> None:
+    """Its executed set ends with transactions of another server, of which orchestrator would skip one."""
+    master, replica, _ = operate.servers
+    other = "ffffffff-0000-0000-0000-000000000000"
+    master.execute(f"SET GTID_NEXT = '{other}:1'", "BEGIN", "COMMIT", "SET GTID_NEXT = AUTOMATIC")
+    conflict(replica, 2)
+    write(master, 1, 2, 3, 4)
+    wait_until(lambda: channel(replica)["Last_SQL_Errno"])
+    workers = replica.variable("replica_parallel_workers")
+    await operate("skip-query", replica)
+    wait_until(lambda: executed(replica) == executed(master))
+    assert rows(replica) == {1: "master", 2: "replica", 3: "master", 4: "master"}
+    assert replica.variable("replica_parallel_workers") == workers
+    assert follows(replica, master)
+
+
+async def test_errant_transactions_get_empty_ones_on_the_master(operate: Operated) -> None:
+    """Tagged ones too."""
+    master, replica, _ = operate.servers
+    _errant(replica, 40)
+    with pytest.raises(ChangeRefusedError, match=r"GRANT TRANSACTION_GTID_TAG ON \*\.\*"):
+        await operate("gtid-errant-inject-empty", replica)
+    account = operate.node.topology.accounts.orchestray.user
+    master.execute("SET SESSION sql_log_bin = 0", f"GRANT TRANSACTION_GTID_TAG ON *.* TO '{account}'@'%'")
+    try:
+        await operate("gtid-errant-inject-empty", replica)
+    finally:
+        master.execute(
+            "SET SESSION sql_log_bin = 0", f"REVOKE TRANSACTION_GTID_TAG ON *.* FROM '{account}'@'%'"
+        )
+    for server in operate.servers:
+        wait_until(lambda server=server: executed(server) == executed(master))
+    with pytest.raises(ChangeRefusedError, match="no errant transactions"):
+        await operate("gtid-errant-inject-empty", replica)
+
+
+async def test_errant_transactions_are_forgotten(operate: Operated) -> None:
+    master, replica, _ = operate.servers
+    _errant(replica, 2)
+    await operate("gtid-errant-reset-master", replica)
+    assert executed(replica) == executed(master)
+    write(master, 1)
+    wait_until(lambda: follows(replica, master) and executed(replica) == executed(master))
+
+
+def _errant(server: MySQLServer, number: int) -> None:
+    """So many transactions that only this server has, and one with a tag."""
+    each = (("BEGIN", "COMMIT", "SET GTID_NEXT = AUTOMATIC") for _ in range(number))
+    uuid = server.variable("server_uuid")
+    server.execute(
+        "SET GLOBAL super_read_only = 0",
+        *(
+            statement
+            for place, statements in enumerate(each, start=1)
+            for statement in (f"SET GTID_NEXT = '{uuid}:{place}'", *statements)
+        ),
+        f"SET GTID_NEXT = '{uuid}:tag:1'",
+        "BEGIN",
+        "COMMIT",
+        "SET GTID_NEXT = AUTOMATIC",
+        "SET GLOBAL super_read_only = 1",
+    )
+
+
+async def test_a_deposed_master_is_not_opened(operate: Operated) -> None:
+    """It would be made read-only again at once."""
+    old, new, _ = operate.servers
+    old.execute("SET GLOBAL super_read_only = 1")
+    deposed = DeposedMaster(
+        cluster_id=CLUSTER, key=old.key, deposed_at=utc_now(), until=utc_now(), term=1, recovery_uid="1:test"
+    )
+    await operate.node.store.clusters.promote(
+        CLUSTER, expected=old.key, master=new.key, at=utc_now(), term=1, deposed=deposed
+    )
+    with pytest.raises(ChangeRefusedError, match=f"/api/end-deposal/{old.host}/{old.port}"):
+        await operate("set-writeable", old)
+    assert old.variable("read_only") == "1"

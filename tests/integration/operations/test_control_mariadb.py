@@ -1,0 +1,151 @@
+"""Operations on one MariaDB server that replicates by GTID: no relay log is discarded unexecuted."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from services.changes.errors import ChangeRefusedError
+from services.mysql.dialect import modern_columns
+from services.sandbox.binaries import Mysqld
+from services.sandbox.server import MySQLServer
+from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.support.changes.operated import Operated
+from tests.support.changes.recovery_world import follows
+from tests.support.mysql.replica_setup import replicate
+from tests.support.mysql.servers import Stage, wait_until
+from tests.support.nodes.live_node import live_node
+
+
+@pytest.fixture(scope="module")
+def topology(mariadbd: Mysqld) -> Iterator[MySQLTopology]:
+    stage = Stage(mariadbd)
+    made = stage.topology(TopologySpec(replicas=2))
+    made.master.execute("CREATE TABLE app.t (id INT PRIMARY KEY, text TEXT)")
+    yield made
+    stage.clear()
+
+
+@pytest.fixture
+async def operate(topology: MySQLTopology, tmp_path: Path) -> AsyncIterator[Operated]:
+    """Every test leaves both replicas as they were; the table is emptied."""
+    topology.master.execute("DELETE FROM app.t")
+    for replica in topology.replicas:
+        wait_until(
+            lambda replica=replica: follows(replica, topology.master) and has_all(replica, topology.master)
+        )
+    async with live_node(topology, tmp_path, RecoverMasterClusterFilters=[]) as node:
+        yield Operated(node)
+
+
+def channel(server: MySQLServer) -> dict[str, Any]:
+    (row,) = server.query("SHOW REPLICA STATUS")
+    return modern_columns(row)
+
+
+def has_all(server: MySQLServer, master: MySQLServer) -> bool:
+    return server.variable("gtid_slave_pos") == master.variable("gtid_binlog_pos")
+
+
+def rows(server: MySQLServer) -> dict[int, str]:
+    return {row["id"]: row["text"] for row in server.query("SELECT id, text FROM app.t")}
+
+
+def write(master: MySQLServer, *numbers: int) -> None:
+    master.execute(*(f"INSERT INTO app.t VALUES ({number}, 'master')" for number in numbers))
+
+
+def _await_received(replica: MySQLServer, master: MySQLServer) -> None:
+    wait_until(lambda: channel(replica)["Gtid_IO_Pos"] == master.variable("gtid_binlog_pos"))
+
+
+async def test_a_replica_stops_nicely_restarts_and_is_delayed(operate: Operated) -> None:
+    master, replica, _ = operate.servers
+    replica.execute("STOP REPLICA SQL_THREAD")
+    write(master, 1, 2, 3)
+    _await_received(replica, master)
+    await operate("stop-replica-nice", replica)
+    assert rows(replica) == rows(master)
+    await operate("start-replica", replica)
+    await operate("restart-replica", replica)
+    assert follows(replica, master)
+    await operate("delay-replication", replica, argument="1")
+    assert int(channel(replica)["SQL_Delay"]) == 1
+    assert follows(replica, master)
+    await operate("delay-replication", replica, argument="0")
+
+
+async def test_a_stop_executes_first_what_the_source_may_not_give_again(operate: Operated) -> None:
+    """The source is down, and the next start would discard the relay log."""
+    master, replica, _ = operate.servers
+    replica.execute("STOP REPLICA SQL_THREAD")
+    write(master, 1, 2)
+    _await_received(replica, master)
+    master.kill()
+    try:
+        await operate.node.until(lambda: not operate.node.seen(master.key).is_last_check_valid)
+        await operate("stop-replica", replica)
+        assert rows(replica) == {1: "master", 2: "master"}
+    finally:
+        master.start()
+        replica.execute("START REPLICA")
+
+
+async def test_a_replica_is_detached_and_attached_again(operate: Operated) -> None:
+    master, replica, _ = operate.servers
+    await operate("detach-replica", replica)
+    assert channel(replica)["Source_Host"] == f"//{master.host}"
+    write(master, 1)
+    await operate("reattach-replica", replica)
+    wait_until(lambda: follows(replica, master) and rows(replica) == rows(master))
+    assert channel(replica)["Using_Gtid"] == "Slave_Pos"
+
+
+async def test_gtid_is_disabled_and_enabled_without_a_gap(operate: Operated) -> None:
+    master, replica, _ = operate.servers
+    await operate("disable-gtid", replica)
+    assert channel(replica)["Using_Gtid"] == "No"
+    write(master, 1)
+    wait_until(lambda: follows(replica, master) and rows(replica) == rows(master))
+    await operate("enable-gtid", replica)
+    write(master, 2)
+    wait_until(lambda: follows(replica, master) and rows(replica) == rows(master))
+    assert channel(replica)["Using_Gtid"] == "Slave_Pos"
+
+
+async def test_exactly_the_transaction_that_failed_is_skipped(operate: Operated) -> None:
+    master, replica, _ = operate.servers
+    replica.execute("SET SESSION sql_log_bin = 0", "INSERT INTO app.t VALUES (2, 'replica')")
+    write(master, 1, 2, 3, 4)
+    wait_until(lambda: int(channel(replica)["Last_SQL_Errno"]))
+    await operate("skip-query", replica)
+    wait_until(lambda: has_all(replica, master))
+    assert rows(replica) == {1: "master", 2: "replica", 3: "master", 4: "master"}
+
+
+async def test_binary_logs_and_semi_sync(operate: Operated) -> None:
+    master, replica, _ = operate.servers
+    before = len(master.query("SHOW BINARY LOGS"))
+    await operate("flush-binary-logs", master)
+    assert len(master.query("SHOW BINARY LOGS")) == before + 1
+    await operate("enable-semi-sync-replica", replica)
+    assert replica.variable("rpl_semi_sync_slave_enabled") == "1"
+    assert follows(replica, master)
+    await operate("disable-semi-sync-replica", replica)
+    assert replica.variable("rpl_semi_sync_slave_enabled") == "0"
+
+
+async def test_single_transactions_cannot_be_told_apart(operate: Operated) -> None:
+    for name in ("gtid-errant-reset-master", "gtid-errant-inject-empty"):
+        with pytest.raises(ChangeRefusedError, match="MariaDB has positions, not sets"):
+            await operate(name, operate.servers[1])
+
+
+async def test_a_replica_forgets_its_source(operate: Operated, topology: MySQLTopology) -> None:
+    replica = operate.servers[1]
+    await operate("reset-replica", replica)
+    assert replica.query("SHOW REPLICA STATUS") == []
+    replicate(topology, replica, topology.master)

@@ -1,0 +1,68 @@
+"""A master that dies after any statement of an operation is replaced, and no acknowledged write is lost."""
+
+from contextlib import suppress
+from itertools import count
+
+import pytest
+
+from services.changes.errors import ChangeRefusedError
+from services.mysql.session import ActingSession
+from tests.support.changes.operated import operating
+from tests.support.changes.recovery_world import follows
+from tests.support.mysql.writing_client import writing
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "graceful-master-takeover 0 1",
+        "relocate 2 1",
+        "restart-replica 1",
+        "make-co-master 1",
+        "delay-replication 2",
+    ],
+)
+async def test_the_master_dies_after_each_statement(make_cluster, tmp_path, words):
+    for statement in count(1):
+        world, folder = make_cluster(semi_sync="lossless"), tmp_path / str(statement)
+        folder.mkdir()
+        with writing(world.topology.servers, world.topology.accounts.application) as client:
+            async with operating(world.topology, folder) as operate:
+                if not await _dies_during(operate, world, words, statement):
+                    break
+                await _assert_recovered(operate.node, world, client)
+        world.topology.stop()
+    assert statement > 1
+
+
+async def _dies_during(operate, world, words, fatal_statement):
+    name, *numbers = words.split()
+    subject, *other = (world.topology.servers[int(number)] for number in numbers)
+    send, sent = ActingSession._guarded, count(1)
+
+    async def send_and_kill(session, statements, *arguments, **more):
+        rows = await send(session, statements, *arguments, **more)
+        if next(sent) == fatal_statement:
+            (master,) = world.writable() or [world.master]
+            print(f"killing {master} after statement {fatal_statement}: {statements[0][:60]}")
+            master.kill()
+        return rows
+
+    with pytest.MonkeyPatch.context() as patch, suppress(ChangeRefusedError):
+        patch.setattr(ActingSession, "_guarded", send_and_kill)
+        await operate(
+            name, subject, *(one.key for one in other), argument="0" if name == "delay-replication" else ""
+        )
+    return not all(server.is_running for server in world.topology.servers)
+
+
+async def _assert_recovered(node, world, client):
+    await node.until(world.writable, 30)
+    (master,) = world.writable()
+    before = len(client.acknowledged[master.port])
+    await node.until(lambda: len(client.acknowledged[master.port]) > before)
+    (replica,) = (server for server in world.topology.servers if server.is_running and server is not master)
+    await node.until(lambda: follows(replica, master))
+    assert not client.missing_on(master)

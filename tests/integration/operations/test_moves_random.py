@@ -1,0 +1,61 @@
+"""Random sequences of moves: whatever is requested, the data stay equal and the tree is as planned."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+
+import pytest
+
+from services.planning.operation import OperationPlan
+from services.planning.operations.moves import MOVES
+from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.support.changes.moving import Moves, ready_servers, without_gtid
+from tests.support.mysql.servers import wait_until
+from tests.support.mysql.writing_client import writing
+
+_WITHOUT_OTHER = frozenset(
+    {
+        "make-local-master", "move-up", "move-up-replicas", "regroup-replicas", "regroup-replicas-gtid",
+        "repoint-replicas", "take-master", "take-siblings",
+    }
+)  # fmt: skip
+_NAMES = sorted(MOVES.keys() - {"make-co-master"})  # it would have to be undone by another operation
+
+
+@pytest.fixture(scope="module", params=["mysql", "mariadb", "position"])
+def topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
+    program = request.getfixturevalue("mariadbd" if request.param == "mariadb" else "mysqld")
+    if request.param == "position":
+        program = without_gtid(program)
+    with ready_servers(program, TopologySpec(replicas=4)) as topology:
+        yield topology
+
+
+async def _sequence(topology: MySQLTopology, seed: int, count: int) -> None:
+    """Run ``count`` operations that change something, while a client writes."""
+    moves, chance, done = Moves.fresh(topology), random.Random(seed), list[str]()
+    with writing(topology.servers, topology.accounts.application) as client:
+        while len(done) < count:
+            words = chance.choice(_NAMES)
+            servers = chance.sample(sorted(moves.servers), 1 if words in _WITHOUT_OTHER else 2)
+            words = " ".join([words, *servers])
+            plan = await moves.plan(words)
+            if not isinstance(plan, OperationPlan) or not plan.steps:
+                continue
+            done.append(words)
+            story = f"seed {seed}: {', '.join(done)}"
+            before = moves.tree()
+            outcome = await moves.run(plan)
+            assert (outcome.error, outcome.failures) == ("", ()), story
+            assert moves.tree() == moves.planned(before, plan), story
+            moves.assert_sound()
+    for server in topology.servers:
+        wait_until(lambda server=server: not client.missing_on(server), 20, f"rows on {server}; {story}")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("seed", range(3))
+async def test_long_random_sequences(topology: MySQLTopology, seed: int) -> None:
+    await _sequence(topology, seed, count=25)

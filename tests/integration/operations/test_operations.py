@@ -1,0 +1,134 @@
+"""Operations on real servers, as the Leader runs them: journalled, holding their cluster."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+
+import pytest
+
+from services.changes.errors import ChangeRefusedError
+from services.host.times import utc_now
+from services.sandbox.binaries import Mysqld
+from services.sandbox.topology import TopologySpec
+from tests.support.changes.operated import Operated
+from tests.support.changes.recovery_world import Shared, follows
+from tests.support.mysql.servers import wait_until
+from tests.support.nodes.live_node import live_node
+
+
+@pytest.fixture(scope="module")
+def shared(mysqld: Mysqld) -> Iterator[Shared]:
+    shared = Shared(mysqld, TopologySpec(replicas=3, semi_sync="lossless"))
+    yield shared
+    shared.stop()
+
+
+@pytest.fixture
+async def operate(shared: Shared, tmp_path: Path) -> AsyncIterator[Operated]:
+    async with live_node(shared.topology(), tmp_path) as node:
+        yield Operated(node)
+
+
+async def test_replication_is_stopped_and_started(operate: Operated) -> None:
+    replica = operate.servers[1]
+    await operate("stop-replica", replica)
+    (channel,) = replica.query("SHOW REPLICA STATUS")
+    assert (channel["Replica_IO_Running"], channel["Replica_SQL_Running"]) == ("No", "No")
+    await operate("start-replica", replica)
+    assert follows(replica, operate.servers[0])
+    with pytest.raises(ChangeRefusedError, match="it is not a replica"):
+        await operate("stop-replica", operate.servers[0])
+
+
+async def test_a_server_is_closed_and_opened(operate: Operated) -> None:
+    master = operate.servers[0]
+    await operate("set-read-only", master)
+    assert (master.variable("read_only"), master.variable("super_read_only")) == ("1", "0")
+    await operate("set-writeable", master)
+    assert master.variable("read_only") == "0"
+
+
+async def test_a_replica_is_relocated_and_its_plan_is_shown_before(operate: Operated) -> None:
+    master, first, second, third = operate.servers
+    shown = await operate("relocate", third, second.key, dry_run=True)
+    assert [(step.kind.value, step.instance, step.source) for step in shown.plan.steps] == [
+        ("move", third.key, second.key)
+    ]
+    assert follows(third, master), "a dry run changes nothing"
+    assert operate.polls == 2, "the named servers, then the master and its acknowledging replicas"
+    await operate("relocate", third, second.key)
+    assert operate.polls == 2 + 3, "to plan it, once more when it holds the cluster, and for the reply"
+    assert follows(third, second)
+    await operate("take-siblings", first)
+    assert follows(second, first)
+    await operate("move-up", third)
+    assert follows(third, first)
+
+
+async def test_commands_run_once_a_replica_has_taken_the_place_of_its_source(
+    shared: Shared, tmp_path: Path
+) -> None:
+    noted = tmp_path / "noted"
+    hooks = {"PostTakeMasterProcesses": [f'echo "$1 $2" >>{noted}', "exit 3"]}
+    async with live_node(shared.topology(), tmp_path, **hooks) as node:
+        operate = Operated(node)
+        master, first, _, third = operate.servers
+        await operate("relocate", third, first.key)
+        assert not noted.exists()
+        await operate("take-master", third)
+        assert (follows(third, master), follows(first, third)) == (True, True)
+        await node.until(lambda: node.heard("exit code 3"))
+        assert noted.read_text() == f"{third.key} {first.key}\n"
+
+
+async def test_a_failover_that_would_lose_writes_is_made_if_that_is_accepted(operate: Operated) -> None:
+    master, first, second, third = operate.servers
+    third.kill()
+    second.kill()
+    await operate.node.until(lambda: not operate.node.seen(second.key).is_last_check_valid)
+    master.kill()
+    await operate.node.until(lambda: operate.node.heard("may hold or still acknowledge"))
+    for dry_run in (True, False):
+        with pytest.raises(ChangeRefusedError, match="--accept-loss"):
+            await operate("force-master-failover", master, dry_run=dry_run)
+    shown = await operate("force-master-failover", master, force=True, dry_run=True)
+    assert shown.plan.successor == first.key
+    assert "make writable" in [step.what for step in shown.plan.steps if step.instance == first.key]
+    done = await operate("force-master-failover", master, force=True)
+    assert done.plan.successor == first.key
+    assert first.variable("read_only") == "0"
+
+
+async def test_a_takeover_keeps_the_cluster_and_its_registration(operate: Operated) -> None:
+    old, new = operate.servers[0], operate.servers[2]
+    done = await operate("graceful-master-takeover", old, new.key)
+    assert done.failures == ()
+    assert done.recovery is not None and done.recovery.successor_key == new.key
+    for server in operate.servers:
+        if server is not new:
+            wait_until(lambda server=server: follows(server, new))
+    (cluster,) = await operate.node.store.clusters.load()
+    assert cluster.master_key == new.key
+    assert not await operate.node.store.clusters.deposed_masters()
+    (entry,) = await operate.node.recoveries()
+    assert (entry.is_successful, entry.is_active) == (True, False), "it blocks no recovery"
+    (listed,) = await operate.node.store.operations.page(now=utc_now())
+    assert listed.recovery.uid == entry.uid
+
+
+async def test_an_old_master_that_restarts_as_one_is_reported(operate: Operated) -> None:
+    """Its option file has no ``read_only``: nobody has changed that after the takeover."""
+    old, new = operate.servers[0], operate.servers[2]
+    await operate("graceful-master-takeover", old, new.key)
+    old.kill()
+    old.start()
+    wait_until(lambda: follows(old, new))
+    assert old.variable("read_only") == "0"
+
+    def found() -> list[str]:
+        return [one.text for view in operate.node.views() for one in view.findings]
+
+    await operate.node.until(lambda: "WritableReplicaStructureWarning" in found())
+    await operate("set-read-only", old)
+    await operate.node.until(lambda: "WritableReplicaStructureWarning" not in found())

@@ -1,0 +1,244 @@
+"""Planned takeovers on real servers: who is writable, how long nobody was, and that nothing is lost."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+
+import pymysql
+import pytest
+
+from services.changes.step_errors import ExecutionError
+from services.model.records.recoveries import JournalPhase
+from services.mysql.session import MandateOverError
+from services.planning.operations.takeover import END_TRANSACTIONS
+from services.planning.plan import StepKind
+from services.sandbox.binaries import Mysqld
+from services.sandbox.server import MySQLServer
+from services.sandbox.topology import TopologySpec
+from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows
+from tests.support.changes.taking_over import resume, take_over
+from tests.support.hosts.promises import check_speed
+from tests.support.mysql.replica_setup import replicate
+from tests.support.mysql.servers import connect, wait_until
+from tests.support.mysql.writing_client import WritingClient, writing
+
+BOUNDED_SECONDS = 2.0
+"""Longer than any failure of a takeover may leave a cluster without a writable server."""
+
+
+@pytest.fixture(scope="module")
+def shared(mysqld: Mysqld) -> Iterator[Shared]:
+    shared = Shared(mysqld, TopologySpec(replicas=2, semi_sync="lossless"))
+    yield shared
+    shared.stop()
+
+
+@pytest.fixture
+def world(shared: Shared) -> World:
+    world = World(shared.topology())
+    world.create_table()
+    return world
+
+
+@pytest.fixture
+def client(world: World) -> Iterator[WritingClient]:
+    with writing(world.topology.servers, world.topology.accounts.application) as client:
+        wait_until(lambda: len(client.acknowledged_at) > 50)
+        yield client
+
+
+def assert_whole(world: World, client: WritingClient, master: MySQLServer) -> None:
+    """It alone takes writes, the others that run replicate from it, and nothing acknowledged is missing."""
+    before = len(client.acknowledged[master.port])
+    wait_until(lambda: len(client.acknowledged[master.port]) > before + 20, describe=f"writes on {master}")
+    assert world.writable() == [master]
+    running = [server for server in world.topology.servers if server.is_running]
+    for server in running:
+        if server is not master:
+            wait_until(lambda server=server: follows(server, master), describe=f"{server} follows {master}")
+    client.stop()
+    for server in running:
+        wait_until(lambda server=server: not client.missing_on(server), describe=f"rows on {server}")
+
+
+async def test_another_server_takes_the_masters_place(world: World, client: WritingClient) -> None:
+    old, new = world.master, world.replicas[0]
+    outcome = await take_over(world, new.key)
+    assert (outcome.error, outcome.successor, outcome.failures) == ("", new.key, ())
+    assert_whole(world, client, new)
+    assert old.variable("super_read_only") == "1"
+    check_speed(client.longest_gap, 0.5)
+
+
+async def test_an_old_master_that_could_not_follow_stays_the_master(
+    world: World, client: WritingClient
+) -> None:
+    """The new one refuses its account, which is seen while writes go on."""
+    world.timing = replace(world.timing, connect_replica=0.5)
+    _lock_replication_account(world, world.replicas[0], "LOCK")
+    outcome = await take_over(world, world.replicas[0].key)
+    _lock_replication_account(world, world.replicas[0], "UNLOCK")
+    assert "does not receive from" in outcome.error
+    assert StepKind.SWITCH.value not in world.journal.kinds()
+    assert_whole(world, client, world.master)
+    assert world.master.query("SHOW REPLICA STATUS") == []
+
+
+def _lock_replication_account(world: World, server: MySQLServer, what: str) -> None:
+    server.execute(
+        "SET SESSION sql_log_bin = 0",
+        "SET GLOBAL super_read_only = 0",
+        f"ALTER USER '{world.topology.accounts.replication.user}'@'%' ACCOUNT {what}",
+        "SET GLOBAL super_read_only = 1",
+    )
+
+
+async def test_a_candidate_that_dies_leaves_the_old_master_open(world: World, client: WritingClient) -> None:
+    candidate = world.replicas[0]
+
+    async def die() -> None:
+        candidate.kill()
+
+    world.journal.at(StepKind.SWITCH, JournalPhase.INTENT, die)
+    outcome = await take_over(world, candidate.key)
+    assert outcome.error
+    assert_whole(world, client, world.master)
+    assert client.longest_gap < BOUNDED_SECONDS
+
+
+@contextmanager
+def long_statement(server: MySQLServer, world: World, seconds: int = 4) -> Iterator[threading.Thread]:
+    """Run a slow INSERT as the application."""
+
+    def run() -> None:
+        connection = connect(server, world.topology.accounts.application, timeout_seconds=20)
+        with suppress(pymysql.Error), connection.cursor() as cursor:
+            cursor.execute(f"INSERT INTO app.t SELECT 99 + SLEEP({seconds})")
+
+    thread = threading.Thread(target=run, daemon=True)
+    thread.start()
+    running = "SELECT 1 FROM information_schema.processlist WHERE INFO LIKE 'INSERT INTO app.t SELECT 99%'"
+    wait_until(lambda: server.query(running))
+    yield thread
+    thread.join(20)
+
+
+async def test_a_closing_that_has_to_wait_is_given_up(world: World, client: WritingClient) -> None:
+    """The statement begins after the last check."""
+    held, statements = long_statement(world.master, world, seconds=12), []
+
+    async def hold() -> None:
+        statements.append(held.__enter__())
+
+    world.journal.at(StepKind.SWITCH, JournalPhase.INTENT, hold)
+    outcome = await take_over(world, world.replicas[0].key)
+    assert statements[0].is_alive(), "the takeover waited for the statement"
+    assert "could not be set read-only within 0.3 s: session " in outcome.error
+    assert " of app@" in outcome.error
+    assert_whole(world, client, world.master)
+    assert client.longest_gap < BOUNDED_SECONDS
+    held.__exit__(None, None, None)
+
+
+async def test_what_would_hold_it_up_is_named_before_writes_stop(world: World, client: WritingClient) -> None:
+    world.timing = replace(world.timing, obstacles=0.2)
+    with long_statement(world.master, world):
+        await asyncio.sleep(1.5)
+        outcome = await take_over(world, world.replicas[0].key)
+        assert "could not be set read-only at once: session " in outcome.error
+        assert "has run a statement for " in outcome.error
+        assert StepKind.SWITCH.value not in world.journal.kinds()
+        check_speed(client.longest_gap, 0.5)  # writes went on
+        outcome = await take_over(world, world.replicas[0].key, argument=END_TRANSACTIONS)
+        assert (outcome.error, outcome.successor) == ("", world.replicas[0].key)
+    assert_whole(world, client, world.replicas[0])
+    assert 99 not in world.rows(world.replicas[0])
+
+
+async def test_a_leader_that_dies_while_nobody_is_writable(world: World, client: WritingClient) -> None:
+    """The next term opens the old master: the new one never was."""
+    candidate = world.replicas[0]
+
+    async def hold_back() -> None:
+        candidate.execute("STOP REPLICA SQL_THREAD")
+
+    world.journal.at(StepKind.SWITCH, JournalPhase.INTENT, hold_back)
+    taking = asyncio.ensure_future(take_over(world, candidate.key))
+    while world.writable():  # noqa: ASYNC110 - another server is awaited
+        await asyncio.sleep(0.01)
+    world.mandate.seconds = 0
+    with pytest.raises((ExecutionError, MandateOverError)):
+        await taking
+    assert world.writable() == []
+    outcome = await resume(world, FakeMandate(term=8))
+    assert "interrupted before the new master was writable" in outcome.error
+    candidate.execute("START REPLICA SQL_THREAD")
+    assert_whole(world, client, world.master)
+
+
+async def test_a_leader_that_dies_once_the_new_master_is_open(world: World, client: WritingClient) -> None:
+    """The next term does the rest."""
+    new = world.replicas[0]
+
+    async def end() -> None:
+        world.mandate.seconds = 0
+        raise MandateOverError("the Leader is gone")
+
+    world.journal.at(StepKind.SEMI_SYNC_SOURCE_OFF, JournalPhase.INTENT, end)
+    with pytest.raises(MandateOverError):
+        pytest.fail(str(await take_over(world, new.key)))
+    outcome = await resume(world, FakeMandate(term=8))
+    assert (outcome.error, outcome.successor, outcome.failures) == ("", new.key, ())
+    assert_whole(world, client, new)
+    check_speed(client.longest_gap, 0.5)  # it takes writes before anybody resumes
+
+
+async def test_a_new_master_that_dies_with_the_leader_is_left_to_a_recovery(world: World) -> None:
+    """It may have acknowledged writes, so the old master is not opened again: it is a replica by now."""
+    old, new = world.master, world.replicas[0]
+
+    async def end() -> None:
+        new.kill()
+        world.mandate.seconds = 0
+        raise MandateOverError("the Leader is gone")
+
+    world.journal.at(StepKind.SEMI_SYNC_SOURCE_OFF, JournalPhase.INTENT, end)
+    with pytest.raises(MandateOverError):
+        pytest.fail(str(await take_over(world, new.key)))
+    outcome = await resume(world, FakeMandate(term=8))
+    assert outcome.successor == new.key
+    assert world.deposed[-1] == (old.key, new.key)
+    assert world.writable() == []
+    (channel,) = old.query("SHOW REPLICA STATUS")
+    assert channel["Source_Port"] == new.port
+
+
+async def test_an_old_master_that_dies_with_the_leader_is_left_to_a_recovery(world: World) -> None:
+    """Its replicas stay below the one that was to take its place: that one can be promoted."""
+    old, new, third = world.topology.servers
+
+    async def end() -> None:
+        old.kill()
+        world.mandate.seconds = 0
+        raise MandateOverError("the Leader is gone")
+
+    world.journal.at(StepKind.SWITCH, JournalPhase.INTENT, end)
+    with pytest.raises(MandateOverError):
+        pytest.fail(str(await take_over(world, new.key)))
+    outcome = await resume(world, FakeMandate(term=8))
+    assert f"{old.key} is now unreachable" in outcome.error
+    assert follows(third, new)
+
+
+@pytest.mark.long
+async def test_co_masters_change_roles_and_stay_a_pair(world: World, client: WritingClient) -> None:
+    first, second = world.master, world.replicas[0]
+    replicate(world.topology, first, second)
+    outcome = await take_over(world, second.key)
+    assert (outcome.successor, outcome.failures) == (second.key, ())
+    assert follows(second, first)
+    assert_whole(world, client, second)

@@ -1,0 +1,279 @@
+"""Takeovers on clusters that are not ideal, and dry runs that predict them."""
+
+import threading
+from contextlib import suppress
+from dataclasses import replace
+
+import pymysql
+import pytest
+
+from services.changes.errors import ChangeRefusedError
+from services.model.records.recoveries import JournalPhase
+from services.planning.operations.takeover import END_TRANSACTIONS
+from services.planning.plan import StepKind
+from tests.support.changes.operated import operating
+from tests.support.changes.recovery_world import follows
+from tests.support.changes.taking_over import take_over
+from tests.support.hosts.promises import check_speed
+from tests.support.mysql.replica_setup import (
+    channel,
+    dialect,
+    locally,
+    replicate,
+    semi_sync,
+    stop_acknowledging,
+)
+from tests.support.mysql.servers import connect, wait_until
+from tests.support.mysql.writing_client import writing
+
+TAKEOVER = "graceful-master-takeover-auto"
+
+
+def clients_of(world):
+    return writing(world.topology.servers, world.topology.accounts.application)
+
+
+def assert_commits(client, master):
+    before = len(client.acknowledged[master.port])
+    wait_until(lambda: len(client.acknowledged[master.port]) > before + 5, describe=f"writes on {master}")
+    assert not client.missing_on(master)
+    check_speed(client.longest_gap, 1)
+
+
+def in_background(world, *statements):
+    def run():
+        with (
+            suppress(pymysql.Error),
+            connect(world.master, world.topology.accounts.application, timeout_seconds=60) as connection,
+        ):
+            for statement in statements:
+                connection.query(statement)
+
+    thread = threading.Thread(target=run, daemon=True)
+    thread.start()
+    return thread
+
+
+def wait_running(server, part, seconds):
+    def runs():
+        return any(
+            part in str(row["Info"]) and row["Time"] >= seconds
+            for row in server.query("SHOW FULL PROCESSLIST")
+        )
+
+    wait_until(runs, 20)
+
+
+async def test_a_replica_that_does_not_acknowledge_takes_over(make_cluster):
+    world = make_cluster(semi_sync="lossless")
+    new, other = world.replicas
+    stop_acknowledging(new)
+    with clients_of(world) as client:
+        assert_commits(client, world.master)
+        outcome = await take_over(world, new.key)
+        assert (outcome.error, outcome.failures) == ("", ())
+        assert_commits(client, new)
+    assert follows(other, new) and follows(world.master, new)
+
+
+async def test_a_co_master_begins_to_acknowledge_unless_the_takeover_is_rolled_back(make_cluster):
+    world = make_cluster(replicas=1, semi_sync="lossless")
+    old, new = world.topology.servers
+    old.execute(f"SET GLOBAL {semi_sync(old, 'replica_enabled')} = 0")
+    replicate(world.topology, old, new)
+    before = world.state()
+
+    async def fall_behind():
+        new.execute("STOP REPLICA SQL_THREAD")
+        world.write(1)
+
+    world.journal.at(StepKind.SWITCH, JournalPhase.INTENT, fall_behind)
+    assert "has not caught up" in (await take_over(world)).error
+    new.execute("START REPLICA SQL_THREAD")
+    assert world.state() == before
+    with clients_of(world) as client:
+        assert_commits(client, old)
+        assert (await take_over(world)).successor == new.key
+        assert_commits(client, new)
+
+
+@pytest.mark.long
+async def test_a_replica_that_both_masters_need_changes_sides_during_the_switch(make_cluster):
+    """On MariaDB, which waits for one replica only, that is the old master of a pair."""
+    world = make_cluster(semi_sync="lossless")
+    old, new, other = world.topology.servers
+    if dialect(old).mariadb:
+        stop_acknowledging(other)
+    else:
+        old.execute("SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 2")
+    before, account = world.state(), f"ALTER USER '{world.topology.accounts.replication.user}'@'%' ACCOUNT"
+
+    async def lock():
+        locally(new, f"{account} LOCK")
+
+    world.journal.at(StepKind.SWITCH, JournalPhase.INTENT, lock)
+    outcome = await take_over(world, new.key)
+    assert "does not receive from" in outcome.error and not outcome.failures
+    assert world.state() == before
+    locally(new, f"{account} UNLOCK")
+    with clients_of(world) as client:
+        assert_commits(client, old)
+        assert (await take_over(world, new.key)).successor == new.key
+        assert_commits(client, new)
+
+
+@pytest.mark.parametrize(
+    ("command", "waiting"),
+    [
+        ("enable-semi-sync-replica", 4),
+        pytest.param("enable-semi-sync-replica", 1, marks=pytest.mark.long),
+        pytest.param("disable-semi-sync-master", 4, marks=pytest.mark.long),
+    ],
+)
+@pytest.mark.long
+async def test_waiting_commits_are_released(make_cluster, tmp_path, command, waiting):
+    world = make_cluster(replicas=1, semi_sync="lossless")
+    master, replica = world.topology.servers
+    stop_acknowledging(replica)
+    by_gtid = channel(replica).get("Using_Gtid")
+    async with operating(world.topology, tmp_path) as operate:
+        for row in range(waiting):  # each in a commit group of its own
+            in_background(world, f"INSERT INTO app.t VALUES ({row})").join(0.1)
+            wait_running(master, f"VALUES ({row})", 0)
+        assert not world.rows(master)
+        assert not (await operate(command, replica if "replica" in command else master)).failures
+    wait_until(lambda: len(world.rows(master)) == len(world.rows(replica)) == waiting)
+    assert follows(replica, master) and channel(replica).get("Using_Gtid") == by_gtid
+
+
+@pytest.mark.long
+async def test_a_lagging_replica_catches_up_while_writes_flow(make_cluster):
+    world = make_cluster(replicas=1, options={"loose-replica-parallel-workers": "1"})
+    old, new = world.topology.servers
+    old.execute("CREATE TABLE app.slow (n INT)", "SET GLOBAL binlog_format = STATEMENT")
+    new.execute("STOP REPLICA SQL_THREAD")
+    in_background(world, *["INSERT INTO app.slow VALUES (SLEEP(0.1))", "DO SLEEP(0.1)"] * 200)
+    wait_until(lambda: len(old.query("SELECT n FROM app.slow")) > 35, 20)
+    old.execute(f"SET GLOBAL binlog_format = {new.variable('binlog_format')}")
+    new.execute("START REPLICA SQL_THREAD")
+    with clients_of(world) as client:
+        assert (await take_over(world)).error == ""
+        assert_commits(client, new)
+
+
+@pytest.mark.long
+async def test_the_rollback_of_a_killed_statement_is_waited_for(make_cluster):
+    world = make_cluster(replicas=1)
+    rows = ", ".join(f"({row})" for row in range(500))
+    world.master.execute(f"INSERT INTO app.t VALUES {rows}", "CREATE TABLE app.big (k INT, KEY (k))")
+    in_background(world, "INSERT INTO app.big SELECT a.id * b.id * c.id FROM app.t a, app.t b, app.t c")
+    wait_running(world.master, "INTO app.big", 5)
+    assert (await take_over(world, argument=END_TRANSACTIONS)).error == ""
+    assert not any("trying again" in line for line in world.journal.said)
+    assert not world.master.query("SELECT 1 FROM app.big LIMIT 1")
+
+
+async def test_a_commented_select_and_a_stopped_sql_thread_are_left_alone(make_cluster, tmp_path):
+    world = make_cluster()
+    old, new, stopped = world.topology.servers
+    stopped.execute("STOP REPLICA SQL_THREAD")
+    world.write(1)
+    in_background(world, f"/* {'long tag ' * 20} */ SELECT SLEEP(30) FROM app.t")
+    async with operating(world.topology, tmp_path) as operate:
+        wait_running(old, "long tag", 1)
+        notes = (await operate(TAKEOVER, old, dry_run=True)).plan.notes
+        assert f"the SQL thread of {stopped.key} is stopped and stays stopped" in notes
+        assert not (await operate(TAKEOVER, old)).failures
+    assert (channel(stopped)["Source_Port"], channel(stopped)["Replica_SQL_Running"]) == (new.port, "No")
+    assert not world.rows(stopped)
+    stopped.execute("START REPLICA SQL_THREAD")
+    wait_until(lambda: world.rows(stopped) == {1})
+
+
+async def test_a_read_only_master_is_taken_over_and_never_made_writable(make_cluster):
+    world = make_cluster()
+    old, dying, new = world.topology.servers
+    old.execute("SET GLOBAL read_only = 1")
+    before = world.state(old, new)
+
+    async def die():
+        dying.kill()
+
+    world.journal.at(StepKind.SWITCH, JournalPhase.INTENT, die)
+    assert (await take_over(world, dying.key)).error
+    assert world.state(old, new) == before
+    del world.seen[dying.key]
+    assert (await take_over(world, new.key)).error == ""
+    assert world.writable() == [new] and follows(old, new)
+
+
+async def test_the_dry_run_refuses_what_the_takeover_refuses(make_cluster, tmp_path):
+    world = make_cluster()
+    old, new, other = world.topology.servers
+    ours, theirs = (
+        f"'{one.user}'@'%'"
+        for one in (world.topology.accounts.orchestray, world.topology.accounts.replication)
+    )
+    async with operating(world.topology, tmp_path) as operate:
+
+        async def refused(reason):
+            before = world.state()
+            for dry_run in (True, False):
+                with pytest.raises(ChangeRefusedError, match=reason):
+                    await operate(TAKEOVER, old, new.key, dry_run=dry_run)
+                assert world.state() == before
+
+        for harm, fix, reason in (
+            (f"REVOKE RELOAD ON *.* FROM {ours}", f"GRANT RELOAD ON *.* TO {ours}", "lacks RELOAD: GRANT"),
+            (
+                f"ALTER USER {theirs} ACCOUNT LOCK",
+                f"ALTER USER {theirs} ACCOUNT UNLOCK",
+                "refuses the replication",
+            ),
+            (
+                f"REVOKE REPLICATION SLAVE ON *.* FROM {theirs}",
+                f"GRANT REPLICATION SLAVE ON *.* TO {theirs}",
+                "lacks REPLICATION SLAVE",
+            ),
+        ):
+            locally(new, harm)
+            await refused(reason)
+            locally(new, fix)
+
+        settings, query = (
+            operate.node.settings,
+            f"SELECT '{world.topology.accounts.replication.user}', 'wrong'",
+        )
+        operate.node.settings = replace(settings, ReplicationCredentialsQuery=query)
+        await refused("check ReplicationCredentialsQuery")
+        operate.node.settings = settings
+
+        other.execute("STOP REPLICA SQL_THREAD")
+        world.write(1)
+        wait_until(lambda: world.rows(new))
+        new.execute("FLUSH LOCAL BINARY LOGS")
+        purge = f"PURGE BINARY LOGS TO '{new.query('SHOW BINARY LOGS')[-1]['Log_name']}'"
+        wait_until(
+            lambda: new.execute("FLUSH LOCAL ENGINE LOGS", purge) or len(new.query("SHOW BINARY LOGS")) == 1
+        )
+        await refused("has purged GTID entries")
+
+        other.execute("START REPLICA SQL_THREAD")
+        wait_until(lambda: world.rows(other))
+        for dry_run in (True, False):
+            assert not (await operate(TAKEOVER, old, new.key, dry_run=dry_run)).failures
+
+
+async def test_a_server_error_quotes_no_part_of_the_password(make_cluster, tmp_path, capfd):
+    world, secret = make_cluster(replicas=1), "Abcdefghij0123456789" * 10
+    async with operating(world.topology, tmp_path) as operate:
+        for query in (
+            f"SELECT 'repl', '{secret}'",
+            f"SELECT 'repl',, '{secret}'",
+        ):  # too long; a syntax error
+            operate.node.settings = replace(operate.node.settings, ReplicationCredentialsQuery=query)
+            with pytest.raises(ChangeRefusedError, match=r"\[error \d+\]") as refusal:
+                await operate("change-master-credentials", world.replicas[0])
+            assert secret[:6] not in f"{refusal.value} {operate.node.said}"
+    assert secret[:6] not in str(capfd.readouterr())
+    assert not any(secret[:6].encode() in file.read_bytes() for file in tmp_path.glob("orchestray.db*"))

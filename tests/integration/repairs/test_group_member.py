@@ -1,0 +1,66 @@
+"""A member of a replication group dies that has replicas outside the group."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from services.sandbox.accounts import Account
+from services.sandbox.binaries import Mysqld
+from tests.integration.repairs.test_intermediate import SETTINGS, recovered
+from tests.support.backends.group_replication import GroupReplication
+from tests.support.mysql.servers import StandaloneServer, wait_until
+from tests.support.nodes.live_node import live_node
+
+
+@dataclass(frozen=True)
+class _Accounts:
+    orchestray: Account
+
+
+@dataclass(frozen=True)
+class _Group:
+    """As much of a topology as a node needs of one."""
+
+    servers: tuple[StandaloneServer, ...]
+
+    @property
+    def master(self) -> StandaloneServer:
+        return self.servers[0]
+
+    @property
+    def accounts(self) -> _Accounts:
+        return _Accounts(self.master.account)
+
+
+@pytest.mark.long
+async def test_its_replicas_go_to_another_member(mysqld: Mysqld, tmp_path: Path) -> None:
+    group = GroupReplication(mysqld, multi_primary=False)
+    replica = StandaloneServer(mysqld, group.folder / "replica", {"log-bin": "binlog"})
+    try:
+        group.start()
+        first, dead, _ = group.servers
+        replica.password = first.password
+        replica.set_up()
+        replica.execute(
+            f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{dead.key.hostname}', SOURCE_PORT = {dead.port}, "
+            f"SOURCE_USER = '{replica.user}', SOURCE_PASSWORD = '{replica.password}', "
+            "SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = 1, GET_SOURCE_PUBLIC_KEY = 1",
+            "START REPLICA",
+            "SET GLOBAL super_read_only = 1",
+        )
+        topology = _Group((*group.servers, replica))
+        async with live_node(topology, tmp_path, **SETTINGS) as node:  # type: ignore[arg-type]
+            dead.kill()
+            await recovered(node)
+            (recovery,) = await node.recoveries()
+            assert recovery.is_successful, node.said
+            assert recovery.successor_key in {one.key for one in group.servers if one is not dead}
+            assert recovery.type == "ReplicationGroupMemberRecovery"
+        first.execute("CREATE DATABASE arrives")
+        wait_until(lambda: replica.query("SHOW DATABASES LIKE 'arrives'"), 20)
+    finally:
+        replica.destroy()
+        group.destroy()

@@ -1,0 +1,171 @@
+"""A dead intermediate master on real servers: its replicas replicate again, or are named."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from services.model.records.recoveries import JournalEntry, JournalPhase
+from services.sandbox.binaries import Mysqld
+from services.sandbox.topology import MySQLTopology, TopologySpec
+from services.store.errors import StoreFullError
+from tests.support.changes.moving import Moves, ready_servers, without_gtid
+from tests.support.nodes.live_node import LiveNode, live_node
+
+_SPEC = TopologySpec(replicas=2, below_last=2, replica_net_timeout=4)
+
+
+@pytest.fixture(scope="module", params=["mysql", "mariadb"])
+def by_gtid(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
+    program = request.getfixturevalue("mysqld" if request.param == "mysql" else "mariadbd")
+    with ready_servers(program, _SPEC) as topology:
+        yield topology
+
+
+async def recovered(node: LiveNode, times: int = 1) -> None:
+    """Until so many recoveries have ended."""
+    ended = 0
+
+    async def look() -> None:
+        nonlocal ended
+        ended = sum(bool(one.recovery_end_timestamp) for one in await node.recoveries())
+
+    def have_ended() -> bool:
+        node._spawn(look())
+        return ended >= times
+
+    await node.until(have_ended, 40)
+
+
+def source_names(moves: Moves, *names: str) -> list[str]:
+    sources = dict(link.split(">") for link in moves.tree().split())
+    return [sources[name] for name in names]
+
+
+SETTINGS: dict[str, Any] = {
+    "RecoverIntermediateMasterClusterFilters": ["*"],
+    "RecoveryPeriodBlockSeconds": 600,
+}
+
+
+async def test_its_replicas_go_to_its_sibling(by_gtid: MySQLTopology, tmp_path: Path) -> None:
+    moves = Moves.fresh(by_gtid)
+    ran = tmp_path / "hooks"
+    hooks = {
+        name: [f"echo {name} $ORC_SUCCESSOR_PORT >> {ran}"]
+        for name in (
+            "PreFailoverProcesses",
+            "PostMasterFailoverProcesses",
+            "PostIntermediateMasterFailoverProcesses",
+            "PostFailoverProcesses",
+            "PostUnsuccessfulFailoverProcesses",
+        )
+    }
+    sibling, dead = moves.servers["a"], moves.servers["b"]
+    async with live_node(by_gtid, tmp_path, **SETTINGS, **hooks) as node:
+        dead.kill()
+        await recovered(node)
+        (recovery,) = await node.recoveries()
+        assert recovery.is_successful, node.said
+        assert recovery.successor_key == sibling.key
+        assert recovery.lost_replicas == ()
+        assert recovery.blocked_until
+        assert source_names(moves, "a", "c", "d") == ["m", "a", "a"]
+        moves.assert_sound()
+        await node.until(lambda: ran.exists() and ran.read_text().count("\n") == 3)
+        assert ran.read_text().splitlines() == [
+            "PreFailoverProcesses",
+            f"PostIntermediateMasterFailoverProcesses {sibling.port}",
+            f"PostFailoverProcesses {sibling.port}",
+        ]
+        # A master that dies now is replaced: the block is that of intermediate masters.
+        by_gtid.master.kill()
+        await node.until(lambda: node.promoted_to, 30)
+
+
+@pytest.mark.long
+async def test_without_a_sibling_one_goes_up_and_the_other_follows_it(
+    by_gtid: MySQLTopology, tmp_path: Path
+) -> None:
+    moves = Moves.fresh(by_gtid)
+    async with live_node(by_gtid, tmp_path, **SETTINGS) as node:
+        moves.servers["a"].kill()
+        moves.servers["b"].kill()
+        await recovered(node)
+        (recovery,) = await node.recoveries()
+        assert recovery.is_successful, node.said
+        assert sorted(source_names(moves, "c", "d")) in (["c", "m"], ["d", "m"])
+        moves.assert_sound()
+
+
+@pytest.fixture(scope="module")
+def by_position(mysqld: Mysqld) -> Iterator[MySQLTopology]:
+    with ready_servers(without_gtid(mysqld), _SPEC) as topology:
+        yield topology
+
+
+@pytest.mark.long
+async def test_without_gtid_on_request(by_position: MySQLTopology, tmp_path: Path) -> None:
+    """They go to its source, whose binary log has a place that is known exactly."""
+    moves = Moves.fresh(by_position)
+    dead = moves.servers["b"]
+    async with live_node(by_position, tmp_path) as node:
+        await node.until(lambda: node.seen(dead.key).binlog_coordinates_stale_seconds > 0)
+        dead.kill()
+        why = "RecoverIntermediateMasterClusterFilters does not match"
+        await node.until(lambda: node.heard(why), 30)
+        (view,) = (view for view in node.views() if view.instance(dead.key))
+        finding = next(one for one in view.findings if one.analyzed_instance_key == dead.key)
+        assert await node.coordinator.recover_now(view, finding) == by_position.master.key
+        assert source_names(moves, "a", "c", "d") == ["m", "m", "m"]
+        moves.assert_sound()
+
+
+@pytest.mark.long
+async def test_without_gtid_those_of_a_busy_one_are_named(by_position: MySQLTopology, tmp_path: Path) -> None:
+    moves = Moves.fresh(by_position)
+    dead, behind = moves.servers["b"], moves.servers["d"]
+    async with live_node(by_position, tmp_path, **SETTINGS) as node:
+        behind.execute("STOP REPLICA SQL_THREAD")
+        moves.world.write(-1, -2)  # assert_sound counts up from 1
+        await node.until(lambda: node.seen(dead.key).binlog_coordinates_stale_seconds > 0)
+        dead.kill()
+        await recovered(node)
+        (recovery,) = await node.recoveries()
+        assert recovery.is_successful, node.said
+        assert recovery.lost_replicas == (behind.key,)
+        assert not recovery.blocked_until or recovery.blocked_until <= recovery.recovery_end_timestamp
+        assert source_names(moves, "c", "d") == ["m", "b"]
+        await node.until(lambda: node.heard(f"{behind.key} is lost: "))
+        behind.execute("START REPLICA SQL_THREAD")  # then its place is known too
+        await recovered(node, 2)
+        assert source_names(moves, "d") == ["m"]
+        moves.assert_sound()
+
+
+@pytest.mark.long
+async def test_one_that_is_interrupted_is_completed(by_gtid: MySQLTopology, tmp_path: Path) -> None:
+    """The store fails when the moves are done, and before that is written."""
+    moves = Moves.fresh(by_gtid)
+    async with live_node(by_gtid, tmp_path, **SETTINGS) as node:
+        write, failed = node.store.journal.write, list[JournalEntry]()
+
+        async def fail_once(*entries: JournalEntry) -> None:
+            done = [one for one in entries if (one.kind, one.phase) == ("move", JournalPhase.DONE)]
+            if done and not failed:
+                failed.extend(done)
+                raise StoreFullError("no room")
+            await write(*entries)
+
+        node.store.journal.write = fail_once  # type: ignore[method-assign]
+        moves.servers["b"].kill()
+        await recovered(node)
+        (recovery,) = await node.recoveries()
+        assert failed and recovery.is_successful, node.said
+        steps = await node.store.journal.steps(recovery.uid)
+        assert any("resumed in term" in one.message for one in steps)
+        assert source_names(moves, "c", "d") == ["a", "a"]
+        moves.assert_sound()

@@ -1,0 +1,75 @@
+"""A MariaDB master that does not answer: found dead by a witness, and replaced; or far away, and alive."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from pathlib import Path
+
+from services.changes.failover.witness_receiver import Found, reconnect, watch
+from services.mysql.session import ActingSession
+from tests.conftest import MakeTopology
+from tests.support.changes.recovery_world import FakeMandate, World, follows, login_of
+from tests.support.mysql.faulty_ports import Proxy
+from tests.support.nodes.live_node import live_node
+
+
+class Distance(Proxy):
+    """What is asked arrives 100 ms later."""
+
+    async def _requests(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        while data := await reader.read(65536):
+            await asyncio.sleep(0.1)
+            writer.write(data)
+
+
+async def test_a_hung_master_is_found_by_its_witness_and_replaced(
+    make_mariadb_topology: MakeTopology, tmp_path: Path
+) -> None:
+    """Its receivers take five seconds to stop: they have the master kill their dump threads, and it hangs."""
+    topology = make_mariadb_topology()
+    world = World(topology)
+    world.create_table()
+    world.write(1)
+    async with live_node(topology, tmp_path) as node:
+        topology.master.pause()
+        began = time.monotonic()
+        await node.until(lambda: node.promoted_to)
+        took = time.monotonic() - began
+        (promoted,) = node.promoted_to
+        await node.until(lambda: not node.coordinator.busy_clusters)
+        assert node.heard("testing whether it hangs")
+        (recovery,) = await node.recoveries()
+        assert recovery.is_successful
+        assert recovery.lost_replicas == ()
+        topology.master.resume()
+        await node.until(lambda: world.writable() == [world.server(promoted)])
+        for server in topology.replicas:
+            if server.key != promoted:
+                await node.until(lambda server=server: follows(server, world.server(promoted)))
+        print(f"promoted after {took:.3f} s")
+
+
+async def test_a_witness_far_from_its_master_finds_it_alive(make_mariadb_topology: MakeTopology) -> None:
+    """Its receiver needs a dozen round trips between its login and its first read ("Preparing")."""
+    topology = make_mariadb_topology(replicas=1, semi_sync=None)
+    (replica,) = topology.replicas
+    async with Distance(topology.master.key) as far:
+        await asyncio.to_thread(
+            replica.execute,
+            "STOP SLAVE",
+            f"CHANGE MASTER TO MASTER_HOST='{far.key.hostname}', MASTER_PORT={far.key.port}",
+            "START SLAVE",
+        )
+        session = await ActingSession.open(replica.key, login_of(topology), FakeMandate())
+        try:
+            await reconnect(session, 10)
+            report = await watch(session, 0.5, was_restarted=True)
+            assert report.found is Found.ALIVE, report.text
+            assert "logged in" in report.text
+            await reconnect(session, 10)
+            far.cut()
+            report = await watch(session, 0.5, was_restarted=True)
+            assert report.found is Found.DEAD, report.text
+        finally:
+            await session.close()

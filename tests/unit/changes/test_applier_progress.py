@@ -1,0 +1,40 @@
+"""Whether an applier moves, where positions stand still and rows change."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from itertools import count
+from typing import Any, cast
+
+import pytest
+
+from services.changes.steps.applier_progress import Progress
+from services.mysql.session import ActingSession
+
+PATIENCE = 0.05
+
+
+class Busy:
+    """A session on a server with a busy applier. A hanging disk cannot be had from a real one."""
+
+    def __init__(self, *, several_sources: bool, step: int) -> None:
+        self.several_sources = several_sources
+        self._work = count(step=step)
+
+    async def read_all(self, *_: str) -> list[list[dict[str, Any]]]:
+        thread = {"Id": 1, "User": "system user", "Command": "Query", "State": "updating"}
+        return [[thread], [], [{"Value": next(self._work)}]]
+
+
+@pytest.mark.parametrize(("several", "step", "ends"), [(False, 1, False), (True, 1, True), (False, 0, True)])
+async def test_a_thread_that_may_hang_or_be_another_channels_counts_for_some_time_only(
+    several: bool, step: int, ends: bool
+) -> None:
+    progress = Progress(cast("ActingSession", Busy(several_sources=several, step=step)), PATIENCE)
+    began, ended = time.monotonic(), False
+    while not ended and time.monotonic() - began < PATIENCE * 20:
+        ended = await progress.has_ended("binlog.000001:4")
+        await asyncio.sleep(0.005)
+    assert ended is ends
+    assert not ends or time.monotonic() - began > PATIENCE * 6

@@ -1,0 +1,121 @@
+"""What is recorded of a recovery leads to the same decision again."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from services.changes.journal.explanation import RECORD_KIND, Explained, record_from, record_to_json, replay
+from services.changes.journal.recovery_record import Decision, RecoveryRecord, remark
+from services.model.channel import Channel
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import CheckOutcome, Instance
+from services.model.keys import NO_KEY
+from services.model.records.recoveries import JournalEntry, JournalPhase
+from services.planning.eligibility import PromotionPolicy
+from services.planning.failover.dead_master import plan_promotion
+from services.planning.failover.frozen_cluster import Frozen
+from services.planning.plan import StepKind
+from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, plan_of, replica
+
+UNFIT = PromotionPolicy(
+    ignores=lambda one: one == key("b"),
+    undrainable=frozenset({key("a")}),
+    unfit={key("a"): "it could not be prepared"},
+    lag_limit_seconds=60,
+    fences=True,
+)
+BY_POSITION: dict[str, Any] = {
+    "using_oracle_gtid": False,
+    "read_coordinates": BinlogCoordinates("binlog.000002", 700),
+    "exec_coordinates": BinlogCoordinates("binlog.000002", 700),
+    "self_coordinates": BinlogCoordinates("own.000001", 9),
+}
+
+
+def entry(detail: str) -> JournalEntry:
+    return JournalEntry(
+        recovery_uid="1:a", term=1, step_no=0, kind=RECORD_KIND, phase=JournalPhase.DONE, detail=detail, at=""
+    )
+
+
+def recorded(frozen: Frozen, policy: PromotionPolicy) -> str:
+    decided = plan_promotion(frozen, policy, first_step=200)
+    record = RecoveryRecord()
+    record.decisions.append(Decision(frozen=frozen, policy=policy, first_step=200, decided=decided))
+    return record_to_json(record)
+
+
+@pytest.mark.parametrize(
+    ("failed", "reachable", "gone", "policy"),
+    [
+        (
+            master("m:1-7", **LOSSLESS),
+            [
+                acknowledging("a", "m:1-5", "m:4-6", promotion_rule="must"),
+                acknowledging("b", "m:1-6", "m:5-8"),
+            ],
+            [],
+            PromotionPolicy(),
+        ),
+        (
+            master(),
+            [replica("a"), replica("b", "m:1-6"), replica("c", channels=(Channel(name="x"),))],
+            [],
+            UNFIT,
+        ),
+        (master(), [replica("a", promotion_rule="must_not")], [replica("b")], PromotionPolicy()),
+        (master(**LOSSLESS), [acknowledging("a")], [acknowledging("b", seen_at=0.0)], PromotionPolicy()),
+        (master(), [replica("a", **BY_POSITION)], [], PromotionPolicy(drained=frozenset({key("a")}))),
+    ],
+)
+def test_the_same_is_decided_on_what_was_recorded(
+    failed: Instance, reachable: list[Instance], gone: list[Instance], policy: PromotionPolicy
+) -> None:
+    frozen = Frozen(
+        cluster_id="c",
+        failed=replace(failed, last_check_outcome=CheckOutcome.REFUSED),
+        reachable=tuple(reachable),
+        unreachable=tuple(gone),
+        seen=tuple(reachable),
+        why={one.key: "it did not answer" for one in gone},
+    )
+    (decision,) = record_from([entry(recorded(frozen, policy))]).decisions
+    assert decision.frozen == frozen
+    again, difference = replay(decision)
+    assert difference == ""
+    assert decision.ranking == again.ranking
+    spoilt = replace(decision, frozen=replace(frozen, reachable=()))
+    assert (replay(spoilt)[1] == "") is False
+
+
+def test_steps_have_their_times_and_what_they_saw() -> None:
+    record, step = RecoveryRecord(), plan_of(master(), replica("a")).steps[0]
+    with record.running(step):
+        remark("unreachable: refused")
+    remark("outside of a step")
+    with pytest.raises(OSError, match="gone"), record.running(step):
+        raise OSError("gone")
+    well, failed = record_from([entry(record_to_json(record))]).steps
+    assert (well.step.kind, well.saw, well.error) == (StepKind.DIAL_OLD_MASTER, ("unreachable: refused",), "")
+    assert (failed.saw, failed.error) == ((), "gone")
+    assert 0 <= well.began <= failed.began
+
+
+def test_a_journal_without_a_record_explains_nothing() -> None:
+    other = replace(entry("{}"), kind="plan")
+    assert record_from([other]) == Explained()
+
+
+def test_a_record_that_is_too_long_for_the_journal_keeps_the_steps() -> None:
+    long = ",".join(f"{number:08x}-0000-0000-0000-000000000000:1" for number in range(9000))
+    frozen = Frozen(
+        cluster_id="c", failed=replace(master(), executed_gtid_set=long), reachable=(), unreachable=()
+    )
+    text = recorded(frozen, PromotionPolicy(designated=NO_KEY))
+    assert len(text) < 1000
+    assert json.loads(text)["format"] == 1
+    assert record_from([entry(text)]).decisions == ()

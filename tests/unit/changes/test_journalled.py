@@ -1,0 +1,71 @@
+"""What a later term reads in the journal: plans, and servers as they were."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+from services.changes.environments import dry_run_environment
+from services.changes.journal.plans import plan_entry, plans_in, steps_from_json, steps_to_json
+from services.changes.journal.saved_state import state_from_json, state_to_json
+from services.config import Settings
+from services.model.channel import Channel
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.planning.plan import SemiSync, StepKind
+from tests.support.changes.recovery_world import FakeMandate
+from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, plan_of, transactions
+
+
+def test_a_plan_comes_back_as_it_was_written() -> None:
+    plan = plan_of(
+        master("m:1-7", **LOSSLESS),
+        acknowledging("a", "m:1-5", promotion_rule="must"),
+        acknowledging("b", "m:1-6", "m:5-8"),
+    )
+    read = steps_from_json(steps_to_json(plan.steps))
+    assert read == plan.steps
+    semi_sync = next(step.semi_sync for step in read if step.kind is StepKind.SEMI_SYNC_SOURCE)
+    assert isinstance(semi_sync, SemiSync)
+
+
+def test_a_server_comes_back_as_it_was() -> None:
+    before = Instance(
+        key=InstanceKey("::1", 3307),
+        read_only=True,
+        super_read_only=False,
+        receiver_state=ThreadState.OTHER,
+        applier_state=ThreadState.STOPPED,
+        semi_sync_available=True,
+        semi_sync_master_wait_point="AFTER_COMMIT",
+        semi_sync_master_wait_count=2,
+        semi_sync_master_timeout_ms=2**64 - 1,
+        semi_sync_master_wait_no_replica=False,
+    )
+    assert state_from_json(state_to_json([before])) == {before.key: before}
+
+
+def test_the_channel_that_was_spoken_of_is_known_to_a_later_term() -> None:
+    several = (Channel(name="east"), Channel(name="west"))
+    before = Instance(key=InstanceKey("r", 3306), channel_name="west", channels=several)
+    read = state_from_json(state_to_json([before]))[before.key]
+    assert read.must_name_channel
+    assert read.channel_name == "west"
+    earlier = [
+        {k: v for k, v in json.loads(state_to_json([before]))[0].items() if not k.startswith("channel")}
+    ]
+    assert not state_from_json(json.dumps(earlier))[before.key].must_name_channel
+
+
+def test_lost_replicas_and_the_masters_last_position_survive_their_leader() -> None:
+    lost = {InstanceKey("::1", 3307): "it hangs", InstanceKey("db1", 3306): "its disk is full"}
+    plan, executed = replace(plan_of(master(), acknowledging("a")), lost=lost), transactions("m:1-9")
+    entry = plan_entry(dry_run_environment(Settings(), FakeMandate()), plan, executed=executed)
+
+    (read,) = plans_in([entry], key("m"))
+
+    assert (dict(read.plan.left_out), read.executed, read.plan.steps) == (lost, executed, plan.steps)
+    assert json.loads(entry.detail)["lost"]["db1:3306"] == "its disk is full", "release 291b2ca reads this"
+    released = {"steps": [], "before": [], "lost": {"db1:3306": "its disk is full"}, "executed": ""}
+    (read,) = plans_in([replace(entry, detail=json.dumps(released))])
+    assert read.plan.left_out == ((InstanceKey("db1", 3306), "its disk is full"),)

@@ -1,0 +1,126 @@
+"""The journal of a recovery in a real store."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from services.changes.journal.facts import facts_in
+from services.changes.journal.store_journal import StoreJournal
+from services.leadership.election.lease_election import LeaseElection
+from services.model.keys import InstanceKey
+from services.model.records.notes import Note, NoteCode
+from services.model.records.recoveries import AnalysisEntry, JournalEntry, JournalPhase, Recovery
+from services.store.errors import StaleTermError, StoreFullError
+from services.store.store import Store
+
+UID = "1:x"
+KEY = InstanceKey("m", 3306)
+AT = "2026-11-23T08:00:00Z"
+
+
+@pytest.fixture
+async def store(tmp_path: Path) -> AsyncIterator[Store]:
+    store = await Store.open(tmp_path / "orchestray.db")
+    entry = AnalysisEntry(analyzed_instance_key=KEY, analysis="DeadMaster", cluster_name="c", cluster_id="c")
+    recovery = Recovery(uid=UID, analysis_entry=entry, recovery_start_timestamp=AT, term=1)
+    await store.recoveries.begin(recovery)
+    yield store
+    await store.close()
+
+
+def entry(number: int, term: int = 1) -> JournalEntry:
+    return JournalEntry(
+        recovery_uid=UID,
+        term=term,
+        step_no=number,
+        kind="open",
+        instance=KEY,
+        phase=JournalPhase.INTENT,
+        at=AT,
+    )
+
+
+async def test_intents_are_there_when_the_call_returns(store: Store) -> None:
+    journal = StoreJournal(store, UID, 1)
+    await journal.write([entry(1), entry(2)])
+    assert [found.step_no for found in await store.journal.entries(UID)] == [1, 2]
+    await journal.close()
+
+
+async def test_lines_for_people_are_kept_in_order_and_by_the_end(store: Store) -> None:
+    journal = StoreJournal(store, UID, 1)
+    for number in range(30):
+        await journal.note(f"line {number}")
+    await journal.close()
+    said = [step.message.partition(" [+")[0] for step in await store.journal.steps(UID)]
+    assert said == [f"line {number}" for number in range(30)]
+
+
+async def test_a_line_tells_how_long_after_the_beginning_it_was_said(store: Store) -> None:
+    """Its time has whole seconds. Below the first line stands what a hook printed."""
+    journal = StoreJournal(store, UID, 1)
+    await journal.note("first\nprinted")
+    await journal.close()
+    (step,) = await store.journal.steps(UID)
+    assert re.fullmatch(r"first \[\+0\.\d{3} s\]\nprinted", step.message)
+
+
+async def test_lines_are_there_when_they_are_asked_to_be_kept(store: Store) -> None:
+    journal = StoreJournal(store, UID, 1)
+    for turn in range(2):
+        await journal.note(f"line {turn}")
+        await journal.keep()
+        assert len(await store.journal.steps(UID)) == turn + 1
+    await journal.close()
+
+
+async def test_a_store_that_takes_no_lines_stops_nothing(
+    store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def full(*_: Any) -> None:
+        raise StoreFullError("no room")
+
+    monkeypatch.setattr(store.journal, "add_steps", full)
+    journal = StoreJournal(store, UID, 1)
+    await journal.note("lost")
+    began = time.monotonic()
+    await journal.close()
+    assert time.monotonic() - began < 2
+
+
+async def test_a_term_that_is_over_writes_nothing(store: Store) -> None:
+    for _ in range(2):  # the same node again: its second life has the higher term
+        election = LeaseElection(store.database, "n", holds_node_lock=True)
+        await election.step()
+    journal = StoreJournal(store, UID, 1)
+    with pytest.raises(StaleTermError):
+        await journal.write([entry(1, term=1)])
+    assert await store.journal.entries(UID) == ()
+    await journal.close()
+
+
+async def test_what_is_said_after_the_end_is_kept_too(store: Store) -> None:
+    """A hook that nobody waits for ends when it ends."""
+    journal = StoreJournal(store, UID, 1)
+    await journal.note("in time")
+    await journal.close()
+    await journal.note("late")
+    in_time, late = [step.message for step in await store.journal.steps(UID)]
+    assert in_time.startswith("in time [+")
+    assert late == "late"
+
+
+async def test_the_facts_of_a_note_are_read_back_whatever_its_sentence(store: Store) -> None:
+    journal = StoreJournal(store, UID, 1)
+    await journal.note(Note.of(NoteCode.EVIDENCE, "any wording", text="connection refused"))
+    await journal.note("candidate db2 is a plain line")
+    await journal.close()
+    (found,) = await store.journal.open_recoveries()
+    (fact,) = facts_in(found.recovery, found.journal, await store.journal.steps(UID))
+    assert (fact.code, fact.fields) == (NoteCode.EVIDENCE, {"text": "connection refused"})

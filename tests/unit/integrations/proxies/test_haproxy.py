@@ -1,0 +1,75 @@
+"""Answers to HAProxy's agent checks. With a real HAProxy: ``integration/test_proxies.py``."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from pathlib import Path
+
+import pytest
+
+from services.integrations.proxies.haproxy import AgentRequestError, answer
+from services.model.instance import CheckOutcome, ThreadState
+from services.node.haproxy_agent import HAProxyAgent
+from tests.unit.api.app_client import memory_node
+from tests.unit.api.memory_node import ALONE, R1, M, master, replica, snapshot
+
+SILENT = {"last_check_outcome": CheckOutcome.UNREACHABLE}
+STOPPED = {"receiver_state": ThreadState.STOPPED}
+
+
+def _answer(line: str, of_master: dict, of_replica: dict) -> str:
+    servers = (
+        master(M, suggested_cluster_alias="orders", **of_master),
+        replica(R1, M, **of_replica),
+        master(ALONE),
+    )
+    return answer(line, snapshot(servers), default_port=3306, lag_seconds=10)
+
+
+@pytest.mark.parametrize(
+    ("line", "of_master", "of_replica", "expected"),
+    [
+        (f"writer {M} orders", {}, {}, "ready up"),
+        ("writer orders-1 c-orders", {}, {}, "ready up"),
+        (f"writer {M} orders", {"read_only": True}, {}, "down #read-only"),
+        (f"writer {M} orders", SILENT, {}, ""),
+        (f"writer {R1} orders", {}, {"read_only": False}, "down #not the master"),
+        (f"writer {ALONE} orders", {}, {}, "down #not in the cluster"),
+        (f"reader {R1} orders", {}, {}, "up"),
+        (f"reader {M} orders", {}, {}, "down #the master"),
+        (f"reader {R1} orders", {}, {"replication_lag_seconds": 11}, "down #lags by 11 s"),
+        (f"reader {R1} orders", {}, {"is_downtimed": True}, "down #downtimed"),
+        (f"reader {R1} orders", {}, STOPPED, "down #does not replicate"),
+        (f"reader {R1} orders", SILENT, STOPPED, ""),
+    ],
+)
+def test_answers(line: str, of_master: dict, of_replica: dict, expected: str) -> None:
+    assert _answer(line, of_master, of_replica) == expected
+
+
+@pytest.mark.parametrize(
+    ("line", "mend"),
+    [("", "agent-send"), (f"writer {M}", "agent-send"), ("writer db:x orders", "agent-send"),
+     ("writer db9 orders", "all-instances"), (f"writer {ALONE} {ALONE}", "clusters-alias")],
+)  # fmt: skip
+def test_a_wrong_request_names_the_mend(line: str, mend: str) -> None:
+    with pytest.raises(AgentRequestError, match=mend):
+        _answer(line, {}, {})
+
+
+async def test_only_the_acting_node_has_an_opinion(tmp_path: Path) -> None:
+    listening = socket.create_server(("127.0.0.1", 0))
+
+    async def ask(line: bytes) -> bytes:
+        reader, writer = await asyncio.open_connection(*listening.getsockname())
+        writer.write(line)
+        found = await asyncio.wait_for(reader.read(), 10)
+        writer.close()
+        return found
+
+    async with memory_node(tmp_path) as node, await HAProxyAgent(node).start(listening):
+        assert [await ask(line) for line in (b"x" * 600, b"\xff\n", b"no end")] == [b"", b"\n", b"\n"]
+        assert await ask(b"writer orders-1 orders\r\n") == b"ready up\n"
+        node.is_leader = False
+        assert await ask(b"writer orders-1 orders\n") == b"\n"

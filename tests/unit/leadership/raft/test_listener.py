@@ -1,0 +1,68 @@
+"""Connections that do not authenticate: their number and their time are limited, with TLS too."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from pathlib import Path
+
+import pytest
+
+from services.host.ports import free_port
+from services.leadership.consensus.messages import Message, TimeoutNow
+from services.leadership.raft import listener
+from services.leadership.raft.config import Address, RaftConfig
+from tests.support.hosts.certificates import Authority
+from tests.support.mysql.servers import wait_until_async
+from tests.unit.leadership.raft.helpers import peers_of
+
+
+async def _hangs_up(reader: asyncio.StreamReader) -> None:
+    with contextlib.suppress(OSError):
+        while await reader.read(4096):
+            pass
+
+
+@pytest.mark.parametrize("tls", [False, True])
+async def test_callers_that_say_nothing_keep_no_member_out_for_long(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tls: bool
+) -> None:
+    monkeypatch.setattr(listener, "_UNAUTHENTICATED_MAX", 3)
+    monkeypatch.setattr(listener, "HANDSHAKE_SECONDS", 0.5)
+    addresses = {name: Address("127.0.0.1", free_port()) for name in "ab"}
+    authority = Authority(tmp_path) if tls else None
+    received: list[tuple[str, Message]] = []
+    peers = [
+        peers_of(
+            RaftConfig(
+                node_id=name,
+                members=addresses,
+                bind=addresses[name],
+                file=tmp_path / name,
+                secret="a secret of the test, long enough",
+                tls=authority.files(name) if authority else None,
+            ),
+            lambda sender, message: received.append((sender, message)),
+        )
+        for name in "ab"
+    ]
+    await peers[1].start()
+    silent = [await asyncio.open_connection("127.0.0.1", addresses["b"].port) for _ in range(8)]
+    try:
+        beyond = [asyncio.ensure_future(_hangs_up(reader)) for reader, _ in silent]
+        await wait_until_async(
+            lambda: sum(task.done() for task in beyond) == 5, 0.4, "beyond three they are turned away at once"
+        )
+        await asyncio.wait_for(asyncio.gather(*beyond), 5)
+        assert peers[1].refused == (
+            "refused a raft connection from 127.0.0.1: it did not authenticate in time",
+        )
+        await peers[0].start()
+        await wait_until_async(lambda: peers[0].members["b"].connected, 5, "a is let in")
+        peers[0].members["b"].send(TimeoutNow(7))
+        await wait_until_async(lambda: received == [("a", TimeoutNow(7))], 5, "b hears a")
+    finally:
+        for _, writer in silent:
+            writer.close()
+        for each in peers:
+            await each.stop()

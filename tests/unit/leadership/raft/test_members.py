@@ -1,0 +1,263 @@
+"""Changes of members, recovery and rotation, with members that share one process."""
+
+import asyncio
+import secrets
+from dataclasses import replace
+
+import pytest
+
+from services.host.ports import free_port
+from services.leadership.election.raft_status import status_of
+from services.leadership.raft.config import Address, RaftConfig
+from services.leadership.raft.errors import RaftError, StorageError
+from services.leadership.raft.node import RaftNode
+from services.leadership.raft.recovery import recover
+from services.leadership.raft.running_members import refuse_working_cluster
+from tests.support.hosts.certificates import Authority
+from tests.support.mysql.servers import wait_until_async
+
+SECRET, NEXT_SECRET = "the secret of this test", "the next secret of this test"
+
+
+class Machine:
+    """Keeps its commands. The first one is the id of the log."""
+
+    def __init__(self):
+        self.commands = []
+
+    @property
+    def log_id(self):
+        return self.commands[0] if self.commands else ""
+
+    async def begin(self, *, is_new):
+        self.commands = []
+        return 0
+
+    async def apply(self, index, command):
+        self.commands.append(command.decode())
+
+    async def check(self): ...
+
+
+class Members:
+    def __init__(self, folder):
+        self._folder, self.nodes, self.machines, self.configs = folder, {}, {}, {}
+
+    def name(self):
+        return f"127.0.0.1:{free_port()}"
+
+    async def start(self, name, listed=(), **changes):
+        """Without ``listed``, the member keeps its configuration."""
+        if listed:
+            addresses = {one: Address("127.0.0.1", int(one.partition(":")[2])) for one in listed}
+            file = self._folder / secrets.token_hex(4) / "raft.db"
+            self.configs[name] = RaftConfig(
+                node_id=name, members=addresses, bind=addresses[name], file=file, secret=SECRET
+            )
+        self.configs[name] = replace(self.configs[name], **changes)
+        self.machines[name] = Machine()
+        self.nodes[name] = RaftNode(self.configs[name], self.machines[name])
+        await self.nodes[name].start()
+
+    async def found(self, names):
+        for name in names:
+            await self.start(name, names)
+        await self.propose(secrets.token_hex(8))
+        await self.settled(names)
+
+    async def stop(self, *names):
+        for name in names:
+            await self.nodes.pop(name).stop()
+
+    async def leader(self):
+        await self.until(lambda: any(node.leadership() for node in self.nodes.values()))
+        return next(node for node in self.nodes.values() if node.leadership())
+
+    async def roles(self):
+        leader = (await self.leader()).config.node_id
+        return [leader, *(name for name in self.nodes if name != leader)]
+
+    async def propose(self, text):
+        await (await self.leader()).propose(text.encode())
+
+    async def settled(self, names):
+        def is_settled(node):
+            state = node.state()
+            is_linked = all(one.can_send and one.can_receive and not one.is_learner for one in node.peers())
+            has_vote = state.is_upgraded and state.cluster and not state.is_learner
+            return is_linked and has_vote and state.voters == state.members == tuple(sorted(names))
+
+        await self.until(lambda: all(is_settled(self.nodes[name]) for name in names))
+
+    async def until(self, holds):
+        await wait_until_async(holds, 20, lambda: [(one.state(), one.peers()) for one in self.nodes.values()])
+
+
+@pytest.fixture
+async def members(tmp_path):
+    made = Members(tmp_path)
+    await made.found([made.name() for _ in range(3)])
+    yield made
+    await made.stop(*made.nodes)
+
+
+async def test_a_dead_member_is_replaced_and_the_list_outlives_the_configurations(members):
+    leader, other, dead = await members.roles()
+    await members.stop(dead)
+    new = members.name()
+    await members.start(new, [leader, new])
+    await members.until(
+        lambda: not any(one.can_send for one in members.nodes[leader].peers() if one.member == dead)
+    )
+    await asyncio.sleep(members.configs[leader].timing.election_max)
+    with pytest.raises(RaftError, match=f"raft remove {dead}"):
+        await members.nodes[leader].change_member(new, is_member=True)
+    with pytest.raises(RaftError, match="no majority"):
+        await members.nodes[leader].change_member(other, is_member=False)
+
+    await members.nodes[leader].change_member(dead, is_member=False)
+    await members.nodes[leader].change_member(new, is_member=True)
+    await members.settled([leader, other, new])
+    await members.stop(other)
+    await members.start(other)
+    await members.settled([leader, other, new])
+
+    await members.start(dead)
+    await members.stop(leader)
+    await members.propose("with the new vote")
+    await members.until(lambda: "with the new vote" in members.machines[new].commands)
+    assert members.nodes[dead].leader is None
+
+
+async def test_the_leader_hands_over_before_it_is_removed(members):
+    leader, *others = await members.roles()
+    await members.nodes[leader].change_member(leader, is_member=False)
+    await members.settled(others)
+    assert (await members.leader()).config.node_id in others
+
+
+async def test_the_log_of_another_cluster_is_refused(members):
+    names = await members.roles()
+    foreign = members.configs[names[2]].file
+    await members.stop(*names)
+    await members.found(names)
+    await members.stop(names[2])
+    await members.start(names[2], file=foreign)
+    await members.until(
+        lambda: any("another raft cluster" in one.error for one in members.nodes[names[2]].peers())
+    )
+    await members.propose("after")
+    assert members.nodes[names[2]].leader is None
+    assert "after" not in members.machines[names[2]].commands
+
+
+async def test_a_recovered_survivor_keeps_its_log_and_retires_the_old_members(members):
+    leader, survivor, third = await members.roles()
+    await members.propose("before")
+    await members.until(lambda: "before" in members.machines[survivor].commands)
+    await members.stop(leader, survivor, third)
+    await recover(members.configs[survivor], "")
+    await members.start(survivor)
+    await members.propose("after")
+    assert members.machines[survivor].commands[1:] == ["before", "after"]
+
+    for name in (leader, third):
+        await members.start(name)
+    await members.until(
+        lambda: all("is obsolete" in members.nodes[one].state().error for one in (leader, third))
+    )
+    assert [name for name, node in members.nodes.items() if node.leadership()] == [survivor]
+
+
+async def test_the_secret_is_rotated_one_member_at_a_time(members):
+    names = await members.roles()
+    for first, second in ((SECRET, NEXT_SECRET), (NEXT_SECRET, SECRET), (NEXT_SECRET, None)):
+        for name in names:
+            members.configs[name] = replace(members.configs[name], secret=first, second_secret=second)
+            members.nodes[name].use_credentials(members.configs[name])
+            await members.propose("meanwhile")
+    await members.stop(names[2])
+    await members.start(names[2], secret=SECRET)
+    await members.until(lambda: all("another secret" in one.error for one in members.nodes[names[2]].peers()))
+    members.nodes[names[2]].use_credentials(replace(members.configs[names[2]], secret=NEXT_SECRET))
+    await members.settled(names)
+
+
+async def test_links_return_after_restarts_of_a_member_under_load(members):
+    names = await members.roles()
+    for number in range(15):
+        proposals = asyncio.gather(*(members.propose(f"{number}") for _ in range(5)), return_exceptions=True)
+        await members.stop(names[2])
+        await members.start(names[2])
+        await proposals
+    await members.settled(names)
+
+
+def notes_of(node):
+    return " ".join(status_of(node, acts=False, leader_uri="").notes)
+
+
+async def test_recovery_is_advised_and_allowed_only_without_a_majority(members):
+    leader, other, removed = await members.roles()
+    await members.nodes[leader].change_member(removed, is_member=False)
+    await members.until(lambda: "not a member" in notes_of(members.nodes[removed]))
+    await members.until(lambda: members.nodes[removed].leader is None)
+    assert "raft recover" not in notes_of(members.nodes[removed])
+    assert "survives the loss of none" in notes_of(members.nodes[leader])
+    await members.stop(removed)
+    with pytest.raises(RaftError, match="a raft cluster runs on"):
+        await refuse_working_cluster(members.configs[removed], ())
+
+    await members.stop(leader)
+    await members.until(lambda: "raft recover" in notes_of(members.nodes[other]))
+    await refuse_working_cluster(members.configs[removed], ())
+
+
+async def test_a_recovered_outsider_stands_back_and_retires_no_member(members):
+    leader, other, removed = await members.roles()
+    await members.nodes[leader].change_member(removed, is_member=False)
+    await members.settled([leader, other])
+    await members.stop(removed)
+    await recover(members.configs[removed], "")
+    await members.start(removed)
+    await members.until(lambda: "another working raft cluster" in members.nodes[removed].state().error)
+    assert members.nodes[removed].leadership() is None
+    await members.settled([leader, other])
+    await members.propose("still")
+
+
+async def test_of_several_recovered_members_one_leads(members):
+    names = await members.roles()
+    await members.stop(*names)
+    for name in names:
+        await recover(members.configs[name], "")
+        await members.start(name)
+    await members.until(lambda: sum(bool(node.state().error) for node in members.nodes.values()) == 2)
+    await members.leader()
+    assert sum(node.leadership() is not None for node in members.nodes.values()) == 1
+
+
+async def test_the_others_report_a_member_whose_disk_has_failed(members, monkeypatch):
+    _, other, failing = await members.roles()
+
+    async def fail(_persist):
+        raise StorageError("the disk is full", repairable=False)
+
+    monkeypatch.setattr(members.nodes[failing]._storage, "write", fail)
+    await members.propose("anything")
+    await members.until(lambda: f"{failing} reports: the disk is full" in notes_of(members.nodes[other]))
+
+
+async def test_a_certificate_that_the_others_would_refuse_is_not_used(members, tmp_path):
+    names, files = await members.roles(), Authority(tmp_path / "old").files("127.0.0.1")
+    await members.stop(*names)
+    for name in names:
+        await members.start(name, tls=files)
+    await members.settled(names)
+    untrusted = replace(Authority(tmp_path / "new").files("127.0.0.1"), authority=files.authority)
+    for name in names:
+        members.nodes[name].use_credentials(replace(members.configs[name], tls=untrusted))
+        assert "keeps its former TLS files" in notes_of(members.nodes[name])
+    await members.stop(names[0])
+    await members.start(names[0])
+    await members.settled(names)

@@ -1,0 +1,254 @@
+"""Polls sent as differences: Topology knows what was seen, whatever is lost, repeated or restarted."""
+
+from __future__ import annotations
+
+import pickle
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from services.model.channel import Channel, ThreadState
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import CheckOutcome, Instance, Observation
+from services.model.instance_fields import with_changed_fields, with_fields
+from services.model.keys import InstanceKey
+from services.model.poll_reports import Difference, News, Report, WholeReport
+from services.monitoring.transport.report_exchange import ReadReports, ReportReader, ReportSender
+
+A, B = InstanceKey("a", 1), InstanceKey("b", 2)
+KEYS = (A, B)
+
+
+def polled(key: InstanceKey = A, **fields: Any) -> Observation:
+    return Observation(
+        key=key, outcome=CheckOutcome.OK, partial_success=True, instance=Instance(key=key, **fields)
+    )
+
+
+def refused(key: InstanceKey = A, error: str = "refused") -> Observation:
+    return Observation(key=key, outcome=CheckOutcome.REFUSED, error=error)
+
+
+_CHANNELS = st.builds(
+    Channel,
+    name=st.sampled_from(["", "east"]),
+    receiver_state=st.sampled_from(ThreadState),
+    read_coordinates=st.builds(BinlogCoordinates, st.just("b.1"), st.integers(4, 6)),
+)
+_POLLS = st.builds(
+    polled,
+    st.sampled_from(KEYS),
+    uptime_seconds=st.integers(0, 3),
+    read_only=st.booleans(),
+    master_key=st.sampled_from([InstanceKey("", 0), B]),
+    self_coordinates=st.builds(BinlogCoordinates, st.just("b.1"), st.integers(4, 6)),
+    executed_gtid_set=st.sampled_from(["", "u:1-5", "u:1-6"]),
+    channels=st.lists(_CHANNELS, max_size=2).map(tuple),
+)
+_OBSERVATIONS = _POLLS | st.builds(refused, st.sampled_from(KEYS), st.sampled_from(["refused", "reset"]))
+_EVENTS = st.lists(
+    _OBSERVATIONS
+    | st.sampled_from(
+        [
+            "sent", "not sent", "its reply is lost", "it arrives twice", "topology restarts",
+            "the probe restarts", "a is forgotten",
+        ]
+    ),
+    max_size=30,
+)  # fmt: skip
+
+
+def timeless(observation: Observation) -> Observation:
+    return replace(observation, age_seconds=0.0, latency_seconds=0.0)
+
+
+def arrived(reports: list[tuple[InstanceKey, Report]]) -> Any:
+    return pickle.loads(pickle.dumps(reports))
+
+
+def read_into(known: dict[InstanceKey, Observation], read: ReadReports) -> None:
+    """As the inventory does it: a difference is applied to what is known."""
+    known |= {observation.key: timeless(observation) for observation in read.whole}
+    for key, report in read.differences:
+        instance = known[key].instance
+        if instance is not None:
+            moved = with_changed_fields(instance, report.changes)
+            known[key] = replace(
+                known[key], instance=with_fields(moved, {"uptime_seconds": report.uptime_seconds})
+            )
+
+
+class Exchange:
+    """A probe and Topology, either of which may be restarted."""
+
+    def __init__(self) -> None:
+        self.sender, self.reader = ReportSender(), ReportReader()
+        self.seen: dict[InstanceKey, Observation] = {}
+        self.known: dict[InstanceKey, Observation] = {}
+
+    def observe(self, observation: Observation) -> None:
+        self.seen[observation.key] = observation
+        self.sender.add(observation, 0.0)
+
+    def read(self, reports: Any) -> tuple[InstanceKey, ...]:
+        read = self.reader.read(arrived(reports))
+        read_into(self.known, read)
+        return read.lacking
+
+    def send(self, how: str = "sent") -> bool:
+        reports = self.sender.take(0.0)
+        if how == "not sent":
+            self.sender.failed()
+            return True
+        lacking = self.read(reports)
+        if how == "it arrives twice":
+            lacking = self.read(reports)
+        if how == "its reply is lost":
+            self.sender.failed()
+            return True
+        return self.sender.taken_over(lacking)
+
+    def happens(self, event: str) -> None:
+        if event == "topology restarts":
+            self.reader, self.known = ReportReader(), {}
+        elif event == "the probe restarts":
+            self.sender = ReportSender()
+            for observation in self.seen.values():  # it polls all of them at once
+                self.sender.add(observation, 0.0)
+        elif event == "a is forgotten":
+            self.reader.forget([A])
+            self.known.pop(A, None)
+        else:
+            self.send(event)
+
+
+@given(_EVENTS)
+def test_in_the_end_topology_knows_what_was_seen_last(events: list[Observation | str]) -> None:
+    exchange = Exchange()
+    for event in events:
+        if isinstance(event, Observation):
+            exchange.observe(event)
+        else:
+            exchange.happens(event)
+        for key, known in exchange.known.items():
+            if known.instance is not None:
+                assert known.instance.key == key
+    for observation in exchange.seen.values():  # one more poll of each
+        exchange.observe(observation)
+    sends = 1
+    while exchange.send():
+        sends += 1
+    assert exchange.known == exchange.seen
+    assert sends <= 2, "what lacks its base is sent whole the next time"
+
+
+@given(st.lists(_POLLS, min_size=1, max_size=10))
+def test_every_poll_arrives_as_it_was(polls: list[Observation]) -> None:
+    exchange = Exchange()
+    for each in polls:
+        exchange.observe(each)
+        assert not exchange.send()
+        assert exchange.known[each.key] == each
+
+
+def sent_after(first: Observation, second: Observation) -> tuple[News, Report]:
+    sender, reader, known = ReportSender(), ReportReader(), dict[InstanceKey, Observation]()
+    sender.add(first, 0.0)
+    read_into(known, reader.read(sender.take(0.0)))
+    sender.taken_over(())
+    news = sender.add(second, 10.0)
+    ((key, report),) = sender.take(10.5)
+    read = reader.read([(key, report)])
+    read_into(known, read)
+    assert read.lacking == ()
+    assert known == {first.key: timeless(second)}
+    poll = report.observation if isinstance(report, WholeReport) else report
+    assert poll.age_seconds == second.age_seconds + 0.5
+    return news, report
+
+
+EAST = Channel(name="east", receiver_state=ThreadState.RUNNING)
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "wanted", "number_of_changes"),
+    [
+        ({"uptime_seconds": 5}, {"uptime_seconds": 9}, News.NOTHING, 0),
+        ({"uptime_seconds": 9}, {"uptime_seconds": 5}, News.STATE, None),  # it was restarted
+        ({"executed_gtid_set": "u:1"}, {"executed_gtid_set": "u:1-2"}, News.MOVED, 1),
+        ({"read_only": True}, {"read_only": False}, News.STATE, None),
+        ({"version": "9.6.0"}, {"version": "9.7.0", "executed_gtid_set": "u:1"}, News.STATE, None),
+        ({"channels": (EAST,)}, {"channels": (replace(EAST, gtid_io_pos="0-1-2"),)}, News.MOVED, 1),
+        ({"channels": (EAST,)}, {"channels": (replace(EAST, last_io_errno=1236),)}, News.STATE, None),
+        ({"channels": (EAST,)}, {"channels": (EAST, replace(EAST, name="west"))}, News.STATE, None),
+    ],
+)
+def test_how_much_a_poll_has_found(
+    before: dict[str, Any], after: dict[str, Any], wanted: News, number_of_changes: int | None
+) -> None:
+    news, report = sent_after(polled(**before), polled(**after))
+    assert news is wanted
+    changes = report.changes if isinstance(report, Difference) else None
+    assert (None if changes is None else len(changes)) == number_of_changes
+
+
+def test_a_restart_is_news_after_many_polls_without_any() -> None:
+    sender = ReportSender()
+    for uptime in (5, 3600):
+        sender.add(polled(uptime_seconds=uptime), 0.0)
+        sender.take(0.0)
+        sender.taken_over(())
+    assert sender.add(polled(uptime_seconds=6), 0.0) is News.STATE
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (polled(), refused()),
+        (refused(), polled()),
+        (refused(), refused(error="reset")),
+        (polled(), replace(polled(), error="a query fails")),
+        (polled(), replace(polled(), own_key=B)),
+    ],
+)
+def test_a_poll_that_ended_otherwise_is_sent_whole(before: Observation, after: Observation) -> None:
+    news, report = sent_after(before, after)
+    assert isinstance(report, WholeReport)
+    assert news is News.STATE
+
+
+def test_a_server_that_stays_dead_is_no_news() -> None:
+    news, report = sent_after(refused(), refused())
+    assert isinstance(report, Difference)
+    assert news is News.NOTHING
+
+
+def test_a_poll_without_news_is_small() -> None:
+    _, report = sent_after(polled(executed_gtid_set="u:1-5" * 1000), polled(executed_gtid_set="u:1-5" * 1000))
+    assert len(pickle.dumps([(A, report)] * 100)) < 100 * 100
+
+
+def test_what_is_not_watched_any_more_is_not_kept() -> None:
+    reader, sender = ReportReader(), ReportSender()
+    for _ in range(2):
+        for key in KEYS:
+            sender.add(polled(key), 0.0)
+        reports = dict(sender.take(0.0))
+        sender.taken_over(())
+        sender.keep({A})
+    assert (type(reports[A]), type(reports[B])) == (Difference, WholeReport)
+    assert reader.read(reports.items()).lacking == (A,)
+
+
+def test_a_backlog_is_sent_in_parts_and_awaited_reports_go_first() -> None:
+    sender, keys = ReportSender(), [InstanceKey(f"db{number}", 3306) for number in range(450)]
+    for key in keys:
+        sender.add(Observation(key=key, outcome=CheckOutcome.REFUSED, is_awaited=key == keys[-1]), 0.0)
+    parts = [sender.take(0.0)]
+    while sender.taken_over(()):
+        parts.append(sender.take(0.0))
+    assert [len(part) for part in parts] == [200, 200, 50]
+    assert [key for part in parts for key, _ in part] == [keys[-1], *keys[:-1]]

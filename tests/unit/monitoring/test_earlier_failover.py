@@ -1,0 +1,55 @@
+"""Whether a master that is gone may have been replaced before anybody here knew of it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from services.model.channel import Channel
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.topology.tree import TreePolicy, derive
+from services.monitoring.earlier_failover import origins_of, possible_successors
+
+M, X = "00000001-0000-0000-0000-000000000000", "00000009-0000-0000-0000-000000000000"
+MASTER = InstanceKey("m", 3306)
+
+
+def relatives(*servers: Instance) -> list[str]:
+    topology = derive((Instance(key=MASTER), *servers), (), TreePolicy(), 100.0)
+    cluster = topology.cluster_of(MASTER)
+    assert cluster is not None
+    return [
+        key.hostname
+        for key in possible_successors(cluster, topology, origins_of(topology.instances.values()))
+    ]
+
+
+def replica(name: str, **facts: Any) -> Instance:
+    usual = {"master_key": MASTER, "master_uuid": M, "executed_gtid_set": f"{M}:1-9"}
+    return Instance(key=InstanceKey(name, 3306), **{**usual, **facts})
+
+
+def server(name: str, executed: str, **facts: Any) -> Instance:
+    return Instance(key=InstanceKey(name, 3306), executed_gtid_set=executed, **facts)
+
+
+def test_whoever_has_its_transactions_and_does_not_follow_it_may_have_replaced_it() -> None:
+    assert relatives(replica("a"), server("b", f"{M}:1-9,\n{X}:1-3")) == ["b"]
+
+
+def test_its_replicas_and_strangers_have_not() -> None:
+    assert relatives(replica("a"), replica("b"), server("x", f"{X}:1-300")) == []
+
+
+def test_one_that_follows_it_beside_another_has_not() -> None:
+    channels = Channel(name="", master_key=InstanceKey("x", 3306)), Channel(name="m", master_key=MASTER)
+    both = server("b", f"{M}:1-9,{X}:1", master_key=InstanceKey("x", 3306), channels=channels)
+    assert relatives(replica("a"), server("x", f"{X}:1"), both) == []
+
+
+def test_mariadb_numbers_its_servers() -> None:
+    mariadb = {"version": "10.11.6-MariaDB", "executed_gtid_set": ""}
+    follows = replica("a", master_uuid="No", master_server_id=7, gtid_binlog_state="0-7-120", **mariadb)
+    replaced = server("b", "", version="10.11.6-MariaDB", gtid_binlog_state="0-7-118,0-8-130")
+    stranger = server("c", "", version="10.11.6-MariaDB", gtid_binlog_state="0-9-300")
+    assert relatives(follows, replaced, stranger) == ["b"]

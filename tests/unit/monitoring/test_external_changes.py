@@ -1,0 +1,171 @@
+"""What others did to a cluster (rule 12): a deposed master that rejoined, a master put above another."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import AsyncIterator
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import DeposedMaster
+from services.monitoring.inventory import Inventory
+from services.monitoring.policy import InventoryPolicy
+from services.monitoring.store_sync import StoreSync
+from services.store.clusters import ClusterRecord
+from services.store.store import Store
+from tests.unit.monitoring.test_store_sync import CLUSTER, NEW, OLD, OTHER, UTC, master, replica
+
+
+class Node:
+    """One that acts, with a cluster whose master is NEW and that OLD, deposed, once had."""
+
+    def __init__(self, store: Store) -> None:
+        self.store = store
+        self.said: list[str] = []
+        self.inventory = Inventory(InventoryPolicy())
+        self.store_sync = StoreSync(store, self.inventory, self._event)
+        self.store_sync.acts = True
+
+    def _event(self, _kind: str, text: str, *_: object) -> None:
+        with closing(sqlite3.connect(self.store.database.path)) as connection:
+            audited = connection.execute("SELECT message FROM audit_log").fetchall()
+        assert (text,) in audited, "what is told can be read already"
+        self.said.append(text)
+
+    async def start(self, *, seen_again: bool = True) -> None:
+        await self.store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
+        deposed = DeposedMaster(
+            cluster_id=CLUSTER,
+            key=OLD,
+            deposed_at=UTC,
+            until="2100-01-01T00:00:00Z",
+            term=1,
+            recovery_uid="1",
+        )
+        await self.store.clusters.promote(CLUSTER, expected=OLD, master=NEW, at=UTC, term=1, deposed=deposed)
+        if seen_again:
+            await self.store.clusters.seen_again(CLUSTER, OLD, UTC)
+        await self.store_sync.synchronise()
+
+    async def see(self, *instances: Instance) -> frozenset[InstanceKey]:
+        for instance in instances:
+            self.inventory.add(instance.key, 1.0, explicit=True)
+        seen = [Observation(key=one.key, outcome=CheckOutcome.OK, instance=one) for one in instances]
+        self.inventory.observe(seen, now=1.0, utc=UTC)
+        return await self.store_sync.clusters.record_external_changes(self.inventory.topology(1.0))
+
+    async def deposed(self) -> list[InstanceKey]:
+        return [one.key for one in await self.store.clusters.deposed_masters()]
+
+    async def master(self) -> InstanceKey:
+        (record,) = await self.store.clusters.load()
+        return record.master_key
+
+
+@pytest.fixture
+async def node(tmp_path: Path) -> AsyncIterator[Node]:
+    store = await Store.open(tmp_path / "orchestray.db")
+    yield Node(store)
+    await store.close()
+
+
+@pytest.mark.parametrize("source", [NEW, OTHER], ids=["directly", "through another"])
+async def test_a_deposed_master_that_replicates_from_the_new_one_is_deposed_no_more(
+    node: Node, source: InstanceKey
+) -> None:
+    await node.start()
+    ended = await node.see(master(NEW), replica(OTHER, of=NEW), replica(OLD, of=source))
+    assert ended == {OLD}
+    assert await node.deposed() == []
+    assert node.store_sync.clusters.redialled(UTC) == frozenset()
+    (entry,) = await node.store.audit.page(instance=OLD)
+    assert entry.type == "deposed"
+    assert f"replicates from {NEW}" in entry.message
+    assert await node.store_sync.clusters.record_external_changes(node.inventory.topology(1.0)) == frozenset()
+    assert len(await node.store.audit.page()) == 1, "told once"
+
+
+@pytest.mark.parametrize(
+    "instead",
+    [
+        {"read_only": False},
+        {"receiver_state": ThreadState.OTHER},
+        {"receiver_state": ThreadState.STOPPED},
+        {"master_key": InstanceKey("elsewhere", 3306)},
+    ],
+    ids=str,
+)
+async def test_one_that_does_not_quite_replicate_stays_deposed(
+    node: Node, instead: dict[str, object]
+) -> None:
+    await node.start()
+    assert await node.see(master(NEW), replace(replica(OLD, of=NEW), **instead)) == frozenset()  # type: ignore[arg-type]
+    assert await node.deposed() == [OLD]
+
+
+async def test_one_that_has_not_been_polled_again_stays_deposed(node: Node) -> None:
+    await node.start(seen_again=False)
+    assert await node.see(master(NEW), replica(OLD, of=NEW)) == frozenset()
+    assert await node.deposed() == [OLD]
+
+
+async def test_another_master_that_people_set_is_recorded(node: Node) -> None:
+    await node.start()
+    await node.see(replica(NEW, of=OTHER), master(OTHER))
+    assert await node.master() == OTHER
+    identity = node.inventory.identity(CLUSTER)
+    assert identity is not None
+    assert identity.master_key == OTHER
+    assert any(f"{OTHER} is the master in place of {NEW}" in line for line in node.said)
+
+
+async def test_a_deposed_master_above_the_new_one_is_not_followed(node: Node) -> None:
+    """Not before a person has ended its deposal."""
+    await node.start()
+    await node.see(replica(NEW, of=OLD), master(OLD))
+    assert await node.master() == NEW
+    await node.store.clusters.rejoined(CLUSTER, OLD)
+    await node.store_sync.synchronise()
+    await node.store_sync.clusters.record_external_changes(node.inventory.topology(2.0))
+    assert await node.master() == OLD
+
+
+async def test_a_node_that_does_not_act_records_no_changes(node: Node) -> None:
+    await node.start()
+    node.store_sync.acts = False
+    assert await node.see(master(NEW), replica(OLD, of=NEW)) == frozenset()
+    assert await node.deposed() == [OLD]
+
+
+async def test_a_node_that_does_not_act_reports_promotions_by_another(tmp_path: Path) -> None:
+    store = await Store.open(tmp_path / "orchestray.db")
+    said: list[str] = []
+    store_sync = StoreSync(store, Inventory(InventoryPolicy()), lambda _kind, text, *_: said.append(text))
+    try:
+        await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
+        await store_sync.load()
+        deposed = DeposedMaster(
+            cluster_id=CLUSTER, key=OLD, deposed_at=UTC, until=UTC, term=1, recovery_uid="1"
+        )
+        await store.clusters.promote(CLUSTER, expected=OLD, master=NEW, at=UTC, term=1, deposed=deposed)
+        for _ in range(2):
+            await store_sync.synchronise()
+        assert said == [f"{NEW} was promoted in place of {OLD}"]
+    finally:
+        await store_sync.close()
+
+
+@pytest.mark.parametrize("receiver", [ThreadState.RUNNING, ThreadState.OTHER])
+async def test_a_deposed_master_is_reinstated_once_its_successor_replicates_from_it(
+    node: Node, receiver: ThreadState
+) -> None:
+    await node.start()
+    await node.see(replace(master(OLD), read_only=True), replace(replica(NEW), receiver_state=receiver))
+    expected = (OLD, []) if receiver is ThreadState.RUNNING else (NEW, [OLD])
+    assert (await node.master(), await node.deposed()) == expected
+    assert node.store_sync.clusters.deposed_keys == set(expected[1])

@@ -1,0 +1,235 @@
+"""What reports change about the live topology."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from services.model.channel import Channel, ChannelTls
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
+from services.model.keys import InstanceKey
+from services.model.topology.tree import ClusterIdentity
+from services.monitoring.instance_json import instance_from_json, instance_to_json, lasting_facts
+from services.monitoring.inventory import Inventory
+from services.monitoring.policy import InventoryPolicy
+from services.monitoring.transport.report_exchange import ReportSender
+
+MASTER, REPLICA, LEAF = (InstanceKey(f"db{n}", 3306) for n in (1, 2, 3))
+UTC = "2026-11-22T20:46:24Z"
+
+
+def master(**facts: object) -> Observation:
+    return ok(Instance(key=MASTER, replicas=(REPLICA,), **facts))  # type: ignore[arg-type]
+
+
+def replica(**facts: object) -> Observation:
+    values = {"receiver_state": ThreadState.RUNNING, "applier_state": ThreadState.RUNNING, **facts}
+    return ok(Instance(key=REPLICA, master_key=MASTER, replicas=(LEAF,), **values))  # type: ignore[arg-type]
+
+
+def ok(instance: Instance) -> Observation:
+    return Observation(key=instance.key, outcome=CheckOutcome.OK, instance=instance)
+
+
+def failed(key: InstanceKey, outcome: CheckOutcome = CheckOutcome.REFUSED) -> Observation:
+    return Observation(key=key, outcome=outcome, error="why")
+
+
+def inventory_with(*observations: Observation, policy: InventoryPolicy | None = None) -> Inventory:
+    inventory = Inventory(policy or InventoryPolicy())
+    for observation in observations:
+        inventory.add(observation.key, 1.0, explicit=True)
+    inventory.observe(observations, now=1.0, utc=UTC)
+    return inventory
+
+
+def test_from_any_server_its_source_and_its_replicas_are_found() -> None:
+    inventory = Inventory(InventoryPolicy())
+    inventory.add(REPLICA, 1.0, explicit=True)
+    changes = inventory.observe([replica()], now=1.0, utc=UTC)
+    assert changes.discovered == {MASTER, LEAF}
+    assert set(inventory.instances) == {MASTER, REPLICA, LEAF}
+
+
+def test_filters_keep_servers_out_even_if_they_are_named() -> None:
+    policy = InventoryPolicy(ignores_host=lambda key: key == LEAF, ignores_master=lambda key: key == MASTER)
+    inventory = inventory_with(replica(), policy=policy)
+    assert set(inventory.instances) == {REPLICA}
+    assert not inventory.add(LEAF, 1.0, explicit=True)
+
+
+def test_a_listed_replica_without_a_server_is_a_binlog_reader() -> None:
+    inventory = inventory_with(replica())
+    changes = inventory.observe([failed(MASTER), failed(LEAF)], now=2.0, utc=UTC)
+    inventory.observe([replica()], now=60.0, utc=UTC)
+    assert (changes.dropped, set(inventory.instances)) == ({LEAF}, {MASTER, REPLICA})
+
+    inventory = inventory_with(replica())
+    inventory.observe([failed(LEAF, CheckOutcome.DENIED)], now=2.0, utc=UTC)
+    assert LEAF in inventory.instances
+
+
+def test_a_report_about_a_server_that_is_not_known_any_more_is_dropped() -> None:
+    inventory = inventory_with(master(), replica())
+    inventory.forget([REPLICA], 2.0)
+    changes = inventory.observe([replica()], now=3.0, utc=UTC)
+    assert REPLICA not in inventory.instances
+    assert not changes.affects_analysis
+
+
+def test_a_forgotten_server_is_not_found_again_for_three_polls_but_by_name() -> None:
+    inventory = inventory_with(master(), replica())
+    inventory.forget([REPLICA], 100.0)
+    inventory.observe([master()], now=114.0, utc=UTC)
+    assert REPLICA not in inventory.instances
+    assert inventory.add(REPLICA, 114.0, explicit=True)
+    inventory.forget([REPLICA], 200.0)
+    inventory.observe([master()], now=216.0, utc=UTC)
+    assert REPLICA in inventory.instances
+
+
+def test_a_forgotten_server_is_found_again_although_its_source_reports_nothing_new() -> None:
+    inventory, sender = inventory_with(master(), replica()), ReportSender()
+
+    def poll(now: float) -> frozenset[InstanceKey]:
+        sender.add(master(), now)
+        changes, lacking = inventory.read(sender.take(now), now=now, utc=UTC)
+        sender.taken_over(lacking)
+        return changes.discovered
+
+    poll(99.0)
+    inventory.forget([REPLICA], 100.0)
+    assert [poll(now) for now in (105.0, 110.0, 114.0)] == [frozenset()] * 3
+    assert REPLICA in poll(116.0) | poll(121.0)
+
+
+def test_the_neighbours_of_a_server_that_stops_answering_are_polled_at_once() -> None:
+    inventory = inventory_with(master(), replica())
+    assert inventory.observe([failed(MASTER)], now=2.0, utc=UTC).poll_now == {REPLICA}
+    assert inventory.observe([failed(MASTER)], now=3.0, utc=UTC).poll_now == frozenset()
+
+
+def test_the_source_of_a_receiver_that_stops_is_polled_at_once() -> None:
+    inventory = inventory_with(master(), replica())
+    stopped = replica(receiver_state=ThreadState.OTHER, last_io_errno=2003)
+    assert inventory.observe([stopped], now=2.0, utc=UTC).poll_now == {MASTER}
+
+
+def test_a_source_that_is_known_not_to_answer_is_not_polled_again_at_once() -> None:
+    inventory = inventory_with(master(), replica())
+    inventory.observe([failed(MASTER)], now=2.0, utc=UTC)
+    stopped = replica(receiver_state=ThreadState.OTHER, last_io_errno=2003)
+    assert MASTER not in inventory.observe([stopped], now=3.0, utc=UTC).poll_now
+
+
+def test_the_dead_master_is_found_by_the_analysis() -> None:
+    inventory = inventory_with(master(), replica())
+    inventory.observe([failed(MASTER)], now=2.0, utc=UTC)
+    broken = replica(receiver_state=ThreadState.OTHER, last_io_errno=2003, last_io_error="error connecting")
+    inventory.observe([broken], now=2.1, utc=UTC)
+    [finding] = [f for f in inventory.analysis(2.2) if f.analyzed_instance_key == MASTER]
+    assert (finding.analysis, finding.actionable) == ("DeadMaster", True)
+
+
+def test_operators_get_a_message_when_a_server_is_discovered_fails_and_is_back() -> None:
+    inventory = Inventory(InventoryPolicy())
+    inventory.add(MASTER, 1.0, explicit=True)
+
+    def told(observation: Observation, now: float) -> list[str]:
+        return [text for _, text in inventory.observe([observation], now=now, utc=UTC).messages]
+
+    assert told(master(version="9.7.4", flavor="MySQL"), 1.0) == ["db1:3306: MySQL 9.7.4, master, writable"]
+    assert told(master(), 2.0) == []
+    assert told(failed(MASTER), 3.0) == ["db1:3306: why"]
+    assert told(failed(MASTER), 4.0) == []
+    assert told(master(), 5.0) == ["db1:3306: reachable again"]
+
+
+def test_facts_survive_the_store() -> None:
+    instance = Instance(
+        key=REPLICA,
+        master_key=MASTER,
+        replicas=(LEAF,),
+        receiver_state=ThreadState.OTHER,
+        last_io_errno=2003,
+        self_coordinates=BinlogCoordinates("b.000007", 4711),
+        executed_gtid_set="6f0a2b1c-0000-0000-0000-000000000001:1-5",
+        promotion_rule="prefer",
+        channels=(Channel(name="west", master_key=MASTER, tls=ChannelTls(ca_file="/ca.pem")),),
+        replication_tls=ChannelTls(ca_file="/ca.pem", verify_server_certificate=True),
+    )
+    assert instance_from_json(instance_to_json(instance)) == instance
+
+
+def test_facts_of_another_version_of_the_program_are_read_as_far_as_they_go() -> None:
+    text = instance_to_json(Instance(key=REPLICA, version="9.7.4")).replace(
+        '"version"', '"invented":1,"version"'
+    )
+    assert instance_from_json(text).version == "9.7.4"
+
+
+def test_what_only_moves_is_not_news_for_the_store() -> None:
+    instance = Instance(key=REPLICA, uptime_seconds=5, executed_gtid_set="x", read_only=True)
+    assert lasting_facts(instance) == lasting_facts(
+        replace(instance, uptime_seconds=9, executed_gtid_set="y")
+    )
+    assert lasting_facts(instance) != lasting_facts(replace(instance, read_only=False))
+
+
+def test_servers_of_a_cluster_that_have_not_been_polled_are_awaited_for_a_while() -> None:
+    """A restart knows them from the store, as they once were."""
+    inventory = Inventory(InventoryPolicy())
+    old, stale = InstanceKey("db4", 3306), InstanceKey("db5", 3306)
+    inventory.restore(
+        [
+            Instance(key=MASTER),
+            Instance(key=REPLICA, master_key=MASTER, using_oracle_gtid=True),
+            Instance(key=LEAF),
+            Instance(key=old),
+            Instance(key=stale, master_key=old, using_oracle_gtid=True),  # was re-pointed since
+        ]
+    )
+    inventory.set_identities([ClusterIdentity(id="c", master_key=MASTER, deposed=frozenset({old}))])
+    cluster = inventory.topology(100.0).cluster_of(MASTER)
+    assert cluster is not None
+    assert inventory.polls.awaiting_first(cluster, inventory.topology(100.0), 100.0) == (
+        MASTER,
+        REPLICA,
+        old,
+        stale,
+    )
+    inventory.observe([master(), failed(old)], now=101.0, utc=UTC)
+    assert inventory.polls.awaiting_first(cluster, inventory.topology(101.0), 101.0) == (REPLICA, stale)
+    # A replica that the master tells of, and that nobody has asked of whom it is one.
+    inventory.observe([ok(Instance(key=MASTER, replicas=(REPLICA, LEAF)))], now=102.0, utc=UTC)
+    assert inventory.polls.awaiting_first(cluster, inventory.topology(102.0), 102.0) == (REPLICA, LEAF, stale)
+    assert inventory.polls.awaiting_first(cluster, inventory.topology(116.0), 116.0) == (LEAF,), (
+        "it is awaited since 102"
+    )
+    assert inventory.polls.awaiting_first(cluster, inventory.topology(118.0), 118.0) == ()
+
+
+def test_missing_privileges_are_reported_once_and_when_they_are_granted() -> None:
+    inventory = inventory_with(replica())
+    lacking = "RELOAD: GRANT RELOAD ON *.* TO `o`@`%`"
+
+    def notes(**facts: object) -> list[str]:
+        return [text for _, text in inventory.observe([replica(**facts)], now=2.0, utc=UTC).messages]
+
+    can_fail = f"db2:3306: failover may fail: the account lacks {lacking}"
+    assert notes(lacking_privileges=lacking) == [can_fail]
+    assert notes(lacking_privileges=lacking) == []
+    assert notes() == ["db2:3306: the account has all privileges now"]
+    assert notes() == []
+
+
+def test_a_failed_witness_speaks_against_its_master_until_that_answers_or_time_has_passed() -> None:
+    inventory = inventory_with(master(), replica())
+    inventory.observe([failed(MASTER, CheckOutcome.SILENT)], now=2.0, utc=UTC)
+    inventory.evidence.witnessed(MASTER, 3.0)
+    assert inventory.evidence.has_failed_witness(MASTER, 3.1)
+    assert inventory.evidence.has_failed_witness(MASTER, 32.0)
+    assert not inventory.evidence.has_failed_witness(MASTER, 33.1)
+    assert not inventory.evidence.has_failed_witness(REPLICA, 3.1)
+    inventory.observe([master()], now=4.0, utc=UTC)
+    assert not inventory.evidence.has_failed_witness(MASTER, 4.1)

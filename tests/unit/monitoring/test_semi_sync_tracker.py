@@ -1,0 +1,226 @@
+"""Sequences of polls, and whether a failover would be allowed after each."""
+
+from __future__ import annotations
+
+import pytest
+
+from services.model.instance import CheckOutcome, Observation
+from services.model.lossless import lossless_settings
+from services.model.reported_replica import ReportedReplica
+from services.monitoring.instance_json import instance_from_json, instance_to_json
+from services.monitoring.inventory import Inventory
+from services.monitoring.policy import InventoryPolicy
+from services.planning.plan import Plan
+from services.planning.semi_sync.commit_holders import still_connected
+from services.recovery.stale_dump_threads import threads_of
+from tests.unit.planning.stories import LOSSLESS, acknowledging, decide, key, master
+
+
+class Polls:
+    """Master m with the semi-sync replicas a and b."""
+
+    def __init__(self, absent_seconds=5.0):
+        self.inventory = Inventory(InventoryPolicy(absent_seconds=lambda *_: absent_seconds))
+        self.now = 100.0
+        self.master("ab")
+        self.replica("a")
+        self.replica("b")
+
+    def see(self, name, outcome, instance=None):
+        self.now += 0.1
+        self.inventory.add(key(name), self.now)
+        return self.inventory.observe(
+            [Observation(key=key(name), outcome=outcome, instance=instance)], now=self.now, utc=""
+        )
+
+    def master(self, connected, executed="m:1-5", after=0.0, **facts):
+        self.now += after
+        listed = tuple(ReportedReplica(server_id=ord(name)) for name in sorted(set(connected)))
+        usual = {**LOSSLESS, "semi_sync_master_clients": len(connected), "registered_replicas": listed}
+        return self.see("m", CheckOutcome.OK, master(executed, **usual | facts))
+
+    def replica(self, name, executed="m:1-5", **facts):
+        usual = {"uptime_seconds": 5000, "master_server_id": ord("m")}
+        return self.see(name, CheckOutcome.OK, acknowledging(name, executed, **usual | facts))
+
+    def down(self, name):
+        self.see(name, CheckOutcome.REFUSED)
+
+    def known(self, name):
+        return self.inventory.instances[key(name)]
+
+    def fails_over(self):
+        replicas = [one for one in self.inventory.instances.values() if one.master_key == key("m")]
+        up = [one for one in replicas if one.last_check_outcome is CheckOutcome.OK]
+        return isinstance(decide(self.known("m"), *up, gone=[one for one in replicas if one not in up]), Plan)
+
+
+@pytest.fixture
+def polls():
+    return Polls()
+
+
+def restart_node(polls):
+    stored = [instance_to_json(one) for one in polls.inventory.instances.values()]
+    polls.inventory, polls.now = Inventory(polls.inventory.policy), 1.0
+    polls.inventory.restore(map(instance_from_json, stored), polls.now)
+
+
+def release_b(polls):
+    polls.down("b")
+    polls.master("a", after=5)
+    assert polls.fails_over()
+
+
+def test_an_absent_replica_is_released_when_all_three_conditions_hold(polls):
+    polls.down("b")
+    polls.master("a", after=4)
+    assert not polls.fails_over(), "too early"
+    assert key("m") in polls.inventory.semi_sync.undecided(polls.now)
+    polls.master("ab", after=2)
+    assert not polls.fails_over(), "it is connected"
+    assert still_connected(polls.known("m"), [polls.known("a"), polls.known("b")]) == [polls.known("b")]
+    polls.master("a", "m:1-6")
+    assert not polls.known("m").departures[0].is_released, "it may have the only copy of m:6"
+    ((_, message),) = polls.replica("a", "m:1-6").messages
+    assert "no longer blocks a failover" in message
+    assert polls.fails_over()
+    assert not polls.inventory.semi_sync.undecided(polls.now)
+
+
+def test_a_replica_that_vanishes_with_the_master_is_never_released(polls):
+    polls.down("b")
+    polls.down("m")
+    polls.now += 3600
+    polls.replica("a")
+    assert not polls.fails_over()
+
+
+def test_zero_seconds_never_release():
+    polls = Polls(absent_seconds=0)
+    polls.down("b")
+    polls.master("a", after=3600)
+    assert not polls.fails_over()
+
+
+@pytest.mark.parametrize(
+    "sign",
+    [
+        lambda polls: polls.master("ab"),
+        lambda polls: polls.master("ax"),
+        lambda polls: polls.see("b", CheckOutcome.DENIED),
+        lambda polls: (polls.replica("b"), polls.down("b")),
+    ],
+    ids=["reconnects", "unexplained client", "error packet", "seen briefly"],
+)
+def test_any_sign_of_life_ends_a_release(polls, sign):
+    release_b(polls)
+    sign(polls)
+    assert not polls.fails_over()
+
+
+def test_a_release_survives_a_restart_of_the_node(polls):
+    release_b(polls)
+    restart_node(polls)
+    polls.down("m")
+    polls.down("b")
+    polls.replica("a")
+    assert polls.fails_over()
+
+
+def test_clients_are_matched_by_identity(polls):
+    polls.master("abb")
+    assert polls.fails_over(), "b is counted twice after it reconnected"
+    polls.master("abx", semi_sync_master_clients=2)
+    assert polls.fails_over(), "x reads the binary log without acknowledging"
+    polls.master("abx")
+    assert not polls.fails_over()
+
+
+def test_a_moved_replica_explains_its_old_connection_but_its_transactions_count(polls):
+    polls.replica("b", "m:1-6", master_key=key("a"))
+    assert not polls.fails_over()
+    polls.replica("a", "m:1-6")
+    assert polls.fails_over()
+    polls.master("a")
+    assert not polls.known("m").departures
+
+
+RESTARTED = {"uptime_seconds": 1, "master_server_id": 0, "relay_log_recovery": True}
+
+
+def test_a_lost_relay_log_blocks_until_the_master_was_seen_again(polls):
+    assert key("m") in polls.replica("b", **RESTARTED).recheck
+    polls.replica("b", **RESTARTED)
+    assert not polls.fails_over()
+    polls.master("ab")
+    assert polls.fails_over()
+
+
+def test_a_restart_that_keeps_the_relay_log_blocks_nothing(polls):
+    polls.replica("b", **RESTARTED | {"relay_log_recovery": False})
+    assert polls.fails_over()
+
+
+def test_a_released_replica_may_restart_after_the_master_died(polls):
+    release_b(polls)
+    polls.down("m")
+    polls.replica("b", **RESTARTED)
+    assert polls.fails_over()
+
+
+def test_the_guarantee_returns_when_a_replica_has_passed_the_lapse(polls):
+    polls.master("ab", semi_sync_master_timeout_ms=10_000)
+    polls.master("ab", "m:1-7")
+    polls.master("ab", "m:1-9")
+    assert lossless_settings(polls.known("m"))
+    polls.replica("a", "m:1-7")
+    assert not lossless_settings(polls.known("m"))
+
+
+def test_only_the_dump_thread_of_the_absent_replica_is_chosen():
+    processes = [
+        {"Id": 1, "User": "repl", "Host": "10.0.0.1:4000", "Command": "Binlog Dump GTID"},
+        {"Id": 2, "User": "repl", "Host": "10.0.0.2:4000", "Command": "Binlog Dump GTID"},
+        {"Id": 3, "User": "cdc", "Host": "10.0.0.2:4001", "Command": "Binlog Dump"},
+        {"Id": 4, "User": "repl", "Host": "10.0.0.2:4002", "Command": "Query"},
+    ]
+    absent = [acknowledging("b", replication_user="repl")]
+    assert threads_of(processes, absent, {"10.0.0.2"}, set()) == [2]
+    assert threads_of(processes, absent, {"b"}, {"10.0.0.1"}) == [2]
+    assert threads_of(processes, absent, {"b"}, {"a"}) == []
+
+
+def test_a_lost_relay_log_is_remembered_through_a_later_outage(polls):
+    polls.down("m")
+    polls.replica("b", **RESTARTED)
+    polls.down("b")
+    polls.replica("b", **RESTARTED | {"uptime_seconds": 60})
+    assert not polls.fails_over()
+
+
+def test_a_second_failover_needs_what_only_the_first_successor_had_acknowledged(polls):
+    polls.replica("a", "m:1-5", retrieved="m:6")
+    polls.down("m")
+    polls.inventory.promoted(key("a"), key("m"))
+    behind, current = (acknowledging("b", executed, master_key=key("a")) for executed in ("m:1-5", "m:1-6"))
+    assert "the previous master" in decide(polls.known("a"), behind).reason
+    assert isinstance(decide(polls.known("a"), current), Plan)
+
+
+def test_a_stored_bound_does_not_cover_what_a_replica_acknowledged_while_no_node_ran(polls):
+    release_b(polls)
+    restart_node(polls)
+    polls.down("m")
+    polls.replica("a")
+    polls.replica("b", **RESTARTED)
+    assert not polls.fails_over()
+
+
+def test_a_replica_may_have_acknowledged_before_its_restart_although_its_last_poll_says_otherwise(polls):
+    silent = {"semi_sync_replica_enabled": False, "semi_sync_replica_status": False, "started_at": 1000}
+    polls.replica("b", **silent)
+    polls.master("a", after=1)
+    polls.down("m")
+    polls.replica("b", **RESTARTED | {"started_at": 6000, "master_server_id": 0})
+    assert not polls.fails_over()

@@ -1,0 +1,321 @@
+"""What of the topology survives, on a real store; two nodes of which one acts."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from services.host.times import shifted, utc_now
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import AuditEntry, DeposedMaster
+from services.model.records.registrations import CandidateRule, Downtime
+from services.monitoring.instance_json import instance_to_json
+from services.monitoring.inventory import Inventory
+from services.monitoring.policy import InventoryPolicy
+from services.monitoring.store_sync import StoreSync
+from services.store.clusters import ClusterRecord
+from services.store.instances import KnownInstance
+from services.store.store import Store
+
+OLD, NEW, OTHER = (InstanceKey(f"db{n}", 3306) for n in (1, 2, 3))
+UTC = "2026-11-22T20:46:24Z"
+CLUSTER = "a" * 32
+
+
+def master(key: InstanceKey = OLD) -> Instance:
+    return Instance(
+        key=key,
+        version="9.7.4",
+        semi_sync_master_enabled=True,
+        semi_sync_master_status=True,
+        semi_sync_master_timeout_ms=2**63,
+        semi_sync_master_wait_count=1,
+        semi_sync_master_wait_point="AFTER_SYNC",
+    )
+
+
+def replica(key: InstanceKey, of: InstanceKey = OLD) -> Instance:
+    return Instance(
+        key=key,
+        version="9.7.4",
+        master_key=of,
+        read_only=True,
+        receiver_state=ThreadState.RUNNING,
+        applier_state=ThreadState.RUNNING,
+        read_coordinates=BinlogCoordinates("binlog.000001", 4),
+        using_oracle_gtid=True,
+    )
+
+
+@pytest.fixture
+async def store(tmp_path: Path) -> AsyncIterator[Store]:
+    opened = await Store.open(tmp_path / "orchestray.db")
+    yield opened
+    await opened.close()
+
+
+def node(store: Store, *, acts: bool = False) -> tuple[Inventory, StoreSync]:
+    inventory = Inventory(InventoryPolicy())
+    store_sync = StoreSync(store, inventory, lambda *_: None)
+    store_sync.acts = acts
+    return inventory, store_sync
+
+
+def see(inventory: Inventory, *instances: Instance, now: float = 1.0) -> None:
+    for instance in instances:
+        inventory.add(instance.key, now, explicit=True)
+    seen = [Observation(key=one.key, outcome=CheckOutcome.OK, instance=one) for one in instances]
+    inventory.observe(seen, now=now, utc=UTC)
+
+
+async def keep(store: Store, *instances: Instance) -> None:
+    known = [KnownInstance(key=one.key, facts=instance_to_json(one)) for one in instances]
+    await store.instances.upsert_many(known)
+
+
+async def test_reports_of_two_servers_at_once_give_their_cluster_one_identity(store: Store) -> None:
+    inventory, store_sync = node(store, acts=True)
+    see(inventory, master(), replica(NEW))
+    snapshot = inventory.topology(1.0)
+    await asyncio.gather(*(store_sync.identify(snapshot) for _ in range(4)))
+    assert [record.master_key for record in await store.clusters.load()] == [OLD]
+
+
+async def test_one_that_does_not_act_gives_no_identity(store: Store) -> None:
+    inventory, store_sync = node(store)
+    see(inventory, master())
+    await store_sync.identify(inventory.topology(1.0))
+    assert await store.clusters.load() == ()
+
+
+async def test_one_that_does_not_act_follows_what_the_other_finds_and_forgets(store: Store) -> None:
+    inventory, store_sync = node(store)
+    await store_sync.load()
+    see(inventory, master())  # found by itself, not in the store
+    assert await store_sync.synchronise() is False
+    await keep(store, replica(NEW), replica(OTHER))
+    assert await store_sync.synchronise() is True
+    assert set(inventory.instances) == {OLD, NEW, OTHER}
+    await store.instances.forget([OTHER])
+    assert await store_sync.synchronise() is True
+    assert set(inventory.instances) == {OLD, NEW}
+    assert await store_sync.synchronise() is False
+
+
+async def test_a_cluster_without_servers_is_forgotten_with_its_alias(store: Store) -> None:
+    inventory, store_sync = node(store, acts=True)
+    see(inventory, master(), replica(NEW))
+    await store_sync.identify(inventory.topology(1.0))
+    (record,) = await store.clusters.load()
+    await store.clusters.set_alias(record.id, "shop", AuditEntry(at=UTC, type="set-cluster-alias"))
+    await store_sync.synchronise()
+    await store_sync.clusters.forget_empty(10.0, 60.0)
+    inventory.forget([OLD], 10.0)  # its replica is left
+    await store_sync.clusters.forget_empty(99.0, 60.0)
+    assert [one.alias for one in await store.clusters.load()] == ["shop"]
+    inventory.forget([NEW], 100.0)
+    await store_sync.clusters.forget_empty(100.0, 60.0)
+    store_sync.acts = False
+    await store_sync.clusters.forget_empty(130.0, 60.0)
+    store_sync.acts = True
+    await store_sync.clusters.forget_empty(140.0, 60.0)
+    await store_sync.clusters.forget_empty(199.0, 60.0)
+    assert len(await store.clusters.load()) == 1, "counted from when this node acts"
+    await store_sync.clusters.forget_empty(200.0, 60.0)
+    assert await store.clusters.load() == ()
+    assert "cluster shop is forgotten" in (await store.audit.page())[0].message
+    see(inventory, master(), now=201.0)
+    assert inventory.topology(201.0).clusters[0].alias == str(OLD)
+
+
+async def test_a_server_under_its_own_name_takes_its_cluster_and_what_was_registered_along(
+    store: Store,
+) -> None:
+    inventory, store_sync = node(store, acts=True)
+    see(inventory, master())
+    await store_sync.identify(inventory.topology(1.0))
+    await keep(store, master())
+    downtime = Downtime(key=OLD, owner="me", reason="why", begins_at=UTC, ends_at="2099-01-01T00:00:00Z")
+    await store.registrations.begin_downtime(downtime)
+    named = Observation(key=OLD, outcome=CheckOutcome.OK, instance=master(), own_key=NEW)
+    (renamed,) = inventory.observe([named], now=2.0, utc=UTC).renamed
+    await store_sync.renamed(*renamed)
+    await store_sync.synchronise()
+    assert inventory.instances[NEW].downtime_owner == "me"
+    assert [record.master_key for record in await store.clusters.load()] == [NEW]
+    assert [cluster.master_key for cluster in inventory.topology(3.0).clusters] == [NEW]
+    assert inventory.topology(3.0).clusters[0].id == (await store.clusters.load())[0].id
+    assert OLD not in {known.key for known in await store.instances.load_all()}
+    audit = [entry.message for entry in await store.audit.page()]
+    assert f"{OLD} is now known as {NEW}" in audit
+
+
+async def test_one_that_acts_keeps_what_it_knows(store: Store) -> None:
+    inventory, store_sync = node(store, acts=True)
+    await store_sync.load()
+    see(inventory, master())
+    await keep(store, replica(NEW))
+    assert await store_sync.synchronise() is False
+    assert set(inventory.instances) == {OLD}
+
+
+async def test_seeds_of_any_node_are_known_to_the_one_that_acts(store: Store) -> None:
+    inventory, store_sync = node(store, acts=True)
+    _, told = node(store)
+    await store_sync.synchronise()
+    told.seed([OLD, NEW])
+    await told.synchronise()
+    assert await store_sync.synchronise() is True
+    assert set(inventory.instances) == {OLD, NEW}
+    assert await store_sync.synchronise() is False
+
+
+async def test_a_seed_of_another_node_that_was_forgotten_stays_forgotten(store: Store) -> None:
+    inventory, store_sync = node(store, acts=True)
+    _, told = node(store)
+    told.seed([OLD])
+    await told.synchronise()
+    await store_sync.synchronise()
+    inventory.forget([OLD], time.monotonic())
+    assert await store_sync.synchronise() is False, "the store has it yet"
+    await store_sync.forget([OLD])
+    await told.synchronise()
+    assert await store_sync.synchronise() is False
+    assert await store.instances.load_all() == ()
+
+
+async def test_a_store_that_takes_no_new_servers_is_read_and_gets_the_seeds_later(store: Store) -> None:
+    inventory, told = node(store)
+    await keep(store, replica(NEW))
+    told.seed([OLD])
+    refuse = (
+        "CREATE TRIGGER refuse BEFORE INSERT ON known_instances BEGIN SELECT RAISE(ABORT, 'read-only'); END"
+    )
+    await store.database.write(lambda c: c.exec_driver_sql(refuse))
+    assert await told.synchronise() is True
+    assert set(inventory.instances) == {NEW}
+    await store.database.write(lambda c: c.exec_driver_sql("DROP TRIGGER refuse"))
+    await told.synchronise()
+    assert {known.key for known in await store.instances.load_all()} == {OLD, NEW}
+
+
+async def test_a_promotion_is_not_undone_by_a_synchronisation_that_read_before_it(store: Store) -> None:
+    inventory, store_sync = node(store)
+    await store_sync.load()
+    see(inventory, master(), replica(NEW))
+    await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
+    await store_sync.synchronise()
+
+    read = store_sync.clusters.read
+
+    async def read_and_then_a_promotion():
+        stored = await read()
+        store_sync.clusters.promoted(CLUSTER, OLD, NEW)
+        return stored
+
+    store_sync.clusters.read = read_and_then_a_promotion
+    await store_sync.synchronise()
+    identity = inventory.identity(CLUSTER)
+    assert identity is not None
+    assert identity.master_key == NEW
+    assert identity.deposed == {OLD}
+
+
+async def test_a_promoted_server_that_has_not_been_polled_since_is_the_master(store: Store) -> None:
+    inventory, store_sync = node(store)
+    see(inventory, master(), replica(NEW), replica(OTHER))
+    await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
+    await store_sync.synchronise()
+    store_sync.clusters.promoted(CLUSTER, OLD, NEW)
+    see(inventory, replica(OTHER, of=NEW), now=2.0)
+    cluster = inventory.topology(2.0).cluster_of(NEW)
+    assert cluster is not None
+    assert (cluster.id, cluster.master_key, cluster.is_fragment) == (CLUSTER, NEW, False)
+    assert OTHER in cluster.instance_keys
+    promoted = inventory.instances[NEW]
+    assert promoted.master_key == NO_KEY
+    assert not promoted.read_only
+    # What the old one promised, the new one does (rule 11).
+    assert promoted.semi_sync_unbroken
+    assert promoted.semi_sync_master_wait_count == 1
+
+
+async def test_a_restart_knows_the_new_master_though_its_facts_are_older_than_its_promotion(
+    store: Store,
+) -> None:
+    await keep(store, master(), replica(NEW), replace(replica(OTHER), master_key=NEW))
+    await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
+    deposed = DeposedMaster(
+        cluster_id=CLUSTER, key=OLD, deposed_at=UTC, until="2100-01-01T00:00:00Z", term=1, recovery_uid="1:a"
+    )
+    await store.clusters.promote(CLUSTER, expected=OLD, master=NEW, at=UTC, term=1, deposed=deposed)
+    inventory, store_sync = node(store)
+    await store_sync.load()
+    cluster = inventory.topology(1.0).cluster_of(OTHER)
+    assert cluster is not None
+    assert cluster.master_key == NEW
+    assert inventory.instances[NEW].master_key == NO_KEY
+    await store_sync.close()
+
+
+async def test_facts_that_are_newer_than_a_promotion_stand(store: Store) -> None:
+    """Somebody has pointed the promoted server to a third one since."""
+    await keep(store, master(), replica(NEW, of=OTHER), master(OTHER))
+    await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
+    deposed = DeposedMaster(
+        cluster_id=CLUSTER, key=OLD, deposed_at=UTC, until="2100-01-01T00:00:00Z", term=1, recovery_uid="1:a"
+    )
+    await store.clusters.promote(CLUSTER, expected=OLD, master=NEW, at=UTC, term=1, deposed=deposed)
+    inventory, store_sync = node(store)
+    await store_sync.load()
+    assert inventory.instances[NEW].master_key == OTHER
+    await store_sync.close()
+
+
+async def test_a_promotion_rule_and_a_downtime_end_on_time_without_reading_the_store_again(
+    store: Store,
+) -> None:
+    """CandidateInstanceExpireMinutes after it was registered a rule is neutral, and shown so."""
+    inventory, store_sync = node(store)
+    see(inventory, master(), replica(NEW))
+    now = utc_now()
+    await store.registrations.register_candidate(
+        CandidateRule(key=NEW, promotion_rule="must_not", last_suggested=now, expires_at=shifted(now, 60))
+    )
+    await store.registrations.begin_downtime(
+        Downtime(key=OLD, owner="dba", reason="upgrade", begins_at=now, ends_at=shifted(now, 120))
+    )
+    await store_sync.synchronise()
+    assert inventory.instances[NEW].promotion_rule == "must_not"
+    assert inventory.instances[OLD].is_downtimed
+    store_sync.apply_registrations(shifted(now, 60))
+    assert inventory.instances[NEW].promotion_rule == "neutral"
+    assert inventory.instances[OLD].is_downtimed
+    store_sync.apply_registrations(shifted(now, 120))
+    assert not inventory.instances[OLD].is_downtimed
+    assert inventory.instances[OLD].downtime_reason == ""
+
+
+async def test_a_lost_server_that_replicates_again_is_not_downtimed_any_more(store: Store) -> None:
+    inventory, store_sync = node(store)
+    now = time.monotonic()
+    see(inventory, master(), replica(NEW), replica(OTHER), now=now)
+    long_ago = shifted(utc_now(), -61)
+    for key, reason in ((NEW, "lost-in-recovery"), (OTHER, "upgrade")):
+        downtime = Downtime(
+            key=key, owner="n", reason=reason, begins_at=long_ago, ends_at=shifted(long_ago, 365 * 86400)
+        )
+        await store.registrations.begin_downtime(downtime)
+    await store_sync.synchronise()
+    assert inventory.instances[NEW].is_downtimed, "another node acts, and does that"
+    store_sync.acts = True
+    await store_sync.synchronise()
+    assert not inventory.instances[NEW].is_downtimed
+    assert [one.key for one in await store.registrations.downtimes(utc_now())] == [OTHER]

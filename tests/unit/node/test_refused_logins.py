@@ -1,0 +1,38 @@
+"""Health warns of servers that refuse the login."""
+
+from __future__ import annotations
+
+from services.config import from_mapping
+from services.model.instance import CheckOutcome, Instance, Observation
+from services.model.keys import InstanceKey
+from services.monitoring.inventory import Inventory
+from services.monitoring.policy import InventoryPolicy
+from services.node.health_warnings import warnings_of
+
+SETTINGS = from_mapping({"MySQLTopologyUser": "orc", "MySQLTopologyPassword": "s3cret"}).settings
+
+
+def warnings(*outcomes: CheckOutcome) -> str:
+    inventory = Inventory(InventoryPolicy())
+    for number, outcome in enumerate(outcomes):
+        key = InstanceKey(f"db{number}", 3306)
+        inventory.add(key, 0.0, explicit=True)
+        instance = Instance(key=key) if outcome is CheckOutcome.OK else None
+        seen = Observation(key=key, outcome=outcome, instance=instance)
+        inventory.observe([seen], now=1.0, utc="2026-12-17T19:52:45Z")
+    return " ".join(text for text in warnings_of(inventory, SETTINGS, 1.0) if "refuse the login" in text)
+
+
+def test_logins_that_are_refused_everywhere() -> None:
+    said = warnings(*[CheckOutcome.DENIED] * 4, CheckOutcome.REFUSED)
+    assert said.startswith(
+        "all reachable servers refuse the login as 'orc' (db0:3306, db1:3306, db2:3306, …)"
+    )
+    assert "EnvironmentFile" in said
+    assert "s3cret" not in said
+
+
+def test_logins_that_are_refused_by_some() -> None:
+    said = warnings(CheckOutcome.OK, CheckOutcome.DENIED)
+    assert said.startswith("1 of the 2 reachable servers refuse the login as 'orc' (db1:3306)")
+    assert not warnings(CheckOutcome.OK, CheckOutcome.REFUSED, CheckOutcome.REJECTED)

@@ -1,0 +1,145 @@
+"""An operation that holds a cluster, and a recovery or a witness that would run beside another activity."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from services.changes.cluster_states import ClusterStates, State
+from services.changes.cluster_view import ClusterView
+from services.changes.errors import ChangeRefusedError, ClusterHeldError
+from services.config import settings_for_demo
+from services.model.keys import InstanceKey
+from services.mysql.connection import Connection
+from services.recovery.coordinator import Coordinator
+from services.recovery.silent_master.witnesses import Witnesses
+from services.store.store import Store
+from tests.support.changes.recovery_world import FakeMandate
+from tests.support.mysql.servers import wait_until_async
+from tests.unit.recovery.test_preconditions import MASTER, REPLICA, view_of
+
+TAKEOVER = "graceful-master-takeover of db1:3306"
+
+
+class Observer:
+    def __init__(self) -> None:
+        self.events: list[str] = []
+        self.polled: list[InstanceKey] = []
+
+    def event(self, kind: str, message: str, instance: InstanceKey, cluster: str) -> None:
+        self.events.append(message)
+
+    def poll_again(self, key: InstanceKey) -> None:
+        self.polled.append(key)
+
+    def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None: ...
+
+    def changed(self, keys: tuple[InstanceKey, ...]) -> None: ...
+
+    def witnessed(self, master: InstanceKey, failed: bool = True) -> None: ...
+
+    async def fresh_view_of(self, key: InstanceKey, others: tuple[InstanceKey, ...] = ()) -> ClusterView:
+        raise NotImplementedError
+
+    def identified(self, master: InstanceKey, message: str) -> None: ...
+
+
+@pytest.fixture(autouse=True)
+def dialled(monkeypatch: pytest.MonkeyPatch) -> list[InstanceKey]:
+    """No server is dialled here: each connection is noted, and hangs."""
+    keys: list[InstanceKey] = []
+
+    async def hang(key: InstanceKey, *_: object, **__: object) -> None:
+        keys.append(key)
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(Connection, "open", hang)
+    return keys
+
+
+@pytest.fixture
+async def store(tmp_path: Path) -> AsyncIterator[Store]:
+    store = await Store.open(tmp_path / "o.db")
+    yield store
+    await store.close()
+
+
+async def test_a_recovery_waits_for_an_operation_that_holds_its_cluster(store: Store, tmp_path: Path) -> None:
+    settings = settings_for_demo(tmp_path / "o.db").settings
+    observer = Observer()
+    coordinator = Coordinator(store, lambda: settings, FakeMandate, observer, ("host", "token"))
+    await coordinator.synchronise()
+    view = view_of()
+    with coordinator.runner.locks.hold("c1", TAKEOVER) as operation:
+        assert not operation.stop_reason()
+        ((key, why),) = coordinator.consider(view)
+        assert (key, why) == (MASTER, str(operation))
+        assert why.startswith(f"held by {TAKEOVER} since ")
+        assert f"DeadMaster of {MASTER} is not recovered: {why}" in observer.events
+        assert operation.stop_reason(), "the operation can end early"
+        assert not coordinator.busy_clusters
+        with (
+            pytest.raises(ClusterHeldError, match=f"the cluster is held by {TAKEOVER}"),
+            coordinator.runner.locks.hold("c1", "another"),
+        ):
+            pass
+        with pytest.raises(ChangeRefusedError, match=f"the cluster is held by {TAKEOVER}"):
+            await coordinator.recover_now(view, view.findings[0])
+        assert observer.polled == []
+    assert observer.polled == [MASTER], "the recovery is considered again at once"
+    assert coordinator.consider(view) == ()
+    assert coordinator.busy_clusters == {"c1"}
+    with (
+        pytest.raises(ClusterHeldError, match="a recovery of the cluster is running"),
+        coordinator.runner.locks.hold("c1", TAKEOVER),
+    ):
+        pass
+    await coordinator.stop()
+
+
+async def test_without_a_failure_the_end_of_an_operation_changes_nothing(
+    store: Store, tmp_path: Path
+) -> None:
+    settings = settings_for_demo(tmp_path / "o.db").settings
+    observer = Observer()
+    coordinator = Coordinator(store, lambda: settings, FakeMandate, observer, ("host", "token"))
+    with pytest.raises(ZeroDivisionError), coordinator.runner.locks.hold("c1", TAKEOVER):
+        raise ZeroDivisionError
+    with coordinator.runner.locks.hold("c1", TAKEOVER):
+        pass
+    assert observer.polled == []
+
+
+async def test_a_witness_whose_test_has_just_ended_is_not_restored(
+    store: Store, tmp_path: Path, dialled: list[InstanceKey]
+) -> None:
+    settings = settings_for_demo(tmp_path / "o.db").settings
+    witnesses = Witnesses(store, lambda: settings, FakeMandate, Observer(), ClusterStates())
+    await store.witnesses.begin("c1", REPLICA, 60, term=7)
+    left = await store.witnesses.open()
+    await store.witnesses.end("c1")
+    await asyncio.wait_for(witnesses.restore(left), 5)
+    assert dialled == []
+
+
+async def test_a_witness_is_not_restored_beside_a_recovery(
+    store: Store, tmp_path: Path, dialled: list[InstanceKey]
+) -> None:
+    """The recovery has stopped that receiver: started again, it could acknowledge transactions."""
+    settings = settings_for_demo(tmp_path / "o.db").settings
+    states = ClusterStates()
+    witnesses = Witnesses(store, lambda: settings, FakeMandate, Observer(), states)
+    await store.witnesses.begin("c1", REPLICA, 60, term=7)
+    recovery = states.enter("c1", State.CONFIRMING)
+    await witnesses.restore(await store.witnesses.open())
+    assert dialled == []
+    recovery.end()
+    restoring = asyncio.ensure_future(witnesses.restore(await store.witnesses.open()))
+    await wait_until_async(lambda: dialled == [REPLICA], 5)
+    assert states.of("c1") is State.RESTORING_WITNESS
+    restoring.cancel()
+    await asyncio.wait({restoring})
+    assert states.of("c1") is State.WATCHED

@@ -1,9 +1,0 @@
-from services.raft.own_end import OwnEnd
-from services.raft.peers import Peers
-
-
-def peers_of(config, receive):
-    """The connections of a member without a log."""
-    own = OwnEnd(config)
-    own.is_ready.set()
-    return Peers(own, receive)
