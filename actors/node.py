@@ -27,6 +27,7 @@ from actors.clients import GatewayClient, LeaderClient, TopologyClient
 from actors.handles import ActorClient, best_effort, create, end, names_in_use
 from actors.predecessor import await_predecessor
 from actors.spec import Configuration, NodeSpec
+from actors.tasks import StartFailure
 from services.config import Settings, load
 from services.host.processor_time import LoadAwareDeadline
 from services.model.request_errors import NodeError, UnavailableError
@@ -154,7 +155,7 @@ async def _await_ready(patience: LoadAwareDeadline) -> None:
         unable = {
             actor.name: unable.get(actor.name) or LoadAwareDeadline(_UNABLE_SECONDS)
             for actor in troubled
-            if actor.state.startswith("cannot ")
+            if isinstance(actor.state, StartFailure)
         }
         over = [one.is_over for one in (patience, *unable.values())]  # a list: each must be polled often
         if any(over):

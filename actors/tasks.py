@@ -12,11 +12,19 @@ from typing import Any
 
 import structlog
 
-__all__ = ["Periodic", "until_started"]
+from services.host.tasks import TaskSet
+
+__all__ = ["Periodic", "StartFailure", "until_started"]
 
 _log = structlog.get_logger(__name__)
 _AGAIN_SECONDS = 0.5
 _START_AGAIN_SECONDS = 1.0
+
+
+class StartFailure(str):
+    """The state of an actor whose start has failed, as opposed to one that is still starting."""
+
+    __slots__ = ()
 
 
 async def until_started(start: Callable[[], Awaitable[None]], failed: Callable[[str], None]) -> None:
@@ -27,7 +35,7 @@ async def until_started(start: Callable[[], Awaitable[None]], failed: Callable[[
             await start()
         except Exception as error:
             _log.exception("cannot start")
-            failed(f"cannot start: {error}")
+            failed(StartFailure(f"cannot start: {error}"))
             await asyncio.sleep(_START_AGAIN_SECONDS)
         else:
             _spare_the_collector()
@@ -57,7 +65,7 @@ class Periodic:
 
     def __init__(self) -> None:
         self._stopped = False
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks = TaskSet()
 
     def every(self, seconds: float, work: Callable[[], Awaitable[None]]) -> None:
         """Call ``work`` until ``stop``, ``seconds`` after it last ended. What it raises is logged."""
@@ -78,9 +86,7 @@ class Periodic:
 
     def spawn(self, work: Coroutine[Any, Any, None], *, ignore: type[Exception] | None = None) -> None:
         """Run ``work`` in the background, and log its errors except ``ignore``."""
-        task = asyncio.ensure_future(self._guarded(work, ignore))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        task = self._tasks.start(self._guarded(work, ignore))
         task.add_done_callback(lambda _: work.close())  # a task that is cancelled early never awaits it
 
     @staticmethod
@@ -93,5 +99,4 @@ class Periodic:
 
     def stop(self) -> None:
         self._stopped = True
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()

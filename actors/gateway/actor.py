@@ -30,7 +30,7 @@ from actors.logs import configure_logging
 from actors.ray_nodes import end_abandoned_raylet, ray_nodes
 from actors.spec import Configuration, NodeSpec
 from actors.supervision import ORPHAN_SECONDS
-from actors.tasks import Periodic, until_started
+from actors.tasks import Periodic, StartFailure, until_started
 from services.config import Settings
 from services.config.addresses import parse_listen_address
 from services.host.ports import bind_unix
@@ -161,7 +161,9 @@ class Gateway:
             try:
                 return bind_unix(settings.ListenSocket)
             except OSError as error:
-                self._state = f"cannot listen on {settings.ListenSocket}: {error.strerror} (ListenSocket)"
+                self._state = StartFailure(
+                    f"cannot listen on {settings.ListenSocket}: {error.strerror} (ListenSocket)"
+                )
                 await asyncio.sleep(_BIND_RETRY_SECONDS)
         return await self._bind(host, port)
 
@@ -171,7 +173,7 @@ class Gateway:
             try:
                 return listen(host, port)
             except OSError as error:
-                self._state = f"cannot listen on {host}:{port}: {error.strerror} ({key})"
+                self._state = StartFailure(f"cannot listen on {host}:{port}: {error.strerror} ({key})")
                 await asyncio.sleep(_BIND_RETRY_SECONDS)
 
     async def ping(self) -> str:

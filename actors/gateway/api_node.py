@@ -35,8 +35,8 @@ from services.monitoring.transport.topology_difference import TopologyDifference
 from services.node.events import EventLog
 from services.node.status import ActingNode, NodeStatus
 from services.node.store_reads import StoreReads
-from services.planning.operation import OperationResult
 from services.planning.operations.request import OperationRequest
+from services.planning.operations.result import OperationResult
 from services.registrations import Request
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter

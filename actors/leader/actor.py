@@ -26,6 +26,7 @@ from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError, TryAgainError
 from services.changes.reasons import OBSERVING
 from services.host.process_lock import ProcessLock
+from services.host.tasks import TaskSet
 from services.host.times import utc_now
 from services.integrations.publish.key_values import KeyValueError
 from services.integrations.publish.masters import PublishedMaster
@@ -41,9 +42,9 @@ from services.model.request_errors import (
     RequestUnconfirmedError,
     UnavailableError,
 )
-from services.planning.operation import OperationResult
+from services.planning.operations.kinds import Driver, kind_of
 from services.planning.operations.request import OperationRequest
-from services.planning.rejoin.rebuild import REBUILD
+from services.planning.operations.result import OperationResult
 from services.recovery.reason_events import NotRecovered
 from services.registrations import Request, RequestContext
 from services.store.errors import StoreError, StoreTimeoutError
@@ -69,7 +70,7 @@ class LeaderActor:
         self._links = LeaderLinks(self._periodic)
         self._configuration: Configuration | None = None
         self._started: RunningLeader | None = None
-        self._operations: set[asyncio.Future[OperationResult]] = set()
+        self._operations = TaskSet()
         self._main_task = asyncio.ensure_future(until_started(self._start, self._failed_to_start))
 
     def __repr__(self) -> str:
@@ -176,15 +177,13 @@ class LeaderActor:
         def view_of(others: tuple[InstanceKey, ...]) -> Awaitable[ClusterView]:
             return running.observer.fresh_view_of(request.key, (*named, *others))
 
-        if request.name == REBUILD:
+        if kind_of(request.name).driver is Driver.REBUILD:
             operation = running.healing.rebuilds.request(request, mandate, dry_run=dry_run)
         elif await stored(running.healing.returning.is_about_one(request)):
             operation = running.healing.returning.rejoin(request, mandate, dry_run=dry_run)
         else:
             operation = running.operations.run(request, mandate, view_of, dry_run=dry_run)
-        work = asyncio.ensure_future(stored(operation))  # it goes on when the caller has gone
-        self._operations.add(work)
-        work.add_done_callback(self._operations.discard)
+        work = self._operations.start(stored(operation))  # it goes on when the caller has gone
         try:
             result = await asyncio.shield(work)
         except ChangeRefusedError as error:

@@ -14,7 +14,7 @@ from services.model.instance import CheckOutcome
 from services.monitoring.measuring.totals import FAILED, SUCCEEDED, Totals
 from services.node.certificates import expiry_times
 from services.node.interface import Node
-from services.planning.operations.request import TAKEOVERS
+from services.planning.operations.kinds import TAKEOVERS
 
 __all__ = ["node_families"]
 

@@ -24,12 +24,13 @@ from services.model.gtid import GtidSet
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.equivalent_places import equivalent_places
 from services.model.topology.tree import Cluster
-from services.planning.operation import OperationResult
 from services.planning.operations.control import CONTROLS
-from services.planning.operations.request import FORCED_TAKEOVERS, FORCIBLE, TAKEOVERS, OperationRequest
+from services.planning.operations.kinds import TAKEOVERS, kind_of
+from services.planning.operations.request import OperationRequest
+from services.planning.operations.result import OperationResult
 from services.planning.operations.takeover import ACCEPT_LOSS, END_TRANSACTIONS
-from services.planning.plan import MOVING
 from services.planning.rejoin.rebuild import ACCEPTS_LOSS, REBUILD
+from services.planning.step_kinds import MOVING
 from services.views.overview import names_of
 from services.views.plans import in_words
 
@@ -140,7 +141,7 @@ _ARGUMENTS = ("seconds", "log_file", "process")
 
 
 def _serve(name: str, path: str, reply: _Reply, type_: Any, what: str, *, pattern: bool = False) -> None:
-    forcible = name in FORCIBLE
+    forcible = kind_of(name).accepts_force
 
     async def handler(call: ToCall) -> Response:
         key = call.key(call.param("host"), call.param("port"))
@@ -267,7 +268,7 @@ async def _take_over(call: Call, name: str, cluster: Cluster) -> Response:
         key=cluster.master_key,
         other=designated,
         argument=argument,
-        force=name in FORCED_TAKEOVERS and call.query(ACCEPT_LOSS) == "true",
+        force=kind_of(name).is_forced_takeover and call.query(ACCEPT_LOSS) == "true",
         by=call.owner,
     )
     return await _operate(call, request, _taken_over)
@@ -293,5 +294,5 @@ for _name in sorted(TAKEOVERS):
         _handler.__doc__ = "Have a replica take the place of a master that works."
         _paths = tuple(f"{_name}/{_path}{end}" for end in _ENDS.get(_name, ("", _DESIGNATED)))
         _type = Union[TopologyRecovery, Plan]  # noqa: UP007
-        _query = {**_DRY_RUN, **_ENDING, **(_LOSING if _name in FORCED_TAKEOVERS else {})}
+        _query = {**_DRY_RUN, **_ENDING, **(_LOSING if kind_of(_name).is_forced_takeover else {})}
         route(changes, *_paths, reply=Enveloped(_type), query=_query)(_handler)

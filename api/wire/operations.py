@@ -9,7 +9,7 @@ from typing_extensions import TypedDict
 from api.wire.codecs import key_to_wire
 from api.wire.json_types import Key
 from services.operations.progress import OperationProgress, StepProgress
-from services.planning.operation import OperationPlan
+from services.planning.plan import Plan as OperationPlan
 from services.planning.plan import Step
 from services.views.plans import PlanInWords
 

@@ -20,7 +20,7 @@ from services.model.keys import InstanceKey
 from services.model.records.durability_record import NO_RECORD
 from services.model.topology.tree import Topology
 from services.planning.failover.loss import Loss
-from services.planning.plan import Plan, Ranked, Refusal
+from services.planning.plan import FailoverPlan, Ranked, Refusal
 from services.recovery.failover.outlook import Hindrance, Outlook
 from services.views.expected_times import expected_ms
 from services.views.rehearsal import improvements, losing, verdict
@@ -165,7 +165,7 @@ def rehearsal_to_wire(outlook: Outlook, topology: Topology, names: Names) -> Reh
     requested = succession_of(replace(outlook, hindrances=()), topology, names, utc_now())
     cluster, rehearsal = supposed.cluster, supposed.rehearsal
     decided = rehearsal.decided if rehearsal is not None else None
-    plan = decided if isinstance(decided, Plan) else None
+    plan = decided if isinstance(decided, FailoverPlan) else None
     return {
         "ClusterName": cluster.name,
         "ClusterAlias": cluster.alias,
@@ -179,7 +179,7 @@ def rehearsal_to_wire(outlook: Outlook, topology: Topology, names: Names) -> Reh
         "Loss": loss_to_wire(rehearsal.loss if rehearsal is not None else None, supposed.master),
         "HeldBackBy": list(map(_hindrance_to_wire, outlook.hindrances)),
         "Candidates": ranking_to_wire(decided.ranking if decided is not None else ()),
-        "LostReplicas": lost_to_wire(plan.lost if plan is not None else {}),
+        "LostReplicas": lost_to_wire(plan.left_out if plan is not None else {}),
         "Steps": [
             {
                 **plan_step_to_wire(step),
@@ -242,7 +242,7 @@ def summary(outlook: Outlook) -> str:
     if isinstance(decided, Refusal):
         return f"no replica would take over: {decided.reason}"
     loss = loss_to_wire(rehearsal.loss if rehearsal is not None else None, supposed.master)
-    warning = f"; but {decided.warning}" if isinstance(decided, Plan) and decided.warning else ""
+    warning = f"; but {decided.warning}" if isinstance(decided, FailoverPlan) and decided.warning else ""
     return f"{outlook.successor} would take over; lost: {loss['Message']}{warning}"
 
 

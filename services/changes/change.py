@@ -15,7 +15,7 @@ from services.changes.cluster_view import ClusterView, FreshViews
 from services.changes.environment import Environment
 from services.changes.hooks import HooksOfRecovery
 from services.changes.journal.store_journal import StoreJournal
-from services.changes.results import RecoveryResult
+from services.changes.results import ChangeResult
 from services.changes.sessions import Sessions
 from services.config import EffectiveSettings
 from services.integrations.publish.hook_context import HookContext
@@ -85,7 +85,7 @@ class Conclusion:
     """One line, for the audit and the events."""
     refusal: str
     """The error for the caller; "" if the change was made."""
-    for_hooks: RecoveryResult | None
+    for_hooks: ChangeResult | None
     """None: no hooks follow."""
     afterwards: Callable[[], Awaitable[None]]
     """Runs once the store has the outcome, while the cluster is still locked."""

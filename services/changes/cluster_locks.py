@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from services.changes.cluster_states import TRANSITIONS, ClusterStates, Hold, State
 from services.changes.errors import ClusterHeldError
-from services.changes.reasons import WhyNot
+from services.changes.reasons import NoRecoveryReason
 from services.host.times import utc_now
 from services.model.keys import NO_KEY, InstanceKey
 
@@ -89,13 +89,13 @@ class ClusterLocks:
         lock = self._locks.get(cluster_id)
         return lock if lock is not None and lock.yields_to_failover else None
 
-    def preempt(self, cluster_id: str, failed: InstanceKey) -> WhyNot | None:
+    def preempt(self, cluster_id: str, failed: InstanceKey) -> NoRecoveryReason | None:
         """Ask the holder to stop for a failover. Returns why that has to wait; None if it need not."""
         lock = self.yielding(cluster_id)
         if lock is None:
             return None
         lock.failed_master = failed
-        return WhyNot("held", str(lock))
+        return NoRecoveryReason("held", str(lock))
 
     def _holder_of(self, cluster_id: str) -> str:
         if lock := self.yielding(cluster_id):

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, nullcontext
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from services.changes.clients import WITHOUT_PROXY, Clients
 from services.changes.journal.recovery_record import RecoveryRecord
 from services.changes.journal.saved_state import BEFORE_KIND, state_to_json
 from services.changes.read_ahead import ReadAhead
 from services.changes.sessions import Sessions
-from services.changes.steps.replication_account import ChannelTemplate, ReplicationAccount
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.replication_account import ChannelTemplate, ReplicationAccount, read_account
 from services.changes.wait_reports import Waits
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
@@ -24,7 +25,16 @@ from services.mysql.session import ActingSession, Mandate
 from services.planning.plan import Step
 from services.planning.timing import Timing
 
-__all__ = ["CHANNEL_KIND", "DECIDED_KIND", "Environment", "Journal"]
+__all__ = [
+    "CHANNEL_KIND",
+    "DECIDED_KIND",
+    "ChangeState",
+    "ClusterStore",
+    "Environment",
+    "Journal",
+    "StepHooks",
+    "Supervisor",
+]
 
 DECIDED_KIND = "decided"
 """Kind of the journal entries that ``Environment.decide`` writes."""
@@ -44,88 +54,97 @@ class Journal(Protocol):
         ...
 
 
-async def _is_not(_key: InstanceKey) -> bool:
-    return False
+class ClusterStore(Protocol):
+    """Reads and writes what the store records about the cluster of a change."""
+
+    async def depose(self, old: InstanceKey, new: InstanceKey) -> None:
+        """Record ``new`` as the master, and ``old`` as a deposed master that must stay read-only."""
+        ...
+
+    async def hand_over(self, old: InstanceKey, new: InstanceKey) -> None:
+        """Record ``new`` as the master after a takeover, in which ``old`` becomes a replica."""
+        ...
+
+    async def is_master(self, server: InstanceKey) -> bool: ...
+
+    async def why_not_reopen(self, server: InstanceKey) -> str:
+        """Run the write gate on fresh polls, for a rollback or a resumed step. Return its refusal, or ""."""
+        ...
+
+    async def store_durability(self, master: InstanceKey, record: DurabilityRecord) -> None: ...
 
 
-async def _no_objection(_key: InstanceKey) -> str:
-    return ""
+class StepHooks(Protocol):
+    """The hooks that run as steps of a plan. Each method returns why they failed, or ""."""
+
+    @property
+    def facts_text(self) -> str:
+        """The hooks' facts as JSON, journalled for a later term. Empty if hooks are skipped."""
+        ...
+
+    async def fence(self, failed: InstanceKey, candidate: InstanceKey, /) -> str: ...
+
+    async def copy(self, donor: InstanceKey, stop_reason: Callable[[], str]) -> str: ...
 
 
-async def _keep_waiting(_step: Step, _seconds: float) -> None:
-    return
+class Supervisor:
+    """Lets the code that drives a plan intervene in its steps. This base class never does."""
+
+    def stop_reason(self) -> str:
+        """Return why the change must stop, or ""."""
+        return ""
+
+    async def reconsider(self, step: Step, waited: float) -> None:
+        """Raise StepFailedError to end the wait of a step. Steps call this repeatedly while they wait."""
+        if reason := self.stop_reason():
+            raise StepFailedError(step, reason)
+
+    async def during_switch(self) -> None:
+        """Run the steps that share a stage with SWITCH, while no server is writable."""
 
 
-async def _nothing() -> None:
-    return
+@dataclass(slots=True)
+class ChangeState:
+    """What a change learns while it runs. A later term restores the first four fields from the journal."""
 
-
-def _not_forced() -> InstanceKey | None:
-    return None
-
-
-def _nobody_held(_old: InstanceKey, _new: InstanceKey) -> AbstractAsyncContextManager[None]:
-    return nullcontext()
-
-
-async def _no_store(master: InstanceKey, _record: DurabilityRecord) -> None:
-    raise AssertionError(f"there is no store for the record of {master}")
-
-
-async def _no_account(_replica: ActingSession) -> ReplicationAccount | None:
-    return None
+    before: dict[InstanceKey, Instance] = field(default_factory=dict)
+    """The state of each server before the change touched it, which a rollback restores."""
+    channels: dict[InstanceKey, ChannelTemplate] = field(default_factory=dict)
+    """The channel that each server is to get, or that it had before its promotion."""
+    names: dict[InstanceKey, InstanceKey] = field(default_factory=dict)
+    """Maps the other names that replicas may use for a server to that server's key."""
+    decided: dict[int, str] = field(default_factory=dict)
+    """What steps found before they changed a server, by step number. See ``Environment.decide``."""
+    same: dict[tuple[InstanceKey, InstanceKey], asyncio.Task[bool | None]] = field(default_factory=dict)
+    """Caches whether two endpoints are the same server."""
+    ahead: ReadAhead = field(default_factory=ReadAhead)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Environment:
-    """One recovery's world. ``clock`` gives UTC texts for the journal."""
+    """Everything that the steps of one change can use."""
 
     recovery_uid: str
     mandate: Mandate
     sessions: Sessions
     login: Login
     journal: Journal
+    cluster: ClusterStore
     utc_now: Callable[[], str]
-    depose: Callable[[InstanceKey, InstanceKey], Awaitable[None]]
-    """Store that ``failed`` is deposed and ``promoted`` is the cluster's master: (failed, promoted)."""
-    hand_over: Callable[[InstanceKey, InstanceKey], Awaitable[None]]
-    """The same after a takeover, whose old master is not deposed but becomes a replica."""
-    before: dict[InstanceKey, Instance] = field(default_factory=dict)
-    """Servers as they were before the recovery touched them: what an abort restores."""
+    hooks: StepHooks | None = None
+    clients: Clients = WITHOUT_PROXY
+    cluster_id: str = ""
+    supervisor: Supervisor = field(default_factory=Supervisor)
     timing: Timing = field(default_factory=Timing)
-    fence: Callable[[InstanceKey, InstanceKey], Awaitable[str]] | None = None
-    """Runs FenceProcesses for (failed, candidate); gives why they failed, "" if they did not."""
-    hook_facts: str = ""
-    """The facts for the hooks of this recovery, for a later term; "" if it is to run none."""
-    is_master: Callable[[InstanceKey], Awaitable[bool]] = _is_not
-    """Whether the store has this server as the cluster's master by now."""
-    why_not_reopen: Callable[[InstanceKey], Awaitable[str]] = _no_objection
-    """Runs the write gate on new polls, for a rollback or a resumed step. Returns its refusal, or ""."""
-    store_durability: Callable[[InstanceKey, DurabilityRecord], Awaitable[None]] = _no_store
-    copy_by_hook: Callable[[Step], Awaitable[str]] | None = None
-    """Runs RebuildProcesses; gives why they failed, "" if they did not."""
-    replication_account: Callable[[ActingSession], Awaitable[ReplicationAccount | None]] = _no_account
-    """Gives the account by which that replica reads from its source."""
-    hold_clients: Callable[[InstanceKey, InstanceKey], AbstractAsyncContextManager[None]] = _nobody_held
-    """As ``Clients.held``, for (old master, new one)."""
-    reconsider: Callable[[Step, float], Awaitable[None]] = _keep_waiting
-    """Gets the seconds that a step has waited for an applier. Raises NoProgressError to end the wait."""
-    forced: Callable[[], InstanceKey | None] = _not_forced
-    """Not None once an operator forces the failover while it runs: the designated replica, or NO_KEY."""
-    during_switch: Callable[[], Awaitable[None]] = _nothing
-    """Runs the steps that share their stage with SWITCH, while no server is writable."""
-    channels: dict[InstanceKey, ChannelTemplate] = field(default_factory=dict)
-    """By server: the channel that it is to get, or that it had before its promotion."""
+    credentials_query: str = ""
     detach_lost: bool = False
-    names: dict[InstanceKey, InstanceKey] = field(default_factory=dict)
-    """Other names that replicas may use for a server, and that server."""
-    same: dict[tuple[InstanceKey, InstanceKey], asyncio.Task[bool | None]] = field(default_factory=dict)
-    """Pairs of endpoints that were compared in this recovery; see ``source_names``."""
-    ahead: ReadAhead = field(default_factory=ReadAhead)
+    state: ChangeState = field(default_factory=ChangeState)
     waits: Waits = field(default_factory=Waits)
     record: RecoveryRecord = field(default_factory=RecoveryRecord)
-    decided: dict[int, str] = field(default_factory=dict)
-    """What steps found out before they changed something, by their numbers. See ``decide``."""
+
+    async def replication_account(self, replica: ActingSession) -> ReplicationAccount | None:
+        """Read the account with which a replica connects to its source. Return None if it is unreadable."""
+        return await read_account(replica, self.credentials_query)
 
     def entry(
         self,
@@ -149,18 +168,18 @@ class Environment:
     async def decide(self, step: Step, text: str) -> None:
         """Journal what ``step`` needs to know if it is repeated after it has changed the server."""
         await self.journal.write([self.entry(DECIDED_KIND, text, step.number, step.instance)])
-        self.decided[step.number] = text
+        self.state.decided[step.number] = text
 
     async def remember(self, before: Instance, step: Step) -> None:
         """Durably, before ``step`` changes a server that the plan did not expect to find alive."""
-        if before.key not in self.before:
+        if before.key not in self.state.before:
             await self.journal.write(
                 [self.entry(BEFORE_KIND, state_to_json([before]), step.number, before.key)]
             )
-            self.before[before.key] = before
+            self.state.before[before.key] = before
 
     async def remember_channel(self, step: Step, key: InstanceKey, template: ChannelTemplate) -> None:
         detail = json.dumps({"name": template.name, "options": template.options})
         await self.journal.write([self.entry(CHANNEL_KIND, detail, step.number, key)])
-        self.channels[key] = template
+        self.state.channels[key] = template
         self.sessions.name_channel(key, template.name)

@@ -7,7 +7,7 @@ ChangeRefusedError      it was not attempted, was rolled back, or was interrupte
 
 from __future__ import annotations
 
-from services.changes.reasons import WhyNot
+from services.changes.reasons import NoRecoveryReason
 
 __all__ = ["ChangeRefusedError", "ClusterHeldError", "TryAgainError"]
 
@@ -18,7 +18,9 @@ class ChangeRefusedError(Exception):
     ``retry_within`` is set if another recovery is in the way: the most seconds to back off.
     """
 
-    def __init__(self, text: str, why: WhyNot | None = None, *, retry_within: float | None = None) -> None:
+    def __init__(
+        self, text: str, why: NoRecoveryReason | None = None, *, retry_within: float | None = None
+    ) -> None:
         super().__init__(text)
         self.why = why
         self.retry_within = retry_within

@@ -15,15 +15,18 @@ from dataclasses import replace
 
 from services.changes.environment import Environment
 from services.changes.step_errors import ServerFailedError, StepFailedError
-from services.changes.steps.actions import ALL_ACTIONS
+from services.changes.steps.actions import load_actions
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.mysql.errors import LostError, MySQLError
-from services.planning.plan import NOT_REPEATED, Step, StepKind, stages_of
+from services.planning.plan import Step, stages_of
 from services.planning.rollback import plan_rollback
+from services.planning.step_kinds import NOT_REPEATED, StepKind
 from services.planning.timing import Timing
 
-__all__ = ["Executor"]
+__all__ = ["ALL_ACTIONS", "Executor"]
+
+ALL_ACTIONS = load_actions()
 
 _READS = frozenset({StepKind.VERIFY})
 """They change nothing, so a crash in the middle of them needs no trace."""
@@ -126,7 +129,7 @@ class Executor:
         Raises MandateOverError or a journal's error. A rollback can be repeated, so it needs no intents.
         """
         undone, failures = {step.number: step for step in begun}, dict[InstanceKey, str]()
-        for steps in stages_of(plan_rollback(begun, self._env.before, unreachable)):
+        for steps in stages_of(plan_rollback(begun, self._env.state.before, unreachable)):
             results = await asyncio.gather(*map(self._do, steps), return_exceptions=True)
             for step, result in zip(steps, results, strict=True):
                 if isinstance(result, (StepFailedError, MySQLError)):

@@ -25,7 +25,7 @@ from services.analysis import ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
 from services.changes.environment import Environment
 from services.changes.journal.store_journal import StoreJournal
-from services.changes.results import RecoveryResult
+from services.changes.results import ChangeResult
 from services.host.times import shifted, utc_now
 from services.integrations.publish.hook_context import HookContext
 from services.integrations.publish.hooks import HookKind, HookPolicy, HookRunner, Report
@@ -185,14 +185,14 @@ class HooksOfRecovery:
             await self._runner.run(HookKind.REBUILD, facts, note, to_the_end=False, stop_reason=stop_reason)
         )
 
-    async def facts_after(self, result: RecoveryResult) -> HookContext | None:
+    async def facts_after(self, result: ChangeResult) -> HookContext | None:
         """The facts for the hooks after the recovery; None if there are none, or they have been started."""
-        kinds = _kinds_after(self._facts, succeeded=result.succeeded)
+        kinds = _kinds_after(self._facts, succeeded=result.has_successor)
         if self._skipped or self._reported or not any(map(self._runner.has, kinds)):
             return None
         self._reported = True
-        facts = replace(self._facts, lost_replicas=tuple(map(str, sorted(result.lost))))
-        if not result.succeeded:
+        facts = replace(self._facts, lost_replicas=tuple(map(str, sorted(result.failures))))
+        if not result.has_successor:
             return facts
         return replace(
             self._succeeded_by(result.successor),

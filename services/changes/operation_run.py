@@ -11,11 +11,11 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from services.changes.environment import Environment
+from services.changes.environment import Environment, Supervisor
 from services.changes.executor import Executor
 from services.changes.failover.replica_reads import why_commits_hang
 from services.changes.journal.plans import plan_entry, restore_environment
-from services.changes.results import OperationOutcome
+from services.changes.results import ChangeResult
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.relay_logs import channel_of
 from services.changes.steps.source_names import names_of
@@ -23,10 +23,10 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.mysql.errors import ConnectError, LostError, MySQLError
-from services.planning.operation import OperationPlan
-from services.planning.plan import MOVING, NOT_REPEATED, Step, StepKind, stages_of
+from services.planning.operations.kinds import kind_of
+from services.planning.plan import Plan, Step, stages_of
 from services.planning.semi_sync.blocking_check import first_shortage
-from services.planning.semi_sync.policy_changes import DURABILITY_OPERATIONS
+from services.planning.step_kinds import MOVING, NOT_REPEATED, StepKind
 
 __all__ = ["OperationRun"]
 
@@ -38,39 +38,37 @@ def _never() -> str:
     return ""
 
 
-class OperationRun:
+class OperationRun(Supervisor):
     """``stop_reason`` is read before each stage and during waits: a text rolls the operation back."""
 
     def __init__(self, env: Environment, stop_reason: Callable[[], str] = _never) -> None:
         self._env = env
-        self._executor = Executor(
-            replace(env, reconsider=self._check_stop, during_switch=self._during_switch)
-        )
+        self._executor = Executor(replace(env, supervisor=self))
         self._stop_reason = stop_reason
         self._cluster: Sequence[Instance] = ()
         self._begun: list[Step] = []
-        self.plan: OperationPlan | None = None
+        self.plan: Plan | None = None
         """What is carried out, once that is known."""
 
-    async def run(self, plan: OperationPlan, cluster: Sequence[Instance]) -> OperationOutcome:
+    async def run(self, plan: Plan, cluster: Sequence[Instance]) -> ChangeResult:
         """Raises MandateOverError, RecoveryInterruptedError or a journal's error: then it must be resumed."""
         env, keys = self._env, set(plan.servers)
         self.plan, self._cluster = plan, cluster
         touched = [one for one in cluster if one.key in keys]
         keys |= {one.master_key for one in touched}
         before = [one for one in cluster if one.key in keys]
-        env.before.update({one.key: one for one in before})
-        env.names.update(names_of(cluster))
-        env.sessions.know(one for one in cluster if one.key not in env.channels)
+        env.state.before.update({one.key: one for one in before})
+        env.state.names.update(names_of(cluster))
+        env.sessions.know(one for one in cluster if one.key not in env.state.channels)
         await env.sessions.prepare(touched)
         self._executor.announce(plan_entry(env, plan, before))
         return await self._through(plan, plan.steps)
 
-    async def resume(self, entries: Sequence[JournalEntry]) -> OperationOutcome:
+    async def resume(self, entries: Sequence[JournalEntry]) -> ChangeResult:
         """Do what is left of a plan, or roll back what was done of it."""
         plans = restore_environment(self._env, entries)
         if not plans:
-            return OperationOutcome(error="it was interrupted before it changed a server")
+            return ChangeResult(errors=("it was interrupted before it changed a server",))
         plan = self.plan = plans[-1]  # of several rounds the earlier ones have ended
         phases = {(entry.step_no, entry.kind, entry.phase) for entry in entries}
 
@@ -80,10 +78,10 @@ class OperationRun:
         self._begun, done, switch = having(JournalPhase.INTENT), having(JournalPhase.DONE), plan.switch
         if any(entry.kind == _ROLLBACK_KIND for entry in entries):
             return await self._roll_back("it was interrupted during its rollback")
-        if plan.name in DURABILITY_OPERATIONS:
+        if kind_of(plan.name).is_policy_change:
             unfinished = [step for step in self._begun if step not in done and step.kind in _NOT_ATOMIC]
             return replace(
-                await self._through(plan, unfinished), error="it was interrupted, and is planned again"
+                await self._through(plan, unfinished), errors=("it was interrupted, and is planned again",)
             )
         if switch is not None:
             if switch in done or (switch in self._begun and await self._may_have_switched(switch)):
@@ -96,13 +94,13 @@ class OperationRun:
             )
         return await self._continue(plan, done)
 
-    async def _continue(self, plan: OperationPlan, done: Sequence[Step]) -> OperationOutcome:
+    async def _continue(self, plan: Plan, done: Sequence[Step]) -> ChangeResult:
         if any(step.kind is StepKind.REJOIN and step not in done for step in plan.steps):
             done = []  # the old master may have restarted meanwhile, and take writes again
         left = [step for step in plan.steps if step not in done and step.kind not in NOT_REPEATED]
         for step in left:  # much may have changed since the write gate granted it
-            if step.kind is StepKind.OPEN and (why := await self._env.why_not_reopen(step.instance)):
-                return OperationOutcome(error=f"it was interrupted, and is no longer safe: {why}")
+            if step.kind is StepKind.OPEN and (why := await self._env.cluster.why_not_reopen(step.instance)):
+                return ChangeResult(errors=(f"it was interrupted, and is no longer safe: {why}",))
         return await self._through(plan, left)
 
     async def _may_have_switched(self, switch: Step) -> bool:
@@ -111,7 +109,7 @@ class OperationRun:
         Then it counts as the master, and is recovered as a dead one. The old master is among its replicas
         by then, and so a candidate.
         """
-        if await self._env.is_master(switch.instance):
+        if await self._env.cluster.is_master(switch.instance):
             return True
         is_read_only = await self._is_read_only(switch.instance)  # ends the session of the earlier term
         return bool(await self._is_read_only(switch.source)) if is_read_only is None else not is_read_only
@@ -127,11 +125,10 @@ class OperationRun:
                 break
         return None
 
-    async def _check_stop(self, step: Step, _waited: float) -> None:
-        if reason := self._stop_reason():
-            raise StepFailedError(step, reason)
+    def stop_reason(self) -> str:
+        return self._stop_reason()
 
-    async def _through(self, plan: OperationPlan, steps: Sequence[Step]) -> OperationOutcome:
+    async def _through(self, plan: Plan, steps: Sequence[Step]) -> ChangeResult:
         failures: dict[InstanceKey, str] = {}
         switch = plan.switch
         for stage in stages_of(steps):
@@ -151,11 +148,11 @@ class OperationRun:
                 return await self._roll_back(str(error))
             if switch is not None and switch in now:
                 outcome = await self._complete(plan, switch)
-                return replace(outcome, failures=(*failures.items(), *outcome.failures))
+                return replace(outcome, failures=failures | outcome.failures)
         await self._executor.flush()
-        return OperationOutcome(failures=tuple(failures.items()))
+        return ChangeResult(failures=failures)
 
-    async def _during_switch(self) -> None:
+    async def during_switch(self) -> None:
         assert self.plan is not None and self.plan.switch is not None
         switch, timing = self.plan.switch, self._env.timing
         steps = [step for step in self.plan.steps if step.stage == switch.stage and step is not switch]
@@ -163,11 +160,11 @@ class OperationRun:
         timing = replace(timing, no_progress=timing.switch, connect_replica=timing.connect_in_switch)
         await self._executor.run_nested(steps, timing)
 
-    async def _complete(self, plan: OperationPlan, switch: Step) -> OperationOutcome:
+    async def _complete(self, plan: Plan, switch: Step) -> ChangeResult:
         """There is a new master: what fails from now on is reported, and the rest is done."""
         env, old, new, self._stop_reason = self._env, switch.source, switch.instance, _never
         await env.journal.note(f"{new} has replaced {old}")
-        await (env.depose if old in dict(plan.left_out) else env.hand_over)(old, new)
+        await (env.cluster.depose if old in plan.left_out else env.cluster.hand_over)(old, new)
         failures: dict[InstanceKey, str] = {}
         for stage in stages_of(step for step in plan.steps if step.stage > switch.stage):
             try:
@@ -175,11 +172,11 @@ class OperationRun:
             except StepFailedError as error:
                 failures[error.step.instance] = error.reason
         if old in failures and not await self._is_replica(old):
-            await env.depose(old, new)  # so it is kept read-only, and can rejoin
+            await env.cluster.depose(old, new)  # so it is kept read-only, and can rejoin
         await self._executor.flush()
         if failures and new not in failures and (warning := await why_commits_hang(env, new, plan.steps)):
             failures[new] = warning
-        return OperationOutcome(successor=new, failures=tuple(failures.items()))
+        return ChangeResult(successor=new, failures=failures)
 
     async def _is_replica(self, key: InstanceKey) -> bool:
         try:
@@ -187,15 +184,15 @@ class OperationRun:
         except MySQLError:
             return False
 
-    async def _roll_back(self, why: str) -> OperationOutcome:
-        if self.plan is not None and self.plan.name in DURABILITY_OPERATIONS:
+    async def _roll_back(self, why: str) -> ChangeResult:
+        if self.plan is not None and kind_of(self.plan.name).is_policy_change:
             await self._executor.flush()  # every prefix is safe, and undoing one may not be
-            return OperationOutcome(error=why)
-        self._stop_reason, before = _never, self._env.before
+            return ChangeResult(errors=(why,))
+        self._stop_reason, before = _never, self._env.state.before
         await self._executor.flush([self._env.entry(_ROLLBACK_KIND, why)])
         moved = (before[step.instance] for step in self._begun if step.kind in (*MOVING, StepKind.SWITCH))
         sources = sorted({one.master_key for one in moved if one.master_key.names_a_server})
         states = await asyncio.gather(*map(self._is_read_only, sources))
         unreachable = {key for key, state in zip(sources, states, strict=True) if state is None}
         failures = await self._executor.roll_back(self._begun, unreachable)
-        return OperationOutcome(error=why, failures=tuple(failures.items()))
+        return ChangeResult(errors=(why,), failures=failures)

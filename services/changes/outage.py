@@ -12,7 +12,7 @@ from services.model.records.notes import NoteCode
 from services.planning.failover.frozen_cluster import acknowledges
 from services.planning.failover.hanging_writes import semi_sync_of
 from services.planning.failover.loss import loss_of
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 
 __all__ = ["Lost", "lost_by", "outage_seconds", "seconds_before"]
 

@@ -16,37 +16,18 @@ from services.changes.steps.moving import check_source_has_all, wait_until_sourc
 from services.changes.steps.relay_logs import executed_on
 from services.changes.steps.replication_account import NO_ACCOUNT, read_account
 from services.changes.steps.takeover_checks import predict_takeover
+from services.model.abilities import Ability
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError, StatementError
-from services.mysql.privileges import SHOW_GRANTS, Ability, missing_privileges
-from services.planning.operation import OperationPlan
-from services.planning.operations.takeover import END_TRANSACTIONS
-from services.planning.plan import FOLLOWING, MOVING, Step, StepKind
+from services.mysql.privileges import SHOW_GRANTS, missing_privileges
+from services.planning.plan import Plan, Step
+from services.planning.step_kinds import FOLLOWING, MOVING, StepKind
+from services.planning.step_options import RejoinOptions, TakeoverOptions
 
 __all__ = ["Forecast", "preflight"]
 
-_ABILITIES = {
-    StepKind.VERIFY: (),
-    StepKind.CHECK_TAKEOVER: (),
-    StepKind.INJECT_EMPTY: (),  # one of several privileges is enough
-    StepKind.SWITCH: (Ability.READ_ONLY,),
-    StepKind.OPEN: (Ability.READ_ONLY,),
-    StepKind.CLOSE: (Ability.READ_ONLY,),
-    StepKind.SEMI_SYNC_SOURCE_ON: (Ability.SOURCE_VARIABLES,),
-    StepKind.SEMI_SYNC_SOURCE_OFF: (Ability.SOURCE_VARIABLES,),
-    StepKind.SEMI_SYNC_REPLICA: (Ability.REPLICA_VARIABLES,),
-    StepKind.FORGET_SOURCE: (Ability.REPLICATION, Ability.RELOAD),
-    StepKind.FORGET_ERRANT: (Ability.RELOAD, Ability.REPLICA_VARIABLES),
-    StepKind.RELEASE_WRITES: (Ability.RELOAD,),
-    StepKind.FLUSH_LOGS: (Ability.RELOAD,),
-    StepKind.PURGE_LOGS: (Ability.PURGE,),
-    StepKind.STOP_SCHEDULER: (Ability.SCHEDULER,),
-    StepKind.ENABLE_EVENTS: (Ability.EVENTS,),
-    StepKind.KILL_QUERY: (Ability.KILL,),
-}
-"""On the step's own server. All other kinds need ``Ability.REPLICATION``."""
 _SCHEDULER_HINT = (
     "; or run SET GLOBAL event_scheduler = OFF there, because scheduled events can write despite read_only"
 )
@@ -67,9 +48,7 @@ class Forecast:
     """What could not be checked."""
 
 
-async def preflight(
-    env: Environment, plan: OperationPlan, cluster: Sequence[Instance], *, dry_run: bool
-) -> Forecast:
+async def preflight(env: Environment, plan: Plan, cluster: Sequence[Instance], *, dry_run: bool) -> Forecast:
     env.sessions.know(cluster)
     checks = _Checks(env, plan, cluster, dry_run=dry_run)
     last_check = [step for step in plan.steps if step.kind is StepKind.CHECK_TAKEOVER][1:]
@@ -80,9 +59,7 @@ async def preflight(
 
 
 class _Checks:
-    def __init__(
-        self, env: Environment, plan: OperationPlan, cluster: Sequence[Instance], *, dry_run: bool
-    ) -> None:
+    def __init__(self, env: Environment, plan: Plan, cluster: Sequence[Instance], *, dry_run: bool) -> None:
         self._env, self._servers, self._dry_run = env, {one.key: one for one in cluster}, dry_run
         # These may catch up only in the course of the plan.
         self._catching_up = {step.instance for step in plan.steps if step.kind in (*MOVING, StepKind.SWITCH)}
@@ -105,7 +82,7 @@ class _Checks:
     async def _privileges(self, step: Step) -> None:
         for key, abilities in _needs(step):
             await self._require(step, key, abilities)
-        kills = step.kind is StepKind.CHECK_TAKEOVER and step.argument == END_TRANSACTIONS
+        kills = step.kind is StepKind.CHECK_TAKEOVER and step.options_as(TakeoverOptions).kills_blockers
         if kills and await blocking_sessions(await self._env.sessions.on(step.source)):
             await self._require(step, step.source, (Ability.KILL,))
 
@@ -131,11 +108,11 @@ class _Checks:
     async def _account(self, step: Step) -> None:
         env, session = self._env, await self._env.sessions.on(step.instance)
         if step.kind in FOLLOWING:
-            model = InstanceKey.parse(step.argument) if step.kind is StepKind.REJOIN else step.source
+            model = step.options.template if isinstance(step.options, RejoinOptions) else step.source
             account = (await copy_channel(step, env, model, step.instance)).account
             assert account is not None
             await self.accounts.check(step, account, self._servers[model], is_in_use=False)
-        elif step.kind in MOVING and step.starts("receiver"):
+        elif step.kind in MOVING and step.starts_receiver:
             replica = self._servers[step.instance]
             try:
                 account = await read_account(session) or await env.replication_account(session)
@@ -152,7 +129,7 @@ class _Checks:
 
 
 def _needs(step: Step) -> Iterator[tuple[InstanceKey, tuple[Ability, ...]]]:
-    yield step.instance, _ABILITIES.get(step.kind, (Ability.REPLICATION,))
+    yield step.instance, step.kind.abilities
     if step.semi_sync is not None:
         yield step.instance, (Ability.SOURCE_VARIABLES,)
     if step.semi_sync_replica:

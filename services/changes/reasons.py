@@ -14,7 +14,7 @@ __all__ = [
     "DISABLED",
     "NOT_READ",
     "OBSERVING",
-    "WhyNot",
+    "NoRecoveryReason",
     "blocked_by",
     "downtimed",
     "only_observed",
@@ -24,7 +24,7 @@ __all__ = [
 
 
 @dataclass(frozen=True, slots=True)
-class WhyNot:
+class NoRecoveryReason:
     """``kind`` distinguishes reasons whose text is the same; ``fix`` is how to remove this one."""
 
     kind: str
@@ -37,43 +37,47 @@ class WhyNot:
         return f"{self.text}: {self.fix}" if self.fix else self.text
 
 
-DISABLED = WhyNot(
+DISABLED = NoRecoveryReason(
     "disabled",
     "recoveries are globally disabled",
     "enable them with `orchestray -c enable-global-recoveries`",
 )
-OBSERVING = WhyNot("observe", "ObserveOnly is set", "remove it and restart the node to allow changes")
-NOT_READ = WhyNot("disabled", "the global recovery switch has not been read yet", is_news=False)
+OBSERVING = NoRecoveryReason(
+    "observe", "ObserveOnly is set", "remove it and restart the node to allow changes"
+)
+NOT_READ = NoRecoveryReason("disabled", "the global recovery switch has not been read yet", is_news=False)
 
 
-def only_observed(what: str) -> WhyNot:
+def only_observed(what: str) -> NoRecoveryReason:
     """``what`` follows "would"."""
-    return WhyNot(OBSERVING.kind, f"{OBSERVING.text}; otherwise this node would now {what}")
+    return NoRecoveryReason(OBSERVING.kind, f"{OBSERVING.text}; otherwise this node would now {what}")
 
 
-def switched_off(off: RecoveriesOff, cluster: Cluster) -> WhyNot:
+def switched_off(off: RecoveriesOff, cluster: Cluster) -> NoRecoveryReason:
     """Recoveries of this cluster, or of all, are switched off."""
     if not off.cluster_id:
         return replace(DISABLED, text=f"{DISABLED.text}{off.details}")
     name = cluster.alias or cluster.name
-    return WhyNot(
+    return NoRecoveryReason(
         "disabled",
         f"recoveries of cluster {name} are disabled{off.details}",
         f"enable them with `orchestray -c enable-recoveries -a {name}`",
     )
 
 
-def unmatched(cluster: Cluster, filters: str = "RecoverMasterClusterFilters") -> WhyNot:
+def unmatched(cluster: Cluster, filters: str = "RecoverMasterClusterFilters") -> NoRecoveryReason:
     """The configuration does not include this cluster."""
     alias = f" (alias {cluster.alias})" if cluster.alias != cluster.name else ""
-    return WhyNot(
+    return NoRecoveryReason(
         "filter",
         f"{filters} does not match cluster {cluster.name}{alias}",
         'add a matching entry ("*" matches all clusters) and reload the configuration',
     )
 
 
-def downtimed(finding: ReplicationAnalysis, failed: Instance | None, cluster: Cluster) -> WhyNot | None:
+def downtimed(
+    finding: ReplicationAnalysis, failed: Instance | None, cluster: Cluster
+) -> NoRecoveryReason | None:
     """The downtime that prevents a recovery, if there is one.
 
     A downtime that a recovery set on a lost server does not count once that server is the master of its
@@ -83,7 +87,7 @@ def downtimed(finding: ReplicationAnalysis, failed: Instance | None, cluster: Cl
         return None
     key = finding.analyzed_instance_key
     if failed is None or not failed.is_downtimed:
-        return WhyNot(
+        return NoRecoveryReason(
             "downtime",
             "all its replicas are downtimed",
             f"end one of the downtimes, or run `orchestray -c recover -i {key}`",
@@ -94,17 +98,17 @@ def downtimed(finding: ReplicationAnalysis, failed: Instance | None, cluster: Cl
     until = f" until {failed.downtime_end_timestamp}" if failed.downtime_end_timestamp else ""
     by = f" by {failed.downtime_owner}" if failed.downtime_owner else ""
     reason = f" ({failed.downtime_reason})" if failed.downtime_reason else ""
-    return WhyNot(
+    return NoRecoveryReason(
         "downtime",
         f"it is downtimed{until}{by}{reason}",
         f"end it with `orchestray -c end-downtime -i {key}`",
     )
 
 
-def blocked_by(blocking: Recovery, cluster: Cluster) -> WhyNot:
+def blocked_by(blocking: Recovery, cluster: Cluster) -> NoRecoveryReason:
     """``cluster`` gives the present name: the blocking recovery changed it."""
     entry, name = blocking.analysis_entry, cluster.alias or cluster.name
-    return WhyNot(
+    return NoRecoveryReason(
         "blocked",
         f"cluster {name} failed over from {entry.analyzed_instance_key} to {blocking.successor_key} at "
         f"{blocking.recovery_end_timestamp}, and automatic recovery is blocked until "

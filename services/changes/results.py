@@ -7,16 +7,17 @@ from dataclasses import dataclass, field
 from services.model.keys import NO_KEY, InstanceKey
 from services.planning.plan import Refusal
 
-__all__ = ["OperationOutcome", "RecoveryResult"]
+__all__ = ["ChangeResult"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RecoveryResult:
-    """How a recovery ended. ``successor`` is NO_KEY if no server was promoted."""
+class ChangeResult:
+    """How a failover, repair or operation ended. ``successor`` is NO_KEY if no server was promoted."""
 
     successor: InstanceKey = NO_KEY
     refusal: Refusal | None = None
-    lost: dict[InstanceKey, str] = field(default_factory=dict)
+    failures: dict[InstanceKey, str] = field(default_factory=dict)
+    """The servers that could not be changed or rolled back, with the reasons. A failover has lost them."""
     participants: tuple[InstanceKey, ...] = ()
     errors: tuple[str, ...] = ()
     verified: bool = False
@@ -29,15 +30,10 @@ class RecoveryResult:
     """Transactions that the successor lacks although they may have been acknowledged."""
 
     @property
-    def succeeded(self) -> bool:
+    def error(self) -> str:
+        """All errors in one line. An operation was done if this is empty."""
+        return "; ".join(self.errors)
+
+    @property
+    def has_successor(self) -> bool:
         return self.successor != NO_KEY
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OperationOutcome:
-    error: str = ""
-    """Why it was not done; "" if it was."""
-    failures: tuple[tuple[InstanceKey, str], ...] = ()
-    """Servers of several for which it was not done, or what could not be put back, each with the reason."""
-    successor: InstanceKey = NO_KEY
-    """Of a takeover: the server that is the master now."""

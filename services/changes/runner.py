@@ -33,8 +33,8 @@ from services.changes.hooks import RecoveryHooks
 from services.changes.journal.explanation import RECORD_KIND, record_to_json
 from services.changes.journal.plans import plans_in
 from services.changes.journal.store_journal import StoreJournal
-from services.changes.reasons import OBSERVING, WhyNot, blocked_by
-from services.changes.results import RecoveryResult
+from services.changes.reasons import OBSERVING, NoRecoveryReason, blocked_by
+from services.changes.results import ChangeResult
 from services.changes.step_errors import ExecutionError
 from services.config import EffectiveSettings, Settings, settings_for
 from services.host.times import seconds_until, utc_now
@@ -220,11 +220,13 @@ class ChangeRunner:
                 seconds_until(error.blocking.blocked_until),
             )
         except ClusterBusyError as error:
-            why, within = WhyNot("busy", str(error)), math.inf
+            why, within = NoRecoveryReason("busy", str(error)), math.inf
         except StoreTimeoutError as error:
-            why = WhyNot("store", f"the store did not respond, so the {noun} may have been started: {error}")
+            why = NoRecoveryReason(
+                "store", f"the store did not respond, so the {noun} may have been started: {error}"
+            )
         except StoreError as error:
-            why = WhyNot("store", f"the {noun} was not started: {error}")
+            why = NoRecoveryReason("store", f"the {noun} was not started: {error}")
         raise ChangeRefusedError(str(why), why, retry_within=within)
 
     @asynccontextmanager
@@ -252,7 +254,7 @@ class ChangeRunner:
             env = replace(env, sessions=change.sessions)
         if facts is not None:
             hooks = self.hooks.of(facts, env, skipped=change is not None and change.skips_hooks)
-            env = replace(env, fence=hooks.fence, hook_facts=hooks.facts_text)
+            env = replace(env, hooks=hooks)
         active.run = ChangeRun(
             recovery=recovery, settings=settings, lock=active.lock, journal=journal, env=env, hooks=hooks
         )
@@ -287,12 +289,12 @@ class ChangeRunner:
         run.settings = self.settings_of(change.view)
         await change.refresh(run, time.monotonic() - began)
 
-    async def announce(self, run: ChangeRun, result: RecoveryResult) -> None:
+    async def announce(self, run: ChangeRun, result: ChangeResult) -> None:
         """Start the hooks early: clients must find the new master while replicas are being re-pointed."""
         self.observer.changed((run.subject, *run.recovery.analysis_entry.replicas))
         (await self._schedule_hooks(run, result))()
 
-    async def _schedule_hooks(self, run: ChangeRun, result: RecoveryResult | None) -> Callable[[], None]:
+    async def _schedule_hooks(self, run: ChangeRun, result: ChangeResult | None) -> Callable[[], None]:
         """Journal that the hooks after the change are due. Returns the function that starts them."""
         if run.hooks is None or result is None or (facts := await run.hooks.facts_after(result)) is None:
             return lambda: None

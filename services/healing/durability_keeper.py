@@ -13,8 +13,8 @@ from services.model.durability_policy import awaits_reopening
 from services.model.keys import InstanceKey
 from services.mysql.session import Mandate
 from services.operations.service import OperationService
-from services.planning.operation import OperationPlan
 from services.planning.operations.request import OperationRequest
+from services.planning.plan import Plan
 from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.write_gate import Claim, write_gate
 from services.policies.analysis import durability_policy
@@ -48,7 +48,7 @@ class DurabilityKeeper:
         why = write_gate(Claim.RESTARTED, master, master, view.with_strays).refusal
         return ((master.key, f"it stays read-only: {why}"),) if why else ()
 
-    def _report_observed(self, view: ClusterView, plan: OperationPlan | None) -> None:
+    def _report_observed(self, view: ClusterView, plan: Plan | None) -> None:
         before = self._observed.pop(view.cluster.id, "")
         if plan is not None:
             self._observed[view.cluster.id] = plan.id
@@ -62,7 +62,7 @@ class DurabilityKeeper:
         if view.cluster.master_key == master:
             await self._converge(view, mandate, is_needed=True)
 
-    def _next_plan(self, view: ClusterView, *, is_needed: bool = False) -> OperationPlan | None:
+    def _next_plan(self, view: ClusterView, *, is_needed: bool = False) -> Plan | None:
         cluster, master = view.cluster, view.instance(view.cluster.master_key)
         if (
             master is None

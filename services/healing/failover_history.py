@@ -12,7 +12,7 @@ from services.model.keys import InstanceKey
 from services.model.lossless import lossless_settings
 from services.model.records.recoveries import Recovery
 from services.model.transactions import TransactionSet
-from services.planning.operations.request import FORCED_TAKEOVERS, TAKEOVERS
+from services.planning.operations.kinds import kind_of
 from services.planning.rejoin.delete_evidence import as_known_to, may_have_lost_relay_log, was_undone
 from services.planning.rejoin.delete_gate import Promotion
 from services.store.recoveries import RecoveryFilter
@@ -78,9 +78,9 @@ async def _promotion(
 ) -> Promotion | None:
     record = await _with_decision(store, recovery)
     if record is None:
-        if recovery.type not in TAKEOVERS:
+        if not kind_of(recovery.type).is_takeover:
             return None
-        return Promotion(title=title, is_forced=recovery.type in FORCED_TAKEOVERS, is_lossless=True)
+        return Promotion(title=title, is_forced=kind_of(recovery.type).is_forced_takeover, is_lossless=True)
     frozen = record.decision.frozen
     restarted = {replica.key for replica in frozen.reachable if _started_after_poll(replica, frozen.failed)}
     return Promotion(

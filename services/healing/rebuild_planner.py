@@ -13,9 +13,8 @@ from services.changes.runner import ChangeRunner
 from services.changes.steps.replication_account import ReplicationAccount
 from services.healing.deletions import Deletion
 from services.model.keys import InstanceKey
-from services.planning.operation import OperationPlan, OperationRefusal
-from services.planning.operations.move_checks import RefusedError
-from services.planning.plan import Step
+from services.planning.operations.move_checks import MoveRefusedError
+from services.planning.plan import Plan, Refusal, Step
 from services.planning.rejoin.rebuild import REBUILD, RebuildRequest, plan_rebuild, steps_after_copy
 from services.policies.operations import operation_policy
 
@@ -43,7 +42,7 @@ class RebuildPlanner:
 
     def __init__(self, runner: ChangeRunner, deletion: Deletion, *, is_former: bool) -> None:
         self.deletion, self.cluster_id, self.target = deletion, deletion.cluster_id, deletion.target
-        self.plan = OperationPlan(name=REBUILD, subject=self.target, steps=())
+        self.plan = Plan(name=REBUILD, subject=self.target, steps=())
         self._runner, self._is_former = runner, is_former
 
     async def make_plan(self) -> None:
@@ -53,7 +52,7 @@ class RebuildPlanner:
         """Poll again, and check that the server may still be rebuilt from the plan's donor."""
         await self._plan_from(self.plan.successor)
 
-    async def _plan_from(self, donor: InstanceKey) -> OperationPlan:
+    async def _plan_from(self, donor: InstanceKey) -> Plan:
         deletion = self.deletion
         self._is_former = self._is_former or deletion.has_begun
         await self.poll()
@@ -68,7 +67,7 @@ class RebuildPlanner:
         )
         policy = operation_policy(settings, REBUILD)
         plan = plan_rebuild(request, policy.servers(self.view.instances), policy.rejoin)
-        if isinstance(plan, OperationRefusal):
+        if isinstance(plan, Refusal):
             raise ChangeRefusedError(plan.reason)
         return plan
 
@@ -87,7 +86,7 @@ class RebuildPlanner:
         try:
             target, master = servers.server(self.target), servers.server(self.view.cluster.master_key)
             return steps_after_copy(target, master, servers, policy.rejoin, delay_seconds)
-        except RefusedError as error:
+        except MoveRefusedError as error:
             raise ChangeRefusedError(str(error)) from None
 
     async def poll(self) -> None:

@@ -15,11 +15,12 @@ from dataclasses import replace
 from services.changes.change import ChangeRun
 from services.changes.cluster_locks import ClusterLock
 from services.changes.cluster_states import State
+from services.changes.environment import Supervisor
 from services.changes.errors import ChangeRefusedError
 from services.changes.executor import Executor
 from services.changes.hooks import while_leading
 from services.changes.journal.plans import plan_entry, restore_environment
-from services.changes.results import OperationOutcome
+from services.changes.results import ChangeResult
 from services.changes.runner import ChangeRunner
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.source_names import names_of
@@ -34,10 +35,11 @@ from services.model.rejoin_state import rebuild_command
 from services.model.topology.aliases import REBUILDING
 from services.mysql.errors import MySQLError
 from services.mysql.session import MandateOverError
-from services.planning.operation import OperationPlan
-from services.planning.plan import Step, StepKind, in_sequence
+from services.planning.plan import Plan, Step, in_sequence
 from services.planning.rejoin.delete_gate import Verdict
-from services.planning.rejoin.rebuild import ACCEPTS_LOSS, BY_HOOK, REBUILD
+from services.planning.rejoin.rebuild import REBUILD
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import CopyOptions, DelayOptions
 from services.recovery.downtimes import begin_downtime, end_downtime
 
 __all__ = ["REPEATABLE_KIND", "RebuildRun"]
@@ -53,7 +55,7 @@ _FAILOVER_SECONDS = 1.0
 """A failover that takes longer may be waiting for the donor, so the copy is stopped and begun again later."""
 
 
-class RebuildRun:
+class RebuildRun(Supervisor):
     def __init__(
         self,
         runner: ChangeRunner,
@@ -64,7 +66,7 @@ class RebuildRun:
     ) -> None:
         self._runner, self._run, self._planner, self._donors = runner, run, planner, donors
         self._deletions = deletions
-        self._env = replace(run.env, reconsider=self._check_stop, copy_by_hook=self._copy_by_hook)
+        self._env = replace(run.env, supervisor=self)
         self._executor = Executor(self._env)
         self._cluster_lock: ClusterLock | None = None
         self._term_is_over = while_leading(run.env.mandate, lambda: "")
@@ -78,7 +80,7 @@ class RebuildRun:
     def _has_left(self) -> bool:
         return self._planner.deletion.has_begun
 
-    async def run(self) -> OperationOutcome:
+    async def run(self) -> ChangeResult:
         """Raises MandateOverError or a journal's error: then it must be resumed."""
         key, why = self._planner.target, ""
         for _ in range(_ATTEMPTS):
@@ -98,47 +100,49 @@ class RebuildRun:
                 break
             await asyncio.sleep(_PAUSE_SECONDS)
         command = rebuild_command(Instance(key=key, needs_accept_loss=self._planner.deletion.accepts_loss))
-        return OperationOutcome(
-            error=f"{why}; {key} may have incomplete data and stays downtimed: remove the cause, then run "
-            f"{command}"
+        return ChangeResult(
+            errors=(
+                f"{why}; {key} may have incomplete data and stays downtimed: remove the cause, then run "
+                f"{command}",
+            )
         )
 
-    async def resume(self, entries: Sequence[JournalEntry]) -> OperationOutcome:
+    async def resume(self, entries: Sequence[JournalEntry]) -> ChangeResult:
         """A copy that is not known to be complete begins again."""
         plans = restore_environment(self._env, entries)
         phases = {(entry.kind, entry.phase) for entry in entries}
         if (StepKind.FORGET_SOURCE, JournalPhase.INTENT) not in phases:
             return await self._unchanged("it was interrupted before it changed any data")
         self._planner.plan = plans[-1]
-        accepts_loss = ACCEPTS_LOSS in self._step(StepKind.CHECK_REBUILD).argument
+        accepts_loss = self._step(StepKind.CHECK_REBUILD).options_as(CopyOptions).accepts_loss
         self._planner.deletion = replace(self._planner.deletion, has_begun=True, accepts_loss=accepts_loss)
         self._is_copied = (StepKind.COPY_DATA, JournalPhase.DONE) in phases
         self._remember_delay(plans[0])
         await self._stop_copy()
         return await self.run()
 
-    async def _unchanged(self, why: str) -> OperationOutcome:
+    async def _unchanged(self, why: str) -> ChangeResult:
         if not self._run.lock.stop_reason():
             await self._env.journal.write([self._env.entry(REPEATABLE_KIND, why, phase=JournalPhase.DONE)])
-        return OperationOutcome(error=why)
+        return ChangeResult(errors=(why,))
 
-    async def _finish(self) -> OperationOutcome:
+    async def _finish(self) -> ChangeResult:
         store, key = self._runner.store, self._planner.target
-        is_clone = self._step(StepKind.COPY_DATA).argument != BY_HOOK
+        is_clone = not self._step(StepKind.COPY_DATA).options_as(CopyOptions).by_hook
         incomplete = await verify_copy(store, key, self._env.login, is_clone=is_clone)
         await end_downtime(store.registrations, key, "it was rebuilt")
         if incomplete and not self._planner.deletion.accepts_loss:
-            return OperationOutcome(error=incomplete)
+            return ChangeResult(errors=(incomplete,))
         self.remarks += filter(None, [incomplete])
-        return OperationOutcome()
+        return ChangeResult()
 
-    def _remember_delay(self, plan: OperationPlan) -> None:
-        delays = (int(one.argument) for one in plan.steps if one.kind is StepKind.SET_DELAY)
+    def _remember_delay(self, plan: Plan) -> None:
+        delays = (step.options.seconds for step in plan.steps if isinstance(step.options, DelayOptions))
         self._delay_seconds = max((self._delay_seconds, *delays))
 
     async def _attempt(self) -> None:
         if not self._is_copied:
-            if self._has_left and self._step(StepKind.COPY_DATA).argument != BY_HOOK:
+            if self._has_left and not self._step(StepKind.COPY_DATA).options_as(CopyOptions).by_hook:
                 await self._await_target()
             await self._await_end_of_pause()
             await self._await_donor()  # while it still replicates
@@ -244,7 +248,7 @@ class RebuildRun:
 
     def _announce(self) -> None:
         servers = self._planner.view.instances
-        self._env.names.update(names_of(servers))
+        self._env.state.names.update(names_of(servers))
         self._env.sessions.know(servers)
         self._executor.announce(plan_entry(self._env, self._planner.plan))
 
@@ -253,7 +257,7 @@ class RebuildRun:
 
     async def _through(self, steps: Sequence[Step]) -> None:
         for step in steps:
-            await self._check_stop(step, 0.0)
+            await self.reconsider(step, 0.0)
             await self._executor.run([step])
         await self._executor.flush()
 
@@ -281,21 +285,13 @@ class RebuildRun:
         found = await self._runner.store.journal.open_recoveries()
         return all(one.recovery.analysis_entry.cluster_id != self._planner.cluster_id for one in found)
 
-    def _stop_reason(self) -> str:
+    def stop_reason(self) -> str:
         if self._is_copied or self._runner.states.of(self._planner.cluster_id) is not State.CHANGING:
             self._calm_at = time.monotonic()
         if time.monotonic() - self._calm_at > _FAILOVER_SECONDS:
             return "it gives way to a failover"
         held = self._cluster_lock.stop_reason() if self._cluster_lock is not None else ""
         return self._run.lock.stop_reason() or held or self._term_is_over()
-
-    async def _check_stop(self, step: Step, _waited: float) -> None:
-        if reason := self._stop_reason():
-            raise StepFailedError(step, reason)
-
-    async def _copy_by_hook(self, step: Step) -> str:
-        assert self._run.hooks is not None
-        return await self._run.hooks.copy(step.source, self._stop_reason)
 
     async def _stop_copy(self) -> None:
         """A new acting session kills the one that runs CLONE."""

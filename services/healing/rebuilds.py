@@ -11,7 +11,7 @@ from services.changes.change import Change, ChangeRun, Conclusion, Registration
 from services.changes.cluster_states import State
 from services.changes.environments import dry_run_environment
 from services.changes.errors import ChangeRefusedError
-from services.changes.results import OperationOutcome
+from services.changes.results import ChangeResult
 from services.changes.runner import ActiveChange, ChangeRunner
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.following import copy_channel
@@ -25,20 +25,22 @@ from services.healing.rebuild_planner import RebuildPlanner, cluster_of_slot, sl
 from services.healing.rebuild_run import REPEATABLE_KIND, RebuildRun
 from services.host.times import utc_now
 from services.integrations.publish.hook_context import HookContext
-from services.integrations.publish.hooks import HookKind
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEntry, JournalEntry, Recovery
 from services.model.topology.aliases import REBUILDING
 from services.mysql.errors import MySQLError
 from services.mysql.session import Mandate
-from services.operations.operation_change import conclusion_of, recall_channels
+from services.operations.operation_change import conclusion_of, hooks_before, recall_channels
 from services.operations.progress import request_entry, requested_by
 from services.operations.takeover_hooks import context_of
-from services.planning.operation import PLAN_CHANGED, OperationResult
+from services.planning.operations.kinds import Driver, kind_of
 from services.planning.operations.request import OperationRequest
-from services.planning.plan import StepKind
+from services.planning.operations.result import OperationResult
+from services.planning.plan import PLAN_CHANGED
 from services.planning.rejoin.rebuild import ACCEPTS_LOSS, REBUILD, is_master_again
 from services.planning.rejoin.rejoin import extra_transactions
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import RejoinOptions
 from services.recovery.coordinator import Coordinator
 from services.recovery.downtimes import end_downtime
 
@@ -53,7 +55,7 @@ class Rebuilds:
     def __init__(self, coordinator: Coordinator, keeper: DurabilityKeeper) -> None:
         self._runner, self.donors = coordinator.runner, Donors(keeper)
         self.deletions, self._registering = Deletions(self._runner), asyncio.Lock()
-        coordinator.resumption.kinds[REBUILD] = self._resume
+        coordinator.resumption.register(Driver.REBUILD, self._resume)
 
     async def is_running(self, key: InstanceKey) -> bool:
         last = await self._runner.store.operations.latest(REBUILD, key)
@@ -166,7 +168,7 @@ class Rebuilds:
         join = next(one for one in planner.plan.steps if one.kind is StepKind.REJOIN)
         try:
             await check_rebuild(planner.plan.steps[0], env)
-            channel = await copy_channel(join, env, InstanceKey.parse(join.argument), planner.target)
+            channel = await copy_channel(join, env, join.options_as(RejoinOptions).template, planner.target)
             planner.account = channel.account
         except (StepFailedError, MySQLError) as error:
             raise ChangeRefusedError(error.reason) from None
@@ -195,7 +197,7 @@ def _conclusion(
     runner: ChangeRunner,
     run: ChangeRun,
     planner: RebuildPlanner,
-    outcome: OperationOutcome,
+    outcome: ChangeResult,
     remarks: Sequence[str] = (),
 ) -> Conclusion:
     conclusion = conclusion_of(runner.store, run, planner.plan, outcome)
@@ -204,7 +206,7 @@ def _conclusion(
 
 class _RebuildChange(Change):
     state = State.OPERATING
-    hooks_before = (HookKind.PRE_REBUILD,)
+    hooks_before = hooks_before(kind_of(REBUILD))
 
     def __init__(
         self, runner: ChangeRunner, planner: RebuildPlanner, rebuilds: Rebuilds, request: OperationRequest
@@ -268,4 +270,4 @@ class _RebuildChange(Change):
         return _conclusion(self._runner, run, self._planner, await rebuild.run(), rebuild.remarks)
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
-        return _conclusion(self._runner, run, self._planner, OperationOutcome(error=why))
+        return _conclusion(self._runner, run, self._planner, ChangeResult(errors=(why,)))

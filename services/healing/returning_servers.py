@@ -36,8 +36,8 @@ from services.monitoring.external_changes import is_failed_back
 from services.mysql.errors import MySQLError
 from services.mysql.session import Mandate
 from services.operations.service import OperationService
-from services.planning.operation import OperationResult
 from services.planning.operations.request import OperationRequest
+from services.planning.operations.result import OperationResult
 from services.planning.rejoin.delete_evidence import manual_changes
 from services.planning.rejoin.rebuild import REBUILD
 from services.planning.rejoin.rejoin import REJOIN, extra_transactions, stranded_replicas, without_relay_log

@@ -195,6 +195,8 @@ class Instance:
 
     lacking_privileges: str = ""
     """Privileges that orchestray's account lacks there for a recovery, with the GRANT that adds them."""
+    missing_grant: str = ""
+    """That GRANT statement alone."""
 
     refused_connections: int = 0
     """How often it has refused one since its start because all were in use."""

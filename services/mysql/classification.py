@@ -18,6 +18,7 @@ from typing import Any
 import structlog
 
 from services.host.timeouts import wait_for
+from services.model.backoff import Backoff
 from services.model.classification import RULES_BY_QUERY
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
@@ -181,19 +182,20 @@ class Classifier:
 
     async def run(self) -> None:
         """Query until cancelled."""
-        pause = self._pause
+        backoff = Backoff(min(2 * self._pause, _PAUSE_MAX_SECONDS), _PAUSE_MAX_SECONDS)
         try:
             while True:
                 await self._polled.wait()
                 self._polled.clear()
                 try:
                     await self._query()
+                    backoff.reset()
                     pause = self._pause
                 except MySQLError as error:
                     self._has_lag = False
                     self._complain("connection", error)
                     self._drop()
-                    pause = min(2 * pause, _PAUSE_MAX_SECONDS)
+                    pause = backoff.next()
                 self.has_run = True
                 await asyncio.sleep(pause)
         finally:

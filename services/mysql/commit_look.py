@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import time
 
+from services.model.backoff import Backoff
 from services.model.commit_wait import WAITING_STATES, CommitWait, CommitWatch, Waiting
 from services.model.instance import Instance
 from services.mysql.connection import Connection
@@ -32,7 +33,7 @@ class CommitLook:
         self._watch = CommitWatch()
         self._place: object = None
         self._not_before = 0.0
-        self._pause = _PAUSE_SECONDS[0]
+        self._backoff = Backoff(*_PAUSE_SECONDS)
 
     def is_stuck_for(self, seconds: float) -> bool:
         return self.found is not None and self.found.seconds >= seconds
@@ -44,12 +45,12 @@ class CommitLook:
         now = time.monotonic()
         if polled.self_coordinates != self._place or not takes_writes(polled):
             self._place, self.found = polled.self_coordinates, None
-            self._not_before, self._pause = now, _PAUSE_SECONDS[0]
+            self._not_before = now
+            self._backoff.reset()
         elif now >= self._not_before:
             await self.look(connection, dialect, timeout=timeout)
             if self.found is None:
-                self._not_before = now + self._pause
-                self._pause = min(2 * self._pause, _PAUSE_SECONDS[1])
+                self._not_before = now + self._backoff.next()
 
     async def look(self, connection: Connection, dialect: Dialect, *, timeout: float) -> None:
         """Without an answer ``found`` stays. What fails here fails in the next poll too, or is minor."""

@@ -39,7 +39,7 @@ from services.mysql.server_socket import (
     ignore_outcome,
     os_error_text,
 )
-from services.mysql.text_protocol import PING, MalformedError, Refusal, Result, query_packet
+from services.mysql.text_protocol import PING, ErrorReply, MalformedError, Result, query_packet
 
 __all__ = ["Connection", "Login", "Row", "TlsFiles", "tls_context"]
 
@@ -246,7 +246,7 @@ class Connection:
             raise LostError(self.key, "the connection is closed", timed_out=False)
         try:
             return await self._in_loop().run(packet, timeout=self._limit(timeout), known=known)
-        except Refusal as refusal:
+        except ErrorReply as refusal:
             raise self._refused(refusal.errno, refusal.text) from None
         except NoReplyError:
             self.abort()

@@ -44,7 +44,7 @@ class Exchange:
     ) -> list[Result]:
         """Send a command and return the reply, for which ``known`` are earlier results.
 
-        Raises Refusal, after which the connection can be used, or NoReplyError, OSError or MalformedError,
+        Raises ErrorReply, after which the connection can be used, or NoReplyError, OSError or MalformedError,
         after which it cannot.
         """
         self._on_event = None

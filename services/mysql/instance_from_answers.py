@@ -172,13 +172,15 @@ def _reads_log(row: Row) -> bool:
 def _rights(version: str, answers: Answers, policy: DiscoveryPolicy) -> dict[str, Any]:
     """What a recovery can do there."""
     kept = any(int(row["has_account"] or 0) for row in answers.get(Topic.SOURCES, []))
+    missing = missing_privileges(version, answers.get(Topic.GRANTS, []))
     lacking = (
-        missing_privileges(version, answers.get(Topic.GRANTS, [])),
+        str(missing or ""),
         _refused_lock(answers.get(Topic.PLUGINS, [])),
     )
     return {
         "replication_credentials_available": policy.has_credentials or kept,
         "lacking_privileges": "; ".join(filter(None, lacking)),
+        "missing_grant": missing.statement if missing else "",
     }
 
 

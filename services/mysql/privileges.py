@@ -10,9 +10,9 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from enum import Enum
 from typing import Any, Final
 
+from services.model.abilities import Ability
 from services.model.versions import Version
 
 __all__ = [
@@ -21,7 +21,7 @@ __all__ = [
     "MYSQL_PRIVILEGES",
     "MYSQL_READS",
     "SHOW_GRANTS",
-    "Ability",
+    "MissingPrivileges",
     "Privilege",
     "is_granted",
     "missing_privileges",
@@ -116,23 +116,6 @@ _ON_DEMAND = (
 )
 
 
-class Ability(Enum):
-    """What a step needs. The values name the privilege on MySQL, on MariaDB, and on old versions of both."""
-
-    REPLICATION = "REPLICATION_SLAVE_ADMIN", "REPLICATION SLAVE ADMIN", "SUPER"
-    READ_ONLY = "SYSTEM_VARIABLES_ADMIN", "READ_ONLY ADMIN", "SUPER"
-    SOURCE_VARIABLES = "SYSTEM_VARIABLES_ADMIN", "REPLICATION MASTER ADMIN", "SUPER"
-    REPLICA_VARIABLES = "SYSTEM_VARIABLES_ADMIN", "REPLICATION SLAVE ADMIN", "SUPER"
-    KILL = "CONNECTION_ADMIN", "CONNECTION ADMIN", "SUPER"
-    PURGE = "BINLOG_ADMIN", "BINLOG ADMIN", "SUPER"
-    SCHEDULER = "SYSTEM_VARIABLES_ADMIN", "SUPER", "SUPER"
-    EVENTS = "EVENT", "EVENT", "EVENT"
-    CLONE = "CLONE_ADMIN", "SUPER", "SUPER"
-    DONATE = "BACKUP_ADMIN", "SUPER", "SUPER"
-    RELOAD = "RELOAD", "RELOAD", "RELOAD"
-    PROCESS = "PROCESS", "PROCESS", "PROCESS"
-
-
 def is_granted(name: str, grants: Iterable[Mapping[str, Any]]) -> bool:
     return not _granted([str(value) for row in grants for value in row.values()]).isdisjoint({name, _ALL})
 
@@ -150,9 +133,21 @@ def _granted(texts: Iterable[str]) -> set[str]:
     return {name.strip().upper() for names in lists for name in names.split(",")}
 
 
+@dataclass(frozen=True, slots=True)
+class MissingPrivileges:
+    names: str
+    statement: str
+    """The GRANT that adds them."""
+    has_roles: bool
+
+    def __str__(self) -> str:
+        hint = " (or make the role default that grants it)" if self.has_roles else ""
+        return f"{self.names}: {self.statement}{hint}"
+
+
 def missing_privileges(
     version_text: str, grants: Iterable[Mapping[str, Any]], abilities: Iterable[Ability] | None = None
-) -> str:
+) -> MissingPrivileges | None:
     """The missing privileges, with the statement that grants them: "RELOAD: GRANT RELOAD ON *.* TO `o`@`%`".
     Those for ``abilities``, by default for a recovery. Empty if none is missing, or if it is not known.
 
@@ -164,10 +159,10 @@ def missing_privileges(
     texts = [str(value) for row in grants for value in row.values()]
     account = next((match[1] for text in texts if (match := _ACCOUNT.search(text))), "")
     if not needed or not account:
-        return ""
+        return None
     granted = _granted(texts)
     if _ALL in granted:
-        return ""
+        return None
     numbers = Version.parse(version_text).numbers
     missing = ", ".join(
         each.name
@@ -175,9 +170,9 @@ def missing_privileges(
         if each.name not in granted and not ("SUPER" in granted and numbers < each.in_super_before)
     )
     if not missing:
-        return ""
-    inactive = " (or make the role default that grants it)" if any(map(_ROLE.match, texts)) else ""
-    return f"{missing}: GRANT {missing} ON *.* TO {account}{inactive}"
+        return None
+    statement = f"GRANT {missing} ON *.* TO {account}"
+    return MissingPrivileges(missing, statement, has_roles=any(map(_ROLE.match, texts)))
 
 
 def required_privilege(refusal: str) -> str:

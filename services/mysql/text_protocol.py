@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
-__all__ = ["PING", "MalformedError", "Refusal", "ReplyReader", "Result", "TextRow", "query_packet"]
+__all__ = ["PING", "ErrorReply", "MalformedError", "ReplyReader", "Result", "TextRow", "query_packet"]
 
 TextRow = dict[str, str | None]
 
@@ -35,7 +35,7 @@ class MalformedError(Exception):
     """This is no reply of a MySQL server."""
 
 
-class Refusal(Exception):  # noqa: N818 - the server's answer
+class ErrorReply(Exception):  # noqa: N818 - the server's answer
     """The server has refused a statement. The remaining ones of the query were not run."""
 
     def __init__(self, errno: int, text: str) -> None:
@@ -80,7 +80,7 @@ class ReplyReader:
         self._ends = array("Q")
 
     def feed(self, data: bytes) -> list[Result] | None:
-        """The results, or None while some are missing. Raises Refusal or MalformedError."""
+        """The results, or None while some are missing. Raises ErrorReply or MalformedError."""
         self._data = self._data + data if self._data else data
         if len(self._data) > _REPLY_MAX:
             raise MalformedError("the reply is too long")
@@ -223,6 +223,6 @@ def _has_next(packet: bytes, at: int) -> bool:
     return bool((packet[at] | packet[at + 1] << 8) & _MORE_RESULTS)
 
 
-def _refusal(packet: bytes) -> Refusal:
+def _refusal(packet: bytes) -> ErrorReply:
     text = str(packet[3:], "utf-8", "replace")
-    return Refusal(packet[1] | packet[2] << 8, text[6:] if text.startswith("#") else text)
+    return ErrorReply(packet[1] | packet[2] << 8, text[6:] if text.startswith("#") else text)

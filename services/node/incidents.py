@@ -17,8 +17,8 @@ from services.integrations.publish.webhooks import WebhookPolicy, Webhooks
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, AuditEntry, Recovery
 from services.model.request_errors import NodeError, UnknownInstanceError
-from services.planning.operations.request import TAKEOVERS
-from services.planning.semi_sync.policy_changes import DURABILITY_OPERATIONS, Transition
+from services.planning.operations.kinds import kind_of
+from services.planning.semi_sync.policy_changes import Transition
 from services.store.errors import StoreError
 from services.store.incidents import (
     FAILURE_ENDED,
@@ -147,7 +147,7 @@ def incidents_of(recent: RecentFailures, node: str) -> Iterator[Incident]:
         incident = _incident(found.entry, f"detection-{found.id}", Stage.DETECTED, found.at, node)
         yield replace(incident, actionable=found.is_actionable)
     for recovery in recent.ended:
-        if recovery.type in DURABILITY_OPERATIONS:
+        if kind_of(recovery.type).is_policy_change:
             yield from [_of_protection(recovery, node)] if recovery.is_successful else ()
             continue
         stage = Stage.RECOVERED if recovery.is_successful else Stage.NOT_RECOVERED
@@ -169,7 +169,7 @@ def _of_protection(operation: Recovery, node: str) -> Incident:
 def _of_recovery(recovery: Recovery, stage: Stage, at: str, node: str) -> Incident:
     number = recovery.uid.partition(":")[0]
     incident = _incident(recovery.analysis_entry, f"{number}-{stage.value}", stage, at, node)
-    if recovery.type in TAKEOVERS:
+    if kind_of(recovery.type).is_takeover:
         incident = replace(incident, failure=recovery.type, actionable=False)
     successor = recovery.successor_key
     return replace(

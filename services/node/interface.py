@@ -24,8 +24,8 @@ from services.monitoring.measuring.samples import Samples
 from services.node.events import EventLog
 from services.node.status import ActingNode, NodeStatus
 from services.node.store_reads import StoreReads
-from services.planning.operation import OperationResult
 from services.planning.operations.request import OperationRequest
+from services.planning.operations.result import OperationResult
 from services.registrations import Request
 from services.store.recoveries import RecoveryFilter
 

@@ -13,9 +13,10 @@ from services.model.records.recoveries import Recovery
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
 from services.planning.lost_data import left_ahead
-from services.planning.operation import OperationPlan, OperationResult
-from services.planning.operations.request import FORCED_TAKEOVERS, OperationRequest
-from services.planning.plan import Refusal
+from services.planning.operations.kinds import kind_of
+from services.planning.operations.request import OperationRequest
+from services.planning.operations.result import OperationResult
+from services.planning.plan import Plan, Refusal
 from services.recovery.coordinator import Coordinator
 from services.recovery.recovery_change import RecoveryRequest
 
@@ -30,7 +31,7 @@ def is_failover(request: OperationRequest, master: Instance) -> bool:
     takes_no_writes = not master.is_last_check_valid or (
         request.force and (master.read_only or left_ahead(master.membership)[1])
     )
-    return request.name in FORCED_TAKEOVERS and takes_no_writes
+    return kind_of(request.name).is_forced_takeover and takes_no_writes
 
 
 async def replace_dead_master(
@@ -42,7 +43,7 @@ async def replace_dead_master(
         raise ChangeRefusedError(f"{request.key} was not polled often enough yet: try again")
     imposed = replace(finding, analysis=AnalysisCode.DEAD_MASTER, actionable=True, command_hint=request.name)
     recovery = await _recovered(request, view, imposed, coordinator)
-    plan = OperationPlan(name=request.name, subject=request.key, successor=recovery.successor_key, steps=())
+    plan = Plan(name=request.name, subject=request.key, successor=recovery.successor_key, steps=())
     return OperationResult(plan=plan, recovery=recovery)
 
 
@@ -72,11 +73,11 @@ def rehearsed(request: OperationRequest, view: ClusterView, policy: PromotionPol
         replace(step, number=number, stage=1 + stages.index(step.stage))
         for number, step in enumerate(found.steps, 1)
     )
-    left = (f"{key} is lost: {why}" for key, why in found.lost.items())
-    plan = OperationPlan(
+    left = (f"{key} is lost: {why}" for key, why in found.left_out.items())
+    plan = Plan(
         name=request.name,
         subject=request.key,
-        successor=found.candidate,
+        successor=found.successor,
         steps=tuple(steps),
         loss=rehearsal.loss.at_least,
         notes=(f"{request.key} takes no writes: it is recovered as a dead master", *left, *found.notes),

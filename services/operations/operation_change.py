@@ -11,11 +11,10 @@ from services.changes.cluster_states import State, name_of
 from services.changes.cluster_view import ClusterView
 from services.changes.environment import Environment
 from services.changes.errors import ChangeRefusedError
-from services.changes.hooks import TAKE_MASTER
 from services.changes.journal.plans import channels_in
 from services.changes.operation_run import OperationRun
 from services.changes.preflight import preflight
-from services.changes.results import OperationOutcome
+from services.changes.results import ChangeResult
 from services.changes.runner import ChangeRunner
 from services.host.times import utc_now
 from services.integrations.publish.hook_context import HookContext
@@ -26,11 +25,10 @@ from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEnt
 from services.model.request_errors import NodeError
 from services.operations.progress import request_entry
 from services.operations.takeover_hooks import context_of, result_of
-from services.planning.operation import OperationPlan, OperationRefusal
-from services.planning.operations.request import FORCED_TAKEOVERS, TAKEOVERS, OperationRequest, plan_operation
-from services.planning.plan import StepKind
-from services.planning.rejoin.rejoin import REJOIN
-from services.planning.semi_sync.policy_changes import DURABILITY_OPERATIONS
+from services.planning.operations.kinds import Hooks, OperationKind, kind_of, plan_operation
+from services.planning.operations.request import OperationRequest
+from services.planning.plan import Plan, Refusal
+from services.planning.step_kinds import StepKind
 from services.policies.operations import operation_policy
 from services.store.recoveries import RecoveryOutcome
 from services.store.store import Store
@@ -40,6 +38,7 @@ __all__ = [
     "OperationChange",
     "ViewOf",
     "conclusion_of",
+    "hooks_before",
     "recall_channels",
     "resume_operation",
 ]
@@ -47,7 +46,15 @@ __all__ = [
 ViewOf = Callable[[tuple[InstanceKey, ...]], Awaitable[ClusterView]]
 """Gives the cluster of the server that a request is about, once that one, its replicas, and these others were
 polled again."""
-_BEFORE_TAKEOVER = (HookKind.PRE_GRACEFUL_TAKEOVER, HookKind.DETECTION, HookKind.PRE_FAILOVER)
+_HOOKS_BEFORE = {
+    Hooks.GRACEFUL_TAKEOVER: (HookKind.PRE_GRACEFUL_TAKEOVER, HookKind.DETECTION, HookKind.PRE_FAILOVER),
+    Hooks.FORCED_TAKEOVER: (HookKind.DETECTION, HookKind.PRE_FAILOVER),
+    Hooks.REBUILD: (HookKind.PRE_REBUILD,),
+}
+
+
+def hooks_before(kind: OperationKind) -> Sequence[HookKind]:
+    return _HOOKS_BEFORE.get(kind.hooks, ())
 
 
 class AlreadyDoneError(Exception):
@@ -62,10 +69,10 @@ class OperationChange(Change):
     ) -> None:
         super().__init__(view, request.key, str(request))
         self._runner, self._request, self._view_of = runner, request, view_of
-        self.plan = OperationPlan(name=request.name, subject=request.key, steps=())
+        self.plan = Plan(name=request.name, subject=request.key, steps=())
         self.failures: tuple[tuple[InstanceKey, str], ...] = ()
-        if request.name in TAKEOVERS:
-            self.hooks_before = _BEFORE_TAKEOVER[1:] if request.name in FORCED_TAKEOVERS else _BEFORE_TAKEOVER
+        self._kind = kind_of(request.name)
+        self.hooks_before = hooks_before(self._kind)
 
     @property
     def cluster_ids(self) -> Sequence[str]:
@@ -75,7 +82,7 @@ class OperationChange(Change):
 
     @property
     def _servers(self) -> tuple[Instance, ...]:
-        side = self.view.side_replicas if self._request.name in TAKEOVERS else ()
+        side = self.view.side_replicas if self._kind.is_takeover else ()
         return tuple({one.key: one for one in (*self.view.with_strays, *side)}.values())
 
     async def make_plan(self, polled: Iterable[InstanceKey], *, is_draft: bool = False) -> None:
@@ -85,7 +92,7 @@ class OperationChange(Change):
         """
         request, known = self._request, set(polled)
         while True:
-            if request.name in TAKEOVERS and self.view.cluster.is_fragment:
+            if self._kind.is_takeover and self.view.cluster.is_fragment:
                 raise ChangeRefusedError(
                     f"cluster {self.view.cluster.name} is a fragment left by an earlier failover"
                 )
@@ -93,20 +100,18 @@ class OperationChange(Change):
                 self._runner.settings_of(self.view), request.name, await self._runner.deposed_masters()
             )
             plan = plan_operation(request, self._servers, policy)
-            needed = (
-                set(plan.servers) if is_draft and isinstance(plan, OperationPlan) else self._relevant_to(plan)
-            )
+            needed = set(plan.servers) if is_draft and isinstance(plan, Plan) else self._relevant_to(plan)
             if needed <= known:
                 break
             known |= needed
             self.view = await self._view_of(tuple(known))
-        if isinstance(plan, OperationRefusal):
+        if isinstance(plan, Refusal):
             raise ChangeRefusedError(plan.reason)
-        self.plan, self.successor, self.failures = plan, plan.successor, plan.left_out
+        self.plan, self.successor, self.failures = plan, plan.successor, tuple(plan.left_out.items())
 
-    def _relevant_to(self, plan: OperationPlan | OperationRefusal) -> set[InstanceKey]:
+    def _relevant_to(self, plan: Plan | Refusal) -> set[InstanceKey]:
         """Under semi-sync, the master and its acknowledging replicas decide whether a step is safe."""
-        if isinstance(plan, OperationRefusal):
+        if isinstance(plan, Refusal):
             return {one.key for one in self._servers}
         if any(step.kind is StepKind.OPEN for step in plan.steps):  # the write gate judges all members
             return {one.key for one in self._servers if not one.last_check_outcome.is_unanswered}
@@ -121,7 +126,7 @@ class OperationChange(Change):
         plan = self.plan
         forecast = await preflight(env, plan, self._servers, dry_run=dry_run)
         # A graceful takeover that cannot complete its steps on either master is not begun.
-        vital = (plan.subject, plan.successor) if plan.name in TAKEOVERS - FORCED_TAKEOVERS else ()
+        vital = (plan.subject, plan.successor) if self._kind.hooks is Hooks.GRACEFUL_TAKEOVER else ()
         all_fail = len(forecast.failures) == len(plan.steps)
         fatal = [
             why
@@ -150,17 +155,17 @@ class OperationChange(Change):
         entry = AnalysisEntry(
             analyzed_instance_key=self.subject,
             # As orchestrator registers a planned takeover: as the recovery of a dead master.
-            analysis="DeadMaster" if name in TAKEOVERS else name,
+            analysis="DeadMaster" if self._kind.is_takeover else name,
             cluster_name=cluster.name,
             cluster_alias=cluster.alias,
             cluster_id=name_of(cluster),
             count_replicas=len(replicas),
             replicas=replicas,
         )
-        return Registration(entry, name, "MasterRecoveryGTID" if name in TAKEOVERS else OPERATION)
+        return Registration(entry, name, "MasterRecoveryGTID" if self._kind.is_takeover else OPERATION)
 
     def hook_facts(self, recovery: Recovery) -> HookContext | None:
-        if self.plan.name not in (*TAKEOVERS, TAKE_MASTER):
+        if self._kind.hooks is Hooks.NONE:
             return None
         return context_of(self.plan, self.view, uid=recovery.uid, hostname=self._runner.hostname)
 
@@ -173,7 +178,7 @@ class OperationChange(Change):
         await self._replan()
 
     async def execute(self, run: ChangeRun) -> Conclusion:
-        if self.plan.name == REJOIN:
+        if self._kind.restores_channel:
             await recall_channels(self._runner.store, run, self.view.cluster.id)
         if self.plan.switch is not None:  # other operations fail early, or can be rolled back at any step
             try:
@@ -183,11 +188,11 @@ class OperationChange(Change):
         for note in self.plan.notes:
             await run.journal.note(note)
         outcome = await OperationRun(run.env, run.lock.stop_reason).run(self.plan, self._servers)
-        self.failures = (*self.plan.left_out, *outcome.failures)
+        self.failures = (*self.plan.left_out.items(), *outcome.failures.items())
         return conclusion_of(self._runner.store, run, self.plan, outcome)
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
-        return conclusion_of(self._runner.store, run, self.plan, OperationOutcome(error=why))
+        return conclusion_of(self._runner.store, run, self.plan, ChangeResult(errors=(why,)))
 
     async def _replan(self) -> None:
         polled = tuple(self._relevant_to(self.plan))
@@ -196,11 +201,11 @@ class OperationChange(Change):
 
 
 async def resume_operation(store: Store, run: ChangeRun, entries: Sequence[JournalEntry]) -> Conclusion:
-    if run.recovery.type == REJOIN:
+    if kind_of(run.recovery.type).restores_channel:
         await recall_channels(store, run, run.recovery.analysis_entry.cluster_id)
     resumed = OperationRun(run.env)
     outcome = await resumed.resume(entries)
-    plan = resumed.plan or OperationPlan(name=run.recovery.type, subject=run.subject, steps=())
+    plan = resumed.plan or Plan(name=run.recovery.type, subject=run.subject, steps=())
     return conclusion_of(store, run, plan, outcome)
 
 
@@ -208,19 +213,19 @@ async def recall_channels(store: Store, run: ChangeRun, cluster_id: str) -> None
     """For a rejoin: the successor's former channel is in the journal of its promotion."""
     for deposed in await store.clusters.deposed_masters():
         if deposed.cluster_id == cluster_id:
-            run.env.channels.update(channels_in(await store.journal.entries(deposed.recovery_uid)))
-    run.env.channels.pop(run.subject, None)
+            run.env.state.channels.update(channels_in(await store.journal.entries(deposed.recovery_uid)))
+    run.env.state.channels.pop(run.subject, None)
 
 
-def conclusion_of(store: Store, run: ChangeRun, plan: OperationPlan, outcome: OperationOutcome) -> Conclusion:
+def conclusion_of(store: Store, run: ChangeRun, plan: Plan, outcome: ChangeResult) -> Conclusion:
     """It blocks no recovery: a new master that fails has to be replaced, however young it is."""
-    errors: tuple[str, ...]
+    left_out = {} if outcome.error else plan.left_out
+    failures = [f"{key}: {why}" for key, why in (*left_out.items(), *outcome.failures.items())]
+    errors = tuple(failures)
     if outcome.error:
-        errors = (outcome.error, *(f"could not roll back {_failure_text(one)}" for one in outcome.failures))
-    else:
-        outcome = replace(outcome, failures=(*plan.left_out, *outcome.failures))
-        errors = tuple(map(_failure_text, outcome.failures))
-    summary, result = _summary_of(plan, outcome, run.seconds), result_of(plan, outcome)
+        errors = (outcome.error, *(f"could not roll back {failure}" for failure in failures))
+    summary = _summary_of(plan, outcome, "; ".join(failures), run.seconds)
+    result = result_of(plan, replace(outcome, failures={**left_out, **outcome.failures}))
 
     async def audit() -> None:
         await store.audit.add(
@@ -231,7 +236,7 @@ def conclusion_of(store: Store, run: ChangeRun, plan: OperationPlan, outcome: Op
         outcome=RecoveryOutcome(
             is_successful=not outcome.error,
             successor_key=outcome.successor,
-            lost_replicas=tuple(sorted(result.lost)),
+            lost_replicas=tuple(sorted(result.failures)),
             participating_instance_keys=plan.servers,
             all_errors=errors,
         ),
@@ -243,19 +248,14 @@ def conclusion_of(store: Store, run: ChangeRun, plan: OperationPlan, outcome: Op
     )
 
 
-def _failure_text(failed: tuple[InstanceKey, str]) -> str:
-    return f"{failed[0]}: {failed[1]}"
-
-
-def _summary_of(plan: OperationPlan, outcome: OperationOutcome, took: float) -> str:
+def _summary_of(plan: Plan, outcome: ChangeResult, failures: str, took: float) -> str:
     """The result in one line, for the audit and the events."""
-    failures = "; ".join(map(_failure_text, outcome.failures))
     if outcome.error:
         message = f"{plan.name} of {plan.subject} was not done: {outcome.error}"
     elif outcome.successor != NO_KEY:
         message = f"{outcome.successor} replaced {plan.subject} in {took:.3f} s"
         failures = "; ".join(filter(None, (failures, plan.warning)))
-    elif plan.name in DURABILITY_OPERATIONS:
+    elif kind_of(plan.name).is_policy_change:
         main = next((one for one in plan.steps if one.instance != plan.subject), plan.steps[-1])
         message = f"{plan.name} of {main.instance} done in {took:.3f} s: {main.what}"
     else:

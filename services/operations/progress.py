@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
 
-from services.changes.journal.plans import OPERATION_KIND, steps_from_json, steps_to_json
+from services.changes.journal.plans import OPERATION_KIND, decode_steps, encode_steps
 from services.model.records.recoveries import JournalEntry, JournalPhase, Recovery
-from services.planning.operation import OperationPlan
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Plan, Step
+from services.planning.step_kinds import StepKind
 from services.store.journal import OpenRecovery
 
 __all__ = [
@@ -54,8 +54,8 @@ class OperationProgress:
     steps: tuple[StepProgress, ...]
 
 
-def request_entry(recovery: Recovery, plan: OperationPlan, by: str) -> JournalEntry:
-    detail = json.dumps({"by": by, "steps": json.loads(steps_to_json(plan.steps))})
+def request_entry(recovery: Recovery, plan: Plan, by: str) -> JournalEntry:
+    detail = json.dumps({"by": by, "steps": encode_steps(plan.steps)})
     return JournalEntry(
         recovery_uid=recovery.uid,
         term=recovery.term,
@@ -76,7 +76,7 @@ def progress_of(found: OpenRecovery) -> OperationProgress:
     texts = {entry.kind: json.loads(entry.detail) for entry in found.journal if entry.kind in _WITH_STEPS}
     plan = texts.get(OPERATION_KIND) or texts.get(REQUEST_KIND) or {"steps": []}
     latest = {entry.step_no: entry for entry in found.journal if entry.kind in _OF_STEPS}
-    steps = steps_from_json(json.dumps(plan["steps"]))
+    steps = decode_steps(plan["steps"])
     return OperationProgress(
         recovery=found.recovery,
         requested_by=texts.get(REQUEST_KIND, {}).get("by", ""),

@@ -14,8 +14,10 @@ from services.changes.runner import ActiveChange
 from services.mysql.session import Mandate
 from services.operations.forced_failover import is_failover, rehearsed, replace_dead_master
 from services.operations.operation_change import AlreadyDoneError, OperationChange, ViewOf, resume_operation
-from services.planning.operation import PLAN_CHANGED, OperationPlan, OperationResult
-from services.planning.operations.request import OPERATION_NAMES, OperationRequest
+from services.planning.operations.kinds import Driver
+from services.planning.operations.request import OperationRequest
+from services.planning.operations.result import OperationResult
+from services.planning.plan import PLAN_CHANGED, Plan
 from services.policies.recovery import promotion_policy
 from services.recovery.coordinator import Coordinator
 
@@ -31,9 +33,7 @@ class OperationService:
 
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator, self._runner = coordinator, coordinator.runner
-        coordinator.resumption.kinds |= dict.fromkeys(
-            OPERATION_NAMES, partial(resume_operation, self._runner.store)
-        )
+        coordinator.resumption.register(Driver.OPERATION, partial(resume_operation, self._runner.store))
 
     async def run(
         self, request: OperationRequest, mandate: Mandate, view_of: ViewOf, *, dry_run: bool = False
@@ -65,7 +65,7 @@ class OperationService:
     async def run_planned(
         self,
         request: OperationRequest,
-        draft: OperationPlan,
+        draft: Plan,
         view: ClusterView,
         view_of: ViewOf,
         mandate: Mandate,

@@ -7,16 +7,16 @@ after it are the ones of a failover, and ``PostGracefulTakeoverProcesses``. Befo
 from __future__ import annotations
 
 from services.changes.cluster_view import ClusterView
-from services.changes.hooks import TAKE_MASTER
-from services.changes.results import OperationOutcome, RecoveryResult
+from services.changes.results import ChangeResult
 from services.integrations.publish.hook_context import HookContext
 from services.model.keys import NO_KEY, InstanceKey
-from services.planning.operation import OperationPlan
+from services.planning.operations.kinds import Hooks, kind_of
+from services.planning.plan import Plan
 
 __all__ = ["context_of", "result_of"]
 
 
-def context_of(plan: OperationPlan, view: ClusterView, *, uid: str, hostname: str) -> HookContext:
+def context_of(plan: Plan, view: ClusterView, *, uid: str, hostname: str) -> HookContext:
     """As orchestrator has it: the failure of a dead master, and the command that caused it."""
     old, new = _roles(plan, view)
     cluster, replicas = view.cluster, view.replicas_of(old)
@@ -43,15 +43,17 @@ def context_of(plan: OperationPlan, view: ClusterView, *, uid: str, hostname: st
     )
 
 
-def _roles(plan: OperationPlan, view: ClusterView) -> tuple[InstanceKey, InstanceKey]:
+def _roles(plan: Plan, view: ClusterView) -> tuple[InstanceKey, InstanceKey]:
     """The server whose place another one takes, and that one."""
-    replica = view.instance(plan.subject) if plan.name == TAKE_MASTER else None
+    replica = view.instance(plan.subject) if kind_of(plan.name).hooks is Hooks.TAKE_MASTER else None
     return (plan.subject, plan.successor) if replica is None else (replica.master_key, replica.key)
 
 
-def result_of(plan: OperationPlan, outcome: OperationOutcome) -> RecoveryResult:
+def result_of(plan: Plan, outcome: ChangeResult) -> ChangeResult:
     """The takeover as the hooks after a recovery know one."""
-    if plan.name == TAKE_MASTER:
-        return RecoveryResult(successor=NO_KEY if outcome.error else plan.subject)
-    lost = {key: why for key, why in outcome.failures if key != outcome.successor}
-    return RecoveryResult(successor=outcome.successor, lost=lost if outcome.successor.names_a_server else {})
+    if kind_of(plan.name).hooks is Hooks.TAKE_MASTER:
+        return ChangeResult(successor=NO_KEY if outcome.error else plan.subject)
+    lost = {key: why for key, why in outcome.failures.items() if key != outcome.successor}
+    return ChangeResult(
+        successor=outcome.successor, failures=lost if outcome.successor.names_a_server else {}
+    )

@@ -2,130 +2,38 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from itertools import count, groupby
-from typing import Any
+from typing import Any, TypeVar
 
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import NO_OPTIONS, StepOptions, Threads
 
 __all__ = [
-    "COMMITS_WAIT",
-    "DISCARD_SURPLUS",
-    "ENDING_SESSIONS",
-    "EVEN_IF_STALLED",
-    "EVEN_IF_WRITABLE",
-    "FOLLOWING",
-    "HAS_LOST_DATA",
-    "MOVING",
-    "NOT_REPEATED",
-    "START_APPLIER",
+    "PLAN_CHANGED",
     "Cause",
+    "FailoverPlan",
     "Plan",
     "Ranked",
     "Refusal",
     "RefusalCode",
     "SemiSync",
     "Step",
-    "StepKind",
     "StepList",
     "in_sequence",
     "stages_of",
     "turning_point",
 ]
 
-
-class StepKind(str, Enum):
-    """What a step does to its instance. The executor has one action for each."""
-
-    STOP_RECEIVER = "stop-receiver"
-    DRAIN = "drain"
-    COVER = "cover"
-    CLOSE_MASTER = "close-master"
-    DIAL_OLD_MASTER = "dial-old-master"
-    SEMI_SYNC_SOURCE = "semi-sync-source"
-    FENCE = "fence"
-    DEPOSE = "depose"
-    OPEN = "open"
-    DETACH = "detach"
-    FORGET_SOURCE = "forget-source"
-    REPOINT = "repoint"
-    VERIFY = "verify"
-    KEEP_RELAY_LOG = "keep-relay-log"
-    ABORT_APPLIER = "abort-applier"
-    # of planned operations
-    MOVE = "move"
-    MOVE_BELOW = "move-below"
-    MOVE_UP = "move-up"
-    FOLLOW = "follow"
-    REJOIN = "rejoin"
-    CHECK_TAKEOVER = "check-takeover"
-    SWITCH = "switch"
-    SEMI_SYNC_SOURCE_OFF = "semi-sync-source-off"
-    SEMI_SYNC_SOURCE_ON = "semi-sync-source-on"
-    SEMI_SYNC_REPLICA = "semi-sync-replica"
-    RELEASE_WRITES = "release-writes"
-    START_REPLICATION = "start-replication"
-    STOP_REPLICATION = "stop-replication"
-    CLOSE = "close"
-    EXECUTE_RETRIEVED = "execute-retrieved"
-    RESTART_RECEIVER = "restart-receiver"
-    RESTART_APPLIER = "restart-applier"
-    REATTACH = "reattach"
-    SET_DELAY = "set-delay"
-    SET_ACCOUNT = "set-account"
-    USE_GTID = "use-gtid"
-    USE_POSITION = "use-position"
-    SKIP_TRANSACTION = "skip-transaction"
-    FORGET_ERRANT = "forget-errant"
-    INJECT_EMPTY = "inject-empty"
-    FLUSH_LOGS = "flush-logs"
-    PURGE_LOGS = "purge-logs"
-    KILL_QUERY = "kill-query"
-    STOP_SCHEDULER = "stop-scheduler"
-    START_SCHEDULER = "start-scheduler"
-    ENABLE_EVENTS = "enable-events"
-    CHECK_NO_EXTRA = "check-no-extra"
-    # of rebuilds
-    CHECK_REBUILD = "check-rebuild"
-    COPY_DATA = "copy-data"
-    AWAIT_RESTART = "await-restart"
-    DISABLE_EVENTS = "disable-events"
-    # of durability policies
-    RECORD_DURABILITY = "record-durability"
-    AWAIT_REPLICAS = "await-replicas"
-    CONFIRM_BLOCKED = "confirm-blocked"
-    # of rollbacks: each restores one aspect of the state that was journalled before the change
-    RESTORE_WRITES = "restore-writes"
-    RESTORE_SEMI_SYNC_SOURCE = "restore-semi-sync-source"
-    RESTORE_SEMI_SYNC_REPLICA = "restore-semi-sync-replica"
-    RESTORE_SOURCE = "restore-source"
-    RESTORE_THREADS = "restore-threads"
-
-
-START_APPLIER = "start-applier"
-"""Argument of DRAIN and STOP_RECEIVER: the replica is promoted although it is stopped or delayed."""
-EVEN_IF_STALLED = "even-if-stalled"
-"""Argument of STOP_RECEIVER: also on MariaDB with a stopped SQL thread, where that cannot be undone."""
-DISCARD_SURPLUS = "discard-surplus"
-"""Argument of REPOINT by GTID: its relay log ends with transactions that were never acknowledged."""
-ENDING_SESSIONS = "ending-sessions"
-"""Argument of CLOSE: clients are disconnected, and their waiting commits end unconfirmed."""
-HAS_LOST_DATA = "has-lost-data"
-"""Argument of DIAL_OLD_MASTER: its transactions are not the cluster's, so they are not fetched."""
-EVEN_IF_WRITABLE = "even-if-writable"
-"""The same in a forced failover, which also fences such a master if it takes writes."""
-COMMITS_WAIT = "commits-wait"
-"""Argument of CONFIRM_BLOCKED: waiting commits are the only evidence, so they must still wait."""
-
-MOVING = frozenset({StepKind.MOVE, StepKind.MOVE_BELOW, StepKind.MOVE_UP})
-"""Steps that give a working replica another source."""
-FOLLOWING = frozenset({StepKind.FOLLOW, StepKind.REJOIN})
-"""Steps that create a replication channel."""
-NOT_REPEATED = frozenset({StepKind.KILL_QUERY, StepKind.COPY_DATA})
-"""Steps that are left out after an interruption: they would affect something else by then."""
+_SUMMARY_STEPS = 5
+PLAN_CHANGED = "the topology has changed since this was planned, and nothing was done: plan it again"
+"""Why a plan that was confirmed is refused."""
+_Options = TypeVar("_Options", bound=StepOptions)
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,12 +75,9 @@ class Step:
     """Without GTID, ``file:position``. REPOINT: where to begin; VERIFY: where its own binary log ends."""
     semi_sync: SemiSync | None = None  # SEMI_SYNC_SOURCE
     semi_sync_replica: bool = False  # REPOINT: the replica side goes on
-    argument: str = ""
-    """What a kind of step needs beside a server, as text: a number of seconds, the name of a file.
-    REPOINT to a ``place``: where in its present source's binary log the replica must stand, if it matters."""
-    threads: str = ""
-    """Of a channel that is changed: the threads that run afterwards, as "receiver applier", or "none".
-    For a new source, "" means both."""
+    options: StepOptions = NO_OPTIONS
+    """Of the type that the kind declares. It can be left out if all its fields have defaults."""
+    threads: Threads = Threads.DEFAULT
     may_hang: bool = False
     """STOP_RECEIVER: the source does not answer, so the receiver may hang in its connect."""
     required: bool = True
@@ -180,9 +85,27 @@ class Step:
     what: str = ""  # in words, for the audit
     undo: str = ""  # in words, what an abort does about it
 
-    def starts(self, thread: str) -> bool:
-        """Of a step that sets a new source: whether the "receiver" or the "applier" runs afterwards."""
-        return not self.threads or thread in self.threads
+    def __post_init__(self) -> None:
+        expected = self.kind.options
+        if self.options is NO_OPTIONS:
+            object.__setattr__(self, "options", expected())
+        elif not isinstance(self.options, expected):
+            raise TypeError(f"{self.kind.value} takes {expected.__name__}, not {self.options}")
+
+    def options_as(self, family: type[_Options]) -> _Options:
+        """Return the options, which must be of the given type."""
+        assert isinstance(self.options, family), f"{self.kind.value} has no {family.__name__}"
+        return self.options
+
+    @property
+    def starts_receiver(self) -> bool:
+        """Whether the IO thread runs after this step has changed the source."""
+        return self.threads is Threads.DEFAULT or self.threads.has_receiver
+
+    @property
+    def starts_applier(self) -> bool:
+        """Whether the SQL thread runs after this step has changed the source."""
+        return self.threads is Threads.DEFAULT or self.threads.has_applier
 
     @property
     def title(self) -> str:
@@ -236,22 +159,64 @@ class Ranked:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """What will be done, in order, and why this candidate."""
+    """What will be done, in order. Steps of one stage run side by side, stages one after another."""
 
-    cluster_id: str
-    failed: InstanceKey
-    candidate: InstanceKey
+    name: str
+    """As the API has it: ``relocate-replicas``."""
+    subject: InstanceKey
+    """The server that it is about."""
     steps: tuple[Step, ...]
+    successor: InstanceKey = NO_KEY
+    """Of a takeover: the new master. Of a regrouping: the replica that becomes the source of the others."""
+    checks: tuple[str, ...] = ()
+    """What was found to hold when this was planned."""
+    left_out: Mapping[InstanceKey, str] = field(default_factory=dict)
+    """The servers that the plan cannot handle, such as replicas that a failover loses, with the reasons."""
+    notes: tuple[str, ...] = ()
+    """What a person should know before confirming it."""
+    loss: int | None = None
+    """Of a forced failover: at least so many transactions will be lost."""
+    warning: str = ""
+    """Why commits will wait afterwards, or what a rebuild risks. It is among the notes, and in the reply."""
+
+    @property
+    def switch(self) -> Step | None:
+        """Of a takeover: the step before which everything can be put back, and after which nothing is."""
+        return next((step for step in self.steps if step.kind is StepKind.SWITCH), None)
+
+    @property
+    def id(self) -> str:
+        """The same for plans that do the same to the same servers."""
+        steps = ((one.stage, one.kind.value, str(one.instance), str(one.source)) for one in self.steps)
+        left_out = sorted(map(str, self.left_out))
+        what = (self.name, str(self.subject), str(self.successor), *steps, *left_out)
+        return hashlib.sha256(repr(what).encode()).hexdigest()[:32]
+
+    @property
+    def summary(self) -> str:
+        """Its first steps, in one line."""
+        steps = "; ".join(f"{step.instance}: {step.what}" for step in self.steps[:_SUMMARY_STEPS])
+        return f"run these steps: {steps}{'; …' if len(self.steps) > _SUMMARY_STEPS else ''}"
+
+    @property
+    def servers(self) -> tuple[InstanceKey, ...]:
+        """All that it touches."""
+        named = (key for step in self.steps for key in (step.instance, step.source))
+        return tuple(dict.fromkeys(key for key in named if key != NO_KEY))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FailoverPlan(Plan):
+    """A plan that replaces a failed master, its ``subject``, with the reasons for the choice of successor."""
+
+    name: str = ""
+    cluster_id: str
     ranking: tuple[Ranked, ...] = ()
-    lost: Mapping[InstanceKey, str] = field(default_factory=dict)  # replicas that are left behind, and why
-    notes: tuple[str, ...] = ()  # what an operator should know about the result
     abandoned: str = ""
     """Possibly acknowledged transactions that reachable replicas hold and the candidate does not get."""
     acknowledging: tuple[InstanceKey, ...] = ()
     substitutes: tuple[InstanceKey, ...] = ()
     """Replicas that can acknowledge in place of those that fail to follow, the best first."""
-    warning: str = ""
-    """Why the new master will not be able to commit; also in ``notes``."""
 
 
 class RefusalCode(str, Enum):
@@ -264,6 +229,8 @@ class RefusalCode(str, Enum):
     TOPOLOGY_CHANGED = "topology-changed"
     NOT_COMPARABLE = "not-comparable"
     WRITE_GATE = "write-gate"
+    PRECONDITION = "precondition"
+    """A precondition of an operation or repair fails. This code is never stored."""
 
 
 _RULE_NUMBERS = {
@@ -296,9 +263,14 @@ class Refusal:
     way: str = ""
     """How an operator can have a replica promoted all the same, if that is possible."""
 
+    @classmethod
+    def because(cls, reason: str) -> Refusal:
+        """Refuse an operation or a repair. The reason names the failed precondition and the fix."""
+        return cls(cause=Cause(RefusalCode.PRECONDITION, reason))
+
     @property
     def rule(self) -> str:
-        """As numbered in docs/recovery.md."""
+        """The rule in docs/recovery.md that forbids the failover."""
         return f"rule {_RULE_NUMBERS[self.cause.code]}"
 
     @property
@@ -306,4 +278,6 @@ class Refusal:
         return self.cause.text
 
     def __str__(self) -> str:
+        if self.cause.code is RefusalCode.PRECONDITION:
+            return self.reason
         return "; ".join(filter(None, (f"refused ({self.rule}): {self.reason}", self.loss, self.way)))

@@ -7,7 +7,9 @@ from dataclasses import replace
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.planning.plan import FOLLOWING, MOVING, START_APPLIER, Step, StepKind, stages_of
+from services.planning.plan import Step, stages_of
+from services.planning.step_kinds import StepKind, Undo
+from services.planning.step_options import ApplierOptions, MoveOptions
 
 __all__ = ["plan_rollback"]
 
@@ -17,15 +19,12 @@ _OPPOSITE_MOVE = {
     StepKind.MOVE_UP: StepKind.MOVE_BELOW,
 }
 _INVERSE = {
-    StepKind.DIAL_OLD_MASTER: StepKind.RESTORE_WRITES,
-    StepKind.CLOSE_MASTER: StepKind.RESTORE_WRITES,
-    StepKind.SEMI_SYNC_SOURCE: StepKind.RESTORE_SEMI_SYNC_SOURCE,
-    StepKind.STOP_SCHEDULER: StepKind.START_SCHEDULER,
-    StepKind.COVER: StepKind.RESTORE_SOURCE,
-    StepKind.STOP_RECEIVER: StepKind.RESTORE_THREADS,
-    StepKind.STOP_REPLICATION: StepKind.RESTORE_THREADS,
-    StepKind.EXECUTE_RETRIEVED: StepKind.RESTORE_THREADS,
-    **dict.fromkeys(FOLLOWING, StepKind.FORGET_SOURCE),
+    Undo.WRITES: StepKind.RESTORE_WRITES,
+    Undo.SEMI_SYNC_SOURCE: StepKind.RESTORE_SEMI_SYNC_SOURCE,
+    Undo.SCHEDULER: StepKind.START_SCHEDULER,
+    Undo.SOURCE: StepKind.RESTORE_SOURCE,
+    Undo.THREADS: StepKind.RESTORE_THREADS,
+    Undo.CHANNEL: StepKind.FORGET_SOURCE,
 }
 _DESCRIPTIONS = {
     StepKind.RESTORE_WRITES: "restore read_only and semi-sync",
@@ -37,6 +36,7 @@ _DESCRIPTIONS = {
     StepKind.FORGET_SOURCE: "remove the new replication channel",
     StepKind.RELEASE_WRITES: "release commits that wait for an acknowledgement",
 }
+_STARTED = ApplierOptions(starts_applier=True)
 _APPLYING = frozenset({StepKind.DRAIN, StepKind.COVER, StepKind.EXECUTE_RETRIEVED})
 
 
@@ -49,7 +49,7 @@ def plan_rollback(
     """
     # A server whose binary logs were wiped may have no GTIDs, and must not replicate.
     skipped = {*unreachable, *(step.instance for step in begun if step.kind is StepKind.FORGET_ERRANT)}
-    applying = {step.instance for step in begun if step.kind in _APPLYING or step.argument == START_APPLIER}
+    applying = {step.instance for step in begun if step.kind in _APPLYING or step.options == _STARTED}
     inverses: dict[tuple[StepKind, InstanceKey], Step] = {}
     for number, stage in enumerate(reversed(stages_of(begun))):
         for step in (one for one in stage if one.instance in before):
@@ -58,7 +58,7 @@ def plan_rollback(
                 inverses[inverse.kind, inverse.instance] = replace(
                     inverse,
                     stage=2 * number + offset,
-                    argument=START_APPLIER if is_applying else inverse.argument,
+                    options=_STARTED if is_applying else inverse.options,
                 )
     steps = (one for one in inverses.values() if one.instance not in skipped)
     return tuple(sorted(steps, key=lambda one: one.stage))
@@ -75,13 +75,13 @@ def _inverses(
         )
 
     was = before[step.instance]
-    if step.kind in _INVERSE:
-        yield 0, inverse(_INVERSE[step.kind])
-    elif step.kind is StepKind.SWITCH:
+    if step.kind.undo in _INVERSE:
+        yield 0, inverse(_INVERSE[step.kind.undo])
+    elif step.kind.undo is Undo.SWITCH:
         yield 0, inverse(StepKind.RESTORE_WRITES, step.source)
         if step.semi_sync is not None:
             yield 0, inverse(StepKind.RESTORE_SEMI_SYNC_SOURCE)
-    elif step.kind in MOVING and was.master_key.names_a_server:
+    elif step.kind.undo is Undo.MOVE and was.master_key.names_a_server:
         if was.master_key in (step.source, *unreachable):
             return
         yield 0, _moved_back(step, was.master_key)
@@ -100,7 +100,7 @@ def _moved_back(step: Step, source: InstanceKey) -> Step:
         kind=_OPPOSITE_MOVE[step.kind],
         source=source,
         source_name="",
-        argument=str(step.source),
+        options=MoveOptions(origin=step.source),
         required=False,
         what=f"replicate from {source} again",
     )

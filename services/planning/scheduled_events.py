@@ -6,13 +6,13 @@ enable are taken from the last poll of the old master.
 
 from __future__ import annotations
 
-import json
-
 from services.model.durability_policy import DurabilityPolicy, awaits_reopening
 from services.model.instance import Instance
 from services.model.scheduled_event import ScheduledEvent
 from services.planning.operations.control_subject import step
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import EventOptions
 
 __all__ = ["events_warning", "moving_events", "restarting_events", "stopping_events"]
 
@@ -24,9 +24,8 @@ def moving_events(old: Instance, new: Instance, policy: DurabilityPolicy) -> tup
     events = _running_on(old)
     if not policy.moves_events or not events:
         return ()
-    names = json.dumps([(one.schema, one.name) for one in events])
     what = f"enable the scheduled events of {old.key}: {_listed(events)}"
-    return (step(new, StepKind.ENABLE_EVENTS, what, argument=names, required=False),)
+    return (step(new, StepKind.ENABLE_EVENTS, what, options=EventOptions(tuple(events)), required=False),)
 
 
 def restarting_events(master: Instance, policy: DurabilityPolicy) -> tuple[Step, ...]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
+from services.model.backoff import Backoff
+
 __all__ = ["Timing"]
 
 
@@ -26,3 +28,7 @@ class Timing:
     connect_in_switch: float = 0.6  # the same while no server is writable
     copy: float = 86400.0  # of a rebuild (RebuildTimeoutSeconds)
     poll: float = 0.005  # first pause between two checks of a condition; grows tenfold at most
+
+    def polling(self) -> Backoff:
+        """Return the pauses between checks of a condition that a step waits for."""
+        return Backoff(self.poll, 10 * self.poll, factor=1.5)

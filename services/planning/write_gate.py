@@ -25,7 +25,8 @@ from services.planning.lost_data import (
     shown,
     written_by,
 )
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 
 __all__ = ["Claim", "Condition", "Objection", "Verdict", "write_gate"]
 

@@ -6,7 +6,8 @@ from services.config import EffectiveSettings
 from services.model.keys import InstanceKey
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.operations.control_subject import ControlPolicy
-from services.planning.operations.request import FORCED_TAKEOVERS, OperationPolicy
+from services.planning.operations.kinds import kind_of
+from services.planning.operations.request import OperationPolicy
 from services.planning.operations.takeover import TakeoverPolicy
 from services.policies.recovery import promotion_policy
 
@@ -22,8 +23,8 @@ def operation_policy(
         replication=replication_policy(settings),
         promotion=promotion_policy(settings),
         queries_account=bool(settings.ReplicationCredentialsQuery),
-        may_choose=name.endswith("-auto") or name == "force-master-failover",
-        forced=name in FORCED_TAKEOVERS,
+        may_choose=kind_of(name).chooses_successor,
+        forced=kind_of(name).is_forced_takeover,
     )
     control = ControlPolicy(use_super_read_only=settings.UseSuperReadOnly, deposed=deposed)
     return OperationPolicy(takeover=takeover, control=control)

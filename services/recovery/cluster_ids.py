@@ -16,7 +16,7 @@ from dataclasses import replace
 
 from services.changes.cluster_states import ClusterStates, State, name_of
 from services.changes.cluster_view import ClusterView
-from services.changes.reasons import WhyNot
+from services.changes.reasons import NoRecoveryReason
 from services.config import Settings
 from services.host.times import utc_now
 from services.model.keys import InstanceKey
@@ -30,7 +30,7 @@ __all__ = ["ClusterIds", "NoClusterIdError"]
 
 _POLLS_BEFORE = 2
 """Its replicas are known only once they are polled themselves, so a recovery waits for this many polls."""
-_BEING_REGISTERED = WhyNot("identity", "the cluster is being registered", is_news=False)
+_BEING_REGISTERED = NoRecoveryReason("identity", "the cluster is being registered", is_news=False)
 
 
 class NoClusterIdError(Exception):
@@ -53,9 +53,9 @@ class ClusterIds:
         self._states = states
         self._since: dict[InstanceKey, float] = {}
         self._tasks: dict[str, asyncio.Task[str]] = {}
-        self._failed: dict[InstanceKey, WhyNot] = {}
+        self._failed: dict[InstanceKey, NoRecoveryReason] = {}
 
-    def why_not(self, view: ClusterView) -> WhyNot | None:
+    def why_not(self, view: ClusterView) -> NoRecoveryReason | None:
         """Why a cluster without an id cannot be recovered yet. Starts to create the id when that is safe."""
         cluster = view.cluster
         if cluster.id:
@@ -64,7 +64,7 @@ class ClusterIds:
             return None
         if view.relatives:
             others = ", ".join(map(str, view.relatives))
-            return WhyNot(
+            return NoRecoveryReason(
                 "relatives",
                 f"{cluster.master_key} was already down at the first poll, and {others} has its transactions "
                 "but does not replicate from it, so it may have been replaced before",
@@ -73,7 +73,7 @@ class ClusterIds:
         since = self._since.setdefault(cluster.master_key, time.monotonic())
         patience = _POLLS_BEFORE * self._settings().InstancePollSeconds
         if time.monotonic() - since < patience:
-            return WhyNot(
+            return NoRecoveryReason(
                 "identity",
                 f"{cluster.master_key} was already down at the first poll; looking for all its replicas for "
                 f"{patience} s",
@@ -99,7 +99,7 @@ class ClusterIds:
             del self._tasks[name]
             error = None if done.cancelled() else done.exception()
             if error is not None:
-                self._failed[master] = WhyNot("identity", str(error))
+                self._failed[master] = NoRecoveryReason("identity", str(error))
 
         task.add_done_callback(ended)
         return task

@@ -15,7 +15,7 @@ from services.changes.change import ChangeObserver
 from services.changes.clients import WITHOUT_PROXY, Clients
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
-from services.changes.reasons import WhyNot, only_observed
+from services.changes.reasons import NoRecoveryReason, only_observed
 from services.changes.runner import ChangeRunner
 from services.config import Settings
 from services.host.times import utc_now
@@ -87,9 +87,13 @@ class Coordinator:
             runner, self._preconditions, self._detections, self._reason_events
         )
         of_failovers = FailoverContext(context, self._member_views, self._ready, self._silent)
-        self.resumption = Resumption(context)
-        self.resumption.kinds[MASTER_RECOVERY] = partial(resume_failover, of_failovers)
-        self.resumption.kinds |= dict.fromkeys(REPAIR_TYPES, partial(resume_repair, context))
+        self.resumption = Resumption(
+            context,
+            {
+                MASTER_RECOVERY: partial(resume_failover, of_failovers),
+                **dict.fromkeys(REPAIR_TYPES, partial(resume_repair, context)),
+            },
+        )
         self._failovers = Failovers(of_failovers, self._cluster_ids, self.resumption)
         self._repairs = Repairs(context)
         self._polls = ScheduledPolls(context)
@@ -172,7 +176,7 @@ class Coordinator:
             what = "test it through its replicas, and fail over if none reaches it"
             self._reason_events.report(view, finding, only_observed(what))
 
-    def _act(self, view: ClusterView, finding: ReplicationAnalysis) -> WhyNot | None:
+    def _act(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         """Start the recovery, or return the reason why not. None also while one is running."""
         mandate = self._mandate()
         if mandate is None:

@@ -17,6 +17,7 @@ from services.changes.cluster_view import ClusterView
 from services.changes.hooks import RecoveryHooks, facts_of
 from services.changes.reasons import downtimed
 from services.config import Settings, settings_for
+from services.host.tasks import TaskSet
 from services.host.times import utc_now
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, FailureDetection
@@ -43,7 +44,7 @@ class Detections:
         self._hostname, self._token = node
         self._registered: dict[InstanceKey, str] = {}
         self._seen: dict[InstanceKey, tuple[str, float]] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = TaskSet()
         self._unstored: list[InstanceKey] = []
 
     @property
@@ -74,9 +75,7 @@ class Detections:
         if self._registered.get(finding.analyzed_instance_key) == finding.analysis:
             return
         self._registered[finding.analyzed_instance_key] = finding.analysis
-        task = asyncio.ensure_future(self._register(view, finding, skip_hooks))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.start(self._register(view, finding, skip_hooks))
 
     async def _register(self, view: ClusterView, finding: ReplicationAnalysis, skip_hooks: bool) -> None:
         key = finding.analyzed_instance_key

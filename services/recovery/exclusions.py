@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
-from services.changes.reasons import DISABLED, WhyNot, downtimed, switched_off, unmatched
+from services.changes.reasons import DISABLED, NoRecoveryReason, downtimed, switched_off, unmatched
 from services.config import Settings, cluster_matches
 from services.model.instance import Instance
 from services.model.records.registrations import RecoveriesOff
@@ -33,15 +33,19 @@ def exclusions(
     *,
     enabled: bool | None,
     off: Collection[RecoveriesOff] = (),
-) -> Iterator[WhyNot]:
+) -> Iterator[NoRecoveryReason]:
     """All that apply, the first is the one to report.
 
     ``enabled`` is the global switch, None if unknown; ``off`` are the switches with their details.
     """
     if cluster.is_fragment:
-        yield WhyNot("fragment", f"cluster {cluster.name} is a fragment left by an earlier failover")
+        yield NoRecoveryReason(
+            "fragment", f"cluster {cluster.name} is a fragment left by an earlier failover"
+        )
     if failed is not None and failed.holds_backend and failed.key == cluster.master_key:
-        yield WhyNot("backend", *backend_warning(failed))  # a failover would cut off its own journal
+        yield NoRecoveryReason(
+            "backend", *backend_warning(failed)
+        )  # a failover would cut off its own journal
     if enabled is False and all(one.cluster_id for one in off):
         yield DISABLED
     yield from (switched_off(one, cluster) for one in off if one.cluster_id in ("", cluster.id))

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
-from services.changes.reasons import NOT_READ, WhyNot
+from services.changes.reasons import NOT_READ, NoRecoveryReason
 from services.config import EffectiveSettings, Settings, cluster_matches, hold_down_milliseconds, settings_for
 from services.host.times import utc_now
 from services.model.instance import CheckOutcome
@@ -34,8 +34,8 @@ __all__ = ["AWAITS_POLL", "RECOVERED_CODES", "Preconditions", "repair_name"]
 RECOVERED_CODES = frozenset({"DeadMaster", "DeadMasterAndSomeReplicas"})
 """Analysis codes that start a recovery."""
 
-AWAITS_POLL = WhyNot("poll", "waiting for a poll of its replicas", is_news=False)
-_FAILED = WhyNot("failed", "the last attempt failed", is_news=False)
+AWAITS_POLL = NoRecoveryReason("poll", "waiting for a poll of its replicas", is_news=False)
+_FAILED = NoRecoveryReason("failed", "the last attempt failed", is_news=False)
 
 _SILENCE_SECONDS = 5.0
 """Topology sends a lasting failure each second: after such a gap it may have ended and begun again."""
@@ -51,7 +51,7 @@ class _Backoff:
     """The snapshot on which a rule refused: as long as it stays, so does the refusal."""
     refusal: str = ""
     """What is planned on that snapshot. The attempt itself has changed it: receivers were restarted."""
-    why: WhyNot = _FAILED
+    why: NoRecoveryReason = _FAILED
 
     def failed(self, now: float, longest: float) -> None:
         self.pause = min(max(1.0, self.pause * 2), longest)
@@ -87,7 +87,7 @@ class Preconditions:
         self.recoveries_off = recoveries_off
         self.recoveries_enabled = all(one.cluster_id for one in self.recoveries_off)
 
-    def why_not(self, view: ClusterView, finding: ReplicationAnalysis) -> WhyNot | None:
+    def why_not(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         """Why this failure is not recovered now, None if it may be."""
         settings, cluster = self._settings(), view.cluster
         if settings != self._settings_before:  # what was refused under others may be allowed now
@@ -103,7 +103,7 @@ class Preconditions:
             or self._just_tried(cluster.id, view)
         )
 
-    def why_not_repair(self, view: ClusterView, finding: ReplicationAnalysis) -> WhyNot | None:
+    def why_not_repair(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         """As ``why_not``, for a recovery that promotes no server. Its failures do not delay the master's."""
         key = finding.analyzed_instance_key
         self.seen(key)
@@ -111,7 +111,7 @@ class Preconditions:
         name = repair_name(view.cluster.id, key)
         return why or (self._backoff[name].why if self.must_wait(name) else None)
 
-    def excluded(self, view: ClusterView, finding: ReplicationAnalysis) -> WhyNot | None:
+    def excluded(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         """A reason that lasts until an operator changes a setting or a registration."""
         failed = view.instance(finding.analyzed_instance_key)
         found = exclusions(
@@ -124,27 +124,27 @@ class Preconditions:
         )
         return next(found, None)
 
-    def _unread(self, view: ClusterView) -> WhyNot | None:
+    def _unread(self, view: ClusterView) -> NoRecoveryReason | None:
         if self.recoveries_enabled is None:
             return NOT_READ
         if not view.unread:
             return None
         unread = ", ".join(map(str, view.unread))
-        return WhyNot("unread", f"{unread} has not been polled yet", is_news=False)
+        return NoRecoveryReason("unread", f"{unread} has not been polled yet", is_news=False)
 
-    def _held_down(self, view: ClusterView, finding: ReplicationAnalysis) -> WhyNot | None:
+    def _held_down(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         held_for = self.held_for(view, finding)
         if held_for is None:
             return None
         if held_for > 0:
             hold_ms = self._hold_down_ms(view)
-            return WhyNot(
+            return NoRecoveryReason(
                 "hold-down", f"the failure has not lasted {hold_ms} ms yet (FailureHoldDownMilliseconds)"
             )
         text = "FailureHoldDownMilliseconds has passed; waiting for a poll after that"
-        return WhyNot("polled", text, is_news=False)
+        return NoRecoveryReason("polled", text, is_news=False)
 
-    def _alive(self, view: ClusterView, finding: ReplicationAnalysis) -> WhyNot | None:
+    def _alive(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         if finding.recovery is not RecoveryKind.LIVING_MASTER:
             return None
         key = finding.analyzed_instance_key
@@ -158,7 +158,7 @@ class Preconditions:
         if finding.recovery is RecoveryKind.LIVING_MASTER:
             self._tried.add(finding.analyzed_instance_key)
 
-    def _missing_replicas(self, view: ClusterView, finding: ReplicationAnalysis) -> WhyNot | None:
+    def _missing_replicas(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         """Unreachable replicas with more transactions than the reachable ones get some time to return."""
         sighting = self._sightings.get(finding.analyzed_instance_key)
         failed = view.instance(finding.analyzed_instance_key)
@@ -174,13 +174,13 @@ class Preconditions:
         text = "; ".join(
             f"{one.key} was last seen with {one.what} that no reachable replica has" for one in ahead
         )
-        return WhyNot(
+        return NoRecoveryReason(
             "ahead",
             f"{text}; waiting up to {seconds} s for it (AheadReplicaWaitSeconds)",
             f"start it, or recover without it: `orchestray -c recover -i {failed.key}`",
         )
 
-    def _just_tried(self, cluster_id: str, view: ClusterView) -> WhyNot | None:
+    def _just_tried(self, cluster_id: str, view: ClusterView) -> NoRecoveryReason | None:
         backoff = self._backoff.get(cluster_id)
         if backoff is None:
             return None
@@ -275,7 +275,9 @@ class Preconditions:
         for key in keys:
             self._sightings.pop(key, None)
 
-    def failed(self, cluster_id: str, why: WhyNot | str = _FAILED, *, within: float = math.inf) -> None:
+    def failed(
+        self, cluster_id: str, why: NoRecoveryReason | str = _FAILED, *, within: float = math.inf
+    ) -> None:
         """An attempt did not promote a server, for this reason; a text has already been logged as an event.
 
         The next is due after the pause, at the latest after ``within`` seconds.

@@ -10,7 +10,7 @@ from collections.abc import Collection
 
 from services.analysis import ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
-from services.changes.reasons import WhyNot
+from services.changes.reasons import NoRecoveryReason
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import ReportEvent
 
@@ -27,7 +27,7 @@ class ReasonEvents:
         self._event = event
         self._logged: dict[InstanceKey, tuple[str, str]] = {}
 
-    def report(self, view: ClusterView, finding: ReplicationAnalysis, why: WhyNot) -> None:
+    def report(self, view: ClusterView, finding: ReplicationAnalysis, why: NoRecoveryReason) -> None:
         """Log the reason, unless it was the last one logged for this server."""
         key = finding.analyzed_instance_key
         reason = why.kind, why.text

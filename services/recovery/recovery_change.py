@@ -15,7 +15,7 @@ from services.changes.change import Change, ChangeRun
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
 from services.changes.hooks import facts_of
-from services.changes.results import RecoveryResult
+from services.changes.results import ChangeResult
 from services.changes.runner import ActiveChange, ChangeRunner
 from services.integrations.publish.hook_context import HookContext
 from services.integrations.publish.hooks import HookKind
@@ -122,11 +122,11 @@ class RecoveryChange(Change):
             raise ChangeRefusedError(f"{self.subject} is reachable again")
 
 
-def outcome_of(result: RecoveryResult, *, is_successful: bool) -> RecoveryOutcome:
+def outcome_of(result: ChangeResult, *, is_successful: bool) -> RecoveryOutcome:
     return RecoveryOutcome(
         is_successful=is_successful,
         successor_key=result.successor,
-        lost_replicas=tuple(sorted(result.lost)),
+        lost_replicas=tuple(sorted(result.failures)),
         participating_instance_keys=result.participants,
         all_errors=(*result.errors, result.warning) if result.warning else result.errors,
     )

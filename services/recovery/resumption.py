@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -13,6 +13,7 @@ from services.changes.change import ChangeRun, Conclusion, Resume
 from services.changes.errors import ChangeRefusedError, ClusterHeldError
 from services.model.records.recoveries import MASTER_RECOVERY, JournalEntry, Recovery
 from services.mysql.session import Mandate
+from services.planning.operations.kinds import OPERATION_KINDS, Driver
 from services.recovery.recovery_change import RecoveryContext
 from services.store.errors import StoreError
 
@@ -24,10 +25,14 @@ _log = structlog.get_logger(__name__)
 class Resumption:
     """Belongs to the leader's event loop."""
 
-    def __init__(self, context: RecoveryContext) -> None:
+    def __init__(self, context: RecoveryContext, recoveries: Mapping[str, Resume]) -> None:
+        """``recoveries`` resume failovers and repairs, by ``Recovery.type``."""
         self._runner, self._preconditions = context.runner, context.preconditions
-        self.kinds: dict[str, Resume] = {}
-        """By ``Recovery.type``."""
+        self._resumers = dict(recoveries)
+
+    def register(self, driver: Driver, resume: Resume) -> None:
+        """Use ``resume`` for every kind of operation that the driver runs."""
+        self._resumers |= {name: resume for name, kind in OPERATION_KINDS.items() if kind.driver is driver}
 
     def consider(self, recovery: Recovery, mandate: Mandate) -> None:
         if not self._preconditions.must_wait(_backoff_name(recovery)):
@@ -42,7 +47,7 @@ class Resumption:
 
     def _start(self, recovery: Recovery, mandate: Mandate) -> None:
         with suppress(ClusterHeldError):  # usually by the change itself, which is still running
-            active = self._runner.resume(recovery, self.kinds.get(recovery.type, _unknown_kind), mandate)
+            active = self._runner.resume(recovery, self._resumers.get(recovery.type, _unknown_kind), mandate)
             active.task.add_done_callback(partial(self._ended, recovery, mandate.term))
 
     def _ended(self, recovery: Recovery, term: int, task: asyncio.Task[Recovery]) -> None:

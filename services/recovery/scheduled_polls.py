@@ -7,7 +7,7 @@ import asyncio
 from services.analysis import ReplicationAnalysis
 from services.changes.cluster_states import Hold, State, name_of
 from services.changes.cluster_view import ClusterView
-from services.changes.reasons import WhyNot
+from services.changes.reasons import NoRecoveryReason
 from services.recovery.preconditions import AWAITS_POLL
 from services.recovery.recovery_change import RecoveryContext
 
@@ -25,7 +25,7 @@ class ScheduledPolls:
         self._observer = context.runner.observer
         self._timers: dict[Hold, asyncio.TimerHandle] = {}
 
-    def schedule(self, view: ClusterView, finding: ReplicationAnalysis, why: WhyNot) -> None:
+    def schedule(self, view: ClusterView, finding: ReplicationAnalysis, why: NoRecoveryReason) -> None:
         """From time to time during the hold-down, and at its end."""
         held_for = 0.0 if why is AWAITS_POLL else self._preconditions.held_for(view, finding)
         key, cluster = finding.analyzed_instance_key, name_of(view.cluster)

@@ -19,7 +19,7 @@ from services.analysis import ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
 from services.config import EffectiveSettings
 from services.planning.failover.rehearsal import rehearse
-from services.planning.plan import Plan
+from services.planning.plan import FailoverPlan
 from services.policies.recovery import promotion_policy
 
 __all__ = ["StartQueue", "Urgency", "urgency_of"]
@@ -46,7 +46,7 @@ def urgency_of(view: ClusterView, finding: ReplicationAnalysis, settings: Effect
         return Urgency.NO_MASTER
     policy = promotion_policy(settings)
     planned = rehearse(view.cluster.id, failed, view.replicas_of(failed.key), policy)
-    return Urgency.SAFE_SUCCESSOR if isinstance(planned.decided, Plan) else Urgency.NO_MASTER
+    return Urgency.SAFE_SUCCESSOR if isinstance(planned.decided, FailoverPlan) else Urgency.NO_MASTER
 
 
 @dataclass(order=True)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from sqlalchemy import Connection, bindparam, func, or_, select
 
 from services.model.records.recoveries import OPERATION
-from services.planning.operations.request import TAKEOVERS
+from services.planning.operations.kinds import TAKEOVERS, kind_of
 from services.store.database import Database
 from services.store.schema import RECOVERIES
 
@@ -76,4 +76,4 @@ async def ended_recoveries(database: Database, since: str) -> EndedRecoveries:
 
 
 def _kind(what: str, analysis: str) -> str:
-    return what if what in TAKEOVERS else analysis
+    return what if kind_of(what).is_takeover else analysis

@@ -9,7 +9,7 @@ from sqlalchemy import Connection, or_, select
 from services.host.times import utc_now
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import OPERATION, JournalEntry, Recovery
-from services.planning.operations.request import TAKEOVERS
+from services.planning.operations.kinds import TAKEOVERS
 from services.store.database import Database
 from services.store.errors import ClusterBusyError
 from services.store.journal import OpenRecovery, journal_entry_of

@@ -19,7 +19,7 @@ from sqlalchemy import ColumnElement, Connection, Table, and_, bindparam, delete
 from services.host.times import shifted
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import OPERATION, BlockedRecovery, Recovery
-from services.planning.operations.request import TAKEOVERS
+from services.planning.operations.kinds import TAKEOVERS
 from services.store.database import Database
 from services.store.errors import (
     ClusterBlockedError,

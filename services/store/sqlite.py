@@ -23,9 +23,8 @@ import sqlite3
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
-from functools import partial
-from typing import Any, TypeVar
+from dataclasses import dataclass, field
+from typing import Any, Generic, TypeVar
 from urllib.parse import quote
 
 from sqlalchemy import URL, Connection, create_engine, event
@@ -101,6 +100,26 @@ class SQLiteDatabase(PooledDatabase["_Pool"]):
         return result
 
 
+@dataclass(slots=True)
+class _Job(Generic[T]):
+    run: Callable[[sqlite3.Connection], T]
+    result: T = field(init=False)
+
+
+class _JobConnection(sqlite3.Connection):
+    """Runs a `_Job` that is passed as the parameters of ``execute``.
+
+    aiosqlite calls ``execute`` in the connection's thread. A whole transaction thus costs one switch of
+    threads instead of one for each statement.
+    """
+
+    def execute(self, sql: str, parameters: Any = (), /) -> sqlite3.Cursor:
+        if not isinstance(parameters, _Job):
+            return super().execute(sql, parameters)
+        parameters.result = parameters.run(self)
+        return self.cursor()
+
+
 @dataclass(frozen=True, slots=True)
 class _Open:
     """A connection, what is remembered of it, and the driver's own."""
@@ -131,10 +150,9 @@ class _Pool:
     async def transact(self, work: Callable[[Connection], T], limit: Limit) -> T:
         used = self._idle.pop() if self._idle else await self._connected()
         try:
-            transaction = partial(self._runner.transact, used.info, used.driver._conn, work, limit)
-            # The only way into the driver's thread, which SQLAlchemy's own dialect takes as well.
-            result: T = await used.driver._execute(transaction)
-            return result
+            job = _Job(lambda raw: self._runner.transact(used.info, raw, work, limit))
+            await used.driver.execute("", job)
+            return job.result
         finally:
             self._idle.append(used)
 
@@ -210,7 +228,7 @@ def _engine(path: str, *, size: int, query_only: bool) -> AsyncEngine:
     engine = create_async_engine(
         sqlite_url("sqlite+aiosqlite", path, "rw"),
         # None: the driver begins nothing by itself, or DDL would end a transaction and reads have none
-        connect_args={"isolation_level": None, "timeout": BUSY_LIMIT_SECONDS},
+        connect_args={"isolation_level": None, "timeout": BUSY_LIMIT_SECONDS, "factory": _JobConnection},
         pool_size=size,
         max_overflow=0,
         pool_timeout=CALL_LIMIT_SECONDS,

@@ -13,7 +13,8 @@ from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
 from services.model.topology.tree import Cluster
-from services.planning.operations.request import TAKEOVERS
+from services.planning.operations.kinds import kind_of
+from services.views.headline import Health
 from services.views.refusals import in_short
 from services.views.servers import Context, ServerStatus, lag_of
 from services.views.succession import Succession
@@ -31,11 +32,7 @@ _BLOCKING = (
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """``rank`` 0 is the worst; from 6 on the cluster is fine."""
-
-    word: str
-    tone: str
-    rank: int
+    health: Health
     sentence: str = ""
     recovery_uid: str = ""
 
@@ -63,7 +60,7 @@ class ClusterFacts:
 
 def state_of(facts: ClusterFacts) -> State:
     """The worst that holds."""
-    return next(_states(facts), State("Healthy", "ok", 9))
+    return next(_states(facts), State(Health.HEALTHY))
 
 
 def _states(facts: ClusterFacts) -> Iterator[State]:
@@ -73,17 +70,17 @@ def _states(facts: ClusterFacts) -> Iterator[State]:
     downtime = list(_in_downtime(facts))
     if not facts.succession.is_able and not downtime:
         text = f"If the master died, no replica could be promoted: {facts.succession.reason}."
-        yield State("No successor", "warn", 2, text)
+        yield State(Health.NO_SUCCESSOR, text)
     wrong = [one for one in _worst_first(facts) if one.tone in ("warn", "down")]
     if wrong and wrong[0].stops:
-        yield State("Degraded", "warn", 3, _with_rest(wrong))
+        yield State(Health.DEGRADED, _with_rest(wrong))
     yield from _recovered(facts)
     if wrong:
         is_late = facts.succession.is_able and wrong[0].is_lag
-        yield State("Lagging" if is_late else "Degraded", "warn", 5 if is_late else 3, _with_rest(wrong))
+        yield State(Health.LAGGING if is_late else Health.DEGRADED, _with_rest(wrong))
     yield from downtime
     if facts.succession.outcome == "none":
-        yield State("No failover", "warn", 5, f"No automatic failover: {facts.succession.reason}.")
+        yield State(Health.NO_FAILOVER, f"No automatic failover: {facts.succession.reason}.")
 
 
 def _unusable_master(facts: ClusterFacts) -> Iterator[State]:
@@ -94,12 +91,12 @@ def _unusable_master(facts: ClusterFacts) -> Iterator[State]:
     advice = dict(finding.advice if finding is not None else ())
     if AnalysisCode.COMMITS_BLOCKED in advice:
         text = capital(in_short(advice[AnalysisCode.COMMITS_BLOCKED], facts.name))
-        yield State("Writes blocked", "down", 2, f"{text}.")
+        yield State(Health.WRITES_BLOCKED, f"{text}.")
     elif finding is not None and (finding.analysis in _BLOCKING or lacks_acknowledgement(master.commit_wait)):
-        yield State("Writes blocked", "down", 2, f"{facts.name(master.key)}: {finding.description}.")
+        yield State(Health.WRITES_BLOCKED, f"{facts.name(master.key)}: {finding.description}.")
     elif master.last_check_outcome is not CheckOutcome.OK and not master.is_downtimed:
         status = facts.statuses.get(master.key)
-        yield State("Unknown", "warn", 2, status.sentence if status is not None else "")
+        yield State(Health.UNKNOWN, status.sentence if status is not None else "")
 
 
 def _worst_first(facts: ClusterFacts) -> list[ServerStatus]:
@@ -116,7 +113,7 @@ def _with_rest(wrong: Sequence[ServerStatus]) -> str:
 
 def _running(facts: ClusterFacts) -> Iterator[State]:
     for one in facts.recoveries:
-        if not one.is_running or one.recovery_type == OPERATION or one.type in TAKEOVERS:
+        if not one.is_running or one.recovery_type == OPERATION or kind_of(one.type).is_takeover:
             continue  # what was requested is followed where it was
         failed, at = facts.name(one.analysis_entry.analyzed_instance_key), one.recovery_start_timestamp
         when = clock(at, facts.about.now, seconds=True)
@@ -124,7 +121,7 @@ def _running(facts: ClusterFacts) -> Iterator[State]:
             text = f"{failed} failed at {when}. Its replicas are being repaired."
         else:
             text = f"{failed} died at {when}. A replica is taking over."
-        yield State("Recovering", "run", 1, text, one.uid)
+        yield State(Health.RECOVERING, text, one.uid)
 
 
 def _without_master(facts: ClusterFacts) -> Iterator[State]:
@@ -140,18 +137,18 @@ def _without_master(facts: ClusterFacts) -> Iterator[State]:
         error = in_short(next(filter(None, tried.all_errors), ""), facts.name)
         reason = error if facts.succession.is_able else facts.succession.reason
         why = f"No replica was promoted: {reason}." if reason else "No replica was promoted."
-        yield State("No master", "down", 0, why, tried.uid)
+        yield State(Health.NO_MASTER, why, tried.uid)
         return
     dead = facts.statuses.get(finding.analyzed_instance_key)
     if _is_about_to_begin(facts, finding):
         text = dead.sentence if dead is not None else ""
-        yield State("Recovering", "run", 1, f"{text} Its recovery begins.".strip())
+        yield State(Health.RECOVERING, f"{text} Its recovery begins.".strip())
         return
     text = dead.sentence if dead is not None else f"{facts.name(finding.analyzed_instance_key)} is dead."
     why = next(iter(finding.obstacles), facts.succession.reason)
     if why:
         text += f" No failover: {in_short(why, facts.name)}."
-    yield State("No master", "down", 0, text)
+    yield State(Health.NO_MASTER, text)
 
 
 def _is_about_to_begin(facts: ClusterFacts, finding: ReplicationAnalysis) -> bool:
@@ -170,18 +167,18 @@ def _in_downtime(facts: ClusterFacts) -> Iterator[State]:
         return
     status = facts.statuses.get(master.key)
     text = f"{status.sentence if status is not None else ''} Automatic failover is paused."
-    yield State("Downtime", "pause", 6, text.strip())
+    yield State(Health.DOWNTIME, text.strip())
 
 
 def _recovered(facts: ClusterFacts) -> Iterator[State]:
     for one in facts.recoveries:
-        is_takeover = one.type in TAKEOVERS or one.recovery_type in (OPERATION, NOT_MASTER_RECOVERY)
+        is_takeover = kind_of(one.type).is_takeover or one.recovery_type in (OPERATION, NOT_MASTER_RECOVERY)
         if one.is_running or not one.is_successful or one.acknowledged or is_takeover:
             continue
         failed, new = facts.name(one.analysis_entry.analyzed_instance_key), facts.name(one.successor_key)
         when = clock(one.recovery_start_timestamp, facts.about.now)
         text = f"{failed} died at {when}. {new} took over. Not acknowledged yet."
-        yield State("Recovered", "done", 4, text, one.uid)
+        yield State(Health.RECOVERED, text, one.uid)
 
 
 def worst_lag(facts: ClusterFacts) -> int | None:

@@ -11,7 +11,8 @@ from collections.abc import Mapping, Sequence
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 
 __all__ = ["NOTICED_MS", "expected_ms", "until_open_ms"]
 

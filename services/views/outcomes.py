@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
 from services.model.topology.tree import Topology
-from services.planning.operations.request import TAKEOVERS
+from services.planning.operations.kinds import kind_of
 from services.views.words import Names, capital
 
 __all__ = [
@@ -29,7 +29,7 @@ class Acknowledgement:
 
 def is_planned(recovery: Recovery) -> bool:
     """Somebody requested it while the master worked."""
-    return recovery.type in TAKEOVERS or recovery.recovery_type == OPERATION
+    return kind_of(recovery.type).is_takeover or recovery.recovery_type == OPERATION
 
 
 def sequel_of(recovery: Recovery, topology: Topology, name: Names) -> str:

@@ -17,12 +17,13 @@ from services.model.records.registrations import RecoveriesOff
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.measuring.past import Past
 from services.node.interface import Node
-from services.planning.operations.request import TAKEOVERS
+from services.planning.operations.kinds import kind_of
 from services.recovery.failover.outlook import Holding, Outlook, hindrances
 from services.recovery.failover.outlooks import Outlooks
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
 from services.views.clusters import ClusterFacts, State, state_of, worst_lag
+from services.views.headline import Health
 from services.views.servers import Context, ServerStatus, status_of
 from services.views.succession import Protection, Succession, protection_of, succession_of
 from services.views.words import Names
@@ -215,7 +216,7 @@ class Overviews:
             if time.monotonic() - began > _TURN_SECONDS:
                 await asyncio.sleep(0)
                 began = time.monotonic()
-        lines.sort(key=lambda line: (line.state.rank, line.cluster.alias, line.cluster.name))
+        lines.sort(key=lambda line: (line.state.health.rank, line.cluster.alias, line.cluster.name))
         return Overview(
             lines=tuple(lines), names=names, holding=holding, unacknowledged=stored.unacknowledged
         )
@@ -262,11 +263,11 @@ def _line(
         name=names,
     )
     state = state_of(facts)
-    if state.rank == 0:
+    if state.health is Health.NO_MASTER:
         succession = Succession(
             outcome="none", name="Needs action", reason="restore the master, or force a failover"
         )
-    elif state.rank == 1:
+    elif state.health is Health.RECOVERING:
         succession = Succession(outcome="safe", name="A replica", reason="is taking over")
     return ClusterLine(
         cluster=cluster,
@@ -279,7 +280,7 @@ def _line(
         protection=protection_of(master, topology.replicas_of(cluster.master_key)),
         outlook=outlook,
         about=about,
-        lag_seconds=None if state.rank == 0 else worst_lag(facts),
+        lag_seconds=None if state.health is Health.NO_MASTER else worst_lag(facts),
         lag_trend=past.trend(cluster.instance_keys, time.time()),
         recoveries_off=off,
         made_at=time.time(),
@@ -287,7 +288,7 @@ def _line(
 
 
 def _replaces_master(recovery: Recovery) -> bool:
-    if not recovery.is_running or recovery.type in TAKEOVERS:
+    if not recovery.is_running or kind_of(recovery.type).is_takeover:
         return False
     return recovery.recovery_type not in (OPERATION, NOT_MASTER_RECOVERY)
 

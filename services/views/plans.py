@@ -7,8 +7,9 @@ from dataclasses import dataclass
 
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.planning.operation import OperationPlan
-from services.planning.operations.request import FORCED_TAKEOVERS, TAKEOVERS, OperationRequest
+from services.planning.operations.kinds import kind_of
+from services.planning.operations.request import OperationRequest
+from services.planning.plan import Plan
 from services.planning.rejoin.rebuild import ACCEPTS_LOSS, REBUILD
 from services.views.servers import queued_transactions
 from services.views.words import Names, many, span
@@ -114,10 +115,10 @@ _TAKEOVER = _Words("Make {new} the master", "Switch master", "")
 
 
 def in_words(
-    request: OperationRequest, plan: OperationPlan, servers: Mapping[InstanceKey, Instance], name: Names
+    request: OperationRequest, plan: Plan, servers: Mapping[InstanceKey, Instance], name: Names
 ) -> PlanInWords:
     words = _WORDS.get(_ALIASES.get(plan.name, plan.name))
-    is_takeover = plan.name in TAKEOVERS
+    is_takeover = kind_of(plan.name).is_takeover
     if is_takeover:
         words = _TAKEOVER
     subject = servers.get(plan.subject)
@@ -149,13 +150,13 @@ def in_words(
 
 
 def _cost_of_takeover(
-    plan: OperationPlan, servers: Mapping[InstanceKey, Instance], old: str, force: bool
+    plan: Plan, servers: Mapping[InstanceKey, Instance], old: str, force: bool
 ) -> tuple[str, bool]:
     if plan.loss:
         return f"At least {many(plan.loss, 'transaction')} of {old} will be lost, possibly more.", True
     if plan.loss is not None:
         return f"Transactions held only by {old} or other unreachable servers will be lost.", True
-    if force or plan.name in FORCED_TAKEOVERS:
+    if force or kind_of(plan.name).is_forced_takeover:
         return f"{old} is set read-only, and client connections that block this are killed.", True
     new = servers.get(plan.successor)
     lag = (new.replication_lag_seconds or 0) if new is not None else 0
@@ -183,7 +184,7 @@ def _opening(server: Instance | None, one: str) -> str:
     return f"Clients can write to {one} from then on."
 
 
-def _undo(plan: OperationPlan, one: str) -> str:
+def _undo(plan: Plan, one: str) -> str:
     if plan.switch is not None:
         return (
             f"If it fails before the switch, {one} stays the master. After the switch it is always completed."
@@ -198,14 +199,14 @@ def _undo(plan: OperationPlan, one: str) -> str:
     return "If a server fails to move, only that server is rolled back."
 
 
-def _command(request: OperationRequest, plan: OperationPlan) -> str:
+def _command(request: OperationRequest, plan: Plan) -> str:
     other = request.other if request.other != NO_KEY else NO_KEY
-    if plan.name in TAKEOVERS:
+    if kind_of(plan.name).is_takeover:
         other = plan.successor
     to = f" -d {other}" if other.names_a_server else ""
     flag = ""
     if plan.name == REBUILD:
         flag = " --confirm --accept-loss" if request.argument == ACCEPTS_LOSS else " --confirm"
     elif request.force:
-        flag = {True: " --accept-loss", False: " --force"}[plan.name in FORCED_TAKEOVERS]
+        flag = " --accept-loss" if kind_of(plan.name).is_forced_takeover else " --force"
     return f"orchestray -c {plan.name} -i {request.key}{to}{flag}"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
@@ -13,7 +12,7 @@ from services.model.lossless import shortcomings
 from services.model.topology.merging import has_lossless_settings
 from services.model.topology.tree import Topology
 from services.model.versions import Version
-from services.planning.plan import Plan, Refusal
+from services.planning.plan import FailoverPlan, Refusal
 from services.recovery.failover.outlook import Effect, Outlook
 
 __all__ = ["Gap", "gaps_in", "notes_on"]
@@ -25,7 +24,6 @@ _FIXES = {
     CheckOutcome.NOT_MYSQL: "correct the port",
 }
 _UNREACHABLE = "start it, let this host reach it, or exclude it with DiscoveryIgnoreHostnameFilters"
-_GRANT = re.compile(r": (GRANT .+? TO [^\s;]+)")
 _SAID_OTHERWISE = ("privileges", "replicas", "unknown")
 
 
@@ -89,11 +87,11 @@ def _of_server(server: Instance, master: InstanceKey) -> Iterator[Gap]:
     if error:
         yield Gap(f"{key}: {error}")
     if server.lacking_privileges:
-        grants = _GRANT.findall(server.lacking_privileges)  # they replicate from the master
-        lacking = _GRANT.sub("", server.lacking_privileges)
+        grant = server.missing_grant  # it replicates from the master
+        lacking = server.lacking_privileges.replace(f": {grant}", "") if grant else server.lacking_privileges
         yield Gap(
             f"failover may fail: on {key} the account lacks {lacking}",
-            tuple(f"on {master}: {grant};" for grant in grants),
+            (f"on {master}: {grant};",) if grant else (),
         )
     if server.is_replica and not server.replication_running:
         why = server.last_sql_error or server.last_io_error or "it was stopped"
@@ -113,8 +111,10 @@ def _of_failover(outlook: Outlook, master: Instance) -> Iterator[Gap]:
         yield Gap(f"{master.key} has no replicas", ("add one; if it has some, set report_host on them",))
     elif isinstance(rehearsal.decided, Refusal):
         yield Gap(f"no replica would be promoted: {rehearsal.decided}")
-    elif isinstance(rehearsal.decided, Plan):
-        yield from (Gap(f"{key} would be lost: {why}") for key, why in sorted(rehearsal.decided.lost.items()))
+    elif isinstance(rehearsal.decided, FailoverPlan):
+        yield from (
+            Gap(f"{key} would be lost: {why}") for key, why in sorted(rehearsal.decided.left_out.items())
+        )
         if rehearsal.decided.warning:
             yield Gap(f"after a failover, {rehearsal.decided.warning}")
 

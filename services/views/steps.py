@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 from services.views.words import Names, capital
 
 __all__ = ["in_brief"]

@@ -9,7 +9,7 @@ from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.lossless import lossless_settings
 from services.model.topology.tree import Cluster, Topology
-from services.planning.plan import Plan, Refusal
+from services.planning.plan import FailoverPlan, Refusal
 from services.recovery.failover.outlook import Outlook
 from services.views.expected_times import until_open_ms
 from services.views.refusals import in_short, refusal_in_words
@@ -47,7 +47,7 @@ _PREVENTED = {
     "downtime": "it is in downtime",
     "no-acting-node": "orchestray has no leader",
 }
-"""By the kind of `WhyNot`; the rehearsal has the whole reason, and the mend."""
+"""By the kind of `NoRecoveryReason`; the rehearsal has the whole reason, and the mend."""
 _GROUP_SECONDS = 5.0
 """A group expels a member that is silent for so long."""
 _AT_LEAST = 1
@@ -75,7 +75,7 @@ def succession_of(outlook: Outlook, topology: Topology, name: Names, now: str) -
     if outlook.prevented_by:
         why = outlook.prevented_by[0]
         return Succession(outcome="none", reason=_PREVENTED.get(why.kind, in_short(str(why), name)))
-    assert isinstance(rehearsal.decided, Plan)
+    assert isinstance(rehearsal.decided, FailoverPlan)
     loss = rehearsal.loss
     is_safe = not loss.unprotected and not loss.at_least
     if is_safe:
@@ -86,7 +86,7 @@ def succession_of(outlook: Outlook, topology: Topology, name: Names, now: str) -
         text = "writes may be lost"
     else:
         text = "last writes lost"
-    key = rehearsal.decided.candidate
+    key = rehearsal.decided.successor
     return Succession(
         outcome="safe" if is_safe else "loss",
         key=key,

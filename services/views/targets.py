@@ -10,10 +10,11 @@ from dataclasses import dataclass
 from services.config import Settings, settings_for
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.planning.operation import OperationRefusal
-from services.planning.operations.move_checks import RefusedError, Servers
+from services.planning.operations.move_checks import MoveRefusedError, Servers
 from services.planning.operations.takeover import plan_takeover
+from services.planning.plan import Refusal
 from services.policies.operations import operation_policy
+from services.views.headline import Health
 from services.views.overview import ClusterLine
 from services.views.words import Names
 
@@ -40,13 +41,17 @@ async def targets_of(
     policy = operation_policy(of_cluster, "graceful-master-takeover")
     servers = policy.servers(line.servers)
     moved = servers.replicas_of(server.key)[:_REPLICAS_TRIED] if replicas else (server,)
-    running = "" if line.state.rank != 1 else "A recovery is running in this cluster: wait for it to finish"
+    running = (
+        ""
+        if line.state.health is not Health.RECOVERING
+        else "A recovery is running in this cluster: wait for it to finish"
+    )
 
     def takes_over() -> str:
         """Why it cannot."""
         assert line.master is not None
         found = plan_takeover(line.master, line.servers, policy.takeover, server.key)
-        return found.reason if isinstance(found, OperationRefusal) else ""
+        return found.reason if isinstance(found, Refusal) else ""
 
     found, began = list[Target](), time.monotonic()
     for other in line.servers:
@@ -81,7 +86,7 @@ def _why_not_below(
             continue
         try:
             servers.how(one, target)
-        except RefusedError as error:
+        except MoveRefusedError as error:
             why = str(error)
         else:
             return ""

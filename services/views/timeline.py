@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 from services.changes.journal.explanation import Explained, RecordedDecision
 from services.changes.journal.facts import Fact, facts_in
-from services.changes.journal.plans import OPERATION_KIND, PLAN_KIND, steps_from_json
+from services.changes.journal.plans import OPERATION_KIND, PLAN_KIND, decode_steps
 from services.changes.outage import Lost, lost_by, outage_seconds, seconds_before
 from services.host.times import shifted
 from services.model.keys import NO_KEY, InstanceKey
@@ -22,8 +22,9 @@ from services.model.records.recoveries import (
     RecoveryStep,
 )
 from services.operations.progress import REQUEST_KIND
-from services.planning.operations.request import FORCED_TAKEOVERS
-from services.planning.plan import Step, StepKind
+from services.planning.operations.kinds import kind_of
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 from services.views.outcomes import (
     Acknowledgement,
     acknowledgement_of,
@@ -231,7 +232,7 @@ def _planned_steps(journal: Sequence[JournalEntry]) -> list[Step]:
     kinds = {entry.kind for entry in journal}
     wanted = {PLAN_KIND, OPERATION_KIND} if kinds & {PLAN_KIND, OPERATION_KIND} else {REQUEST_KIND}
     plans = (json.loads(entry.detail) for entry in journal if entry.kind in wanted)
-    steps = {step.number: step for plan in plans for step in steps_from_json(json.dumps(plan["steps"]))}
+    steps = {step.number: step for plan in plans for step in decode_steps(plan["steps"])}
     return [steps[number] for number in sorted(steps)]
 
 
@@ -249,7 +250,7 @@ def _with_ranking(
 
 
 def _is_forced(recovery: Recovery, decision: RecordedDecision | None) -> bool:
-    return recovery.type in FORCED_TAKEOVERS or (decision is not None and decision.policy.forced)
+    return kind_of(recovery.type).is_forced_takeover or (decision is not None and decision.policy.forced)
 
 
 def _lost(recovery: Recovery, decision: RecordedDecision | None) -> tuple[str, bool]:

@@ -15,12 +15,13 @@ from itertools import combinations
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.records.cluster_record import Member, Membership, Role, Writes
-from services.model.records.durability_record import HELD, NO_RECORD, DurabilityRecord
+from services.model.records.durability_record import HELD, NO_RECORD
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
 from services.planning.failover.frozen_cluster import Frozen
-from services.planning.plan import Plan, StepKind
+from services.planning.plan import FailoverPlan
 from services.planning.semi_sync.policy_changes import due_plans
+from services.planning.step_kinds import StepKind
 from tests.unit.planning import stories
 
 WAS_WRITABLE = Membership(
@@ -135,15 +136,15 @@ class Model:
         server = next((one for one in self.replicas if one.name == step.instance.hostname), self)
         match step.kind:
             case StepKind.RECORD_DURABILITY:
-                self.record = DurabilityRecord.from_json(step.argument)
+                self.record = step.options.record
             case StepKind.AWAIT_REPLICAS:
-                count, *names = step.argument.split()
+                count, names = step.options.count, set(map(str, step.options.replicas))
                 named = [one for one in self.replicas if f"{one.name}:3306" in names and one.is_connected]
-                assert len(named) >= int(count), "it waits for replicas that cannot catch up"
-                for one in named[: int(count)]:
+                assert len(named) >= count, "it waits for replicas that cannot catch up"
+                for one in named[:count]:
                     one.received = self.confirmed
             case StepKind.SEMI_SYNC_REPLICA:
-                server.enabled = step.argument == "1"
+                server.enabled = step.options.enabled
                 assert not (server.enabled and server.is_filtered), "a filtered replica joins"
             case StepKind.RESTART_RECEIVER:
                 server.status, server.is_retrying = server.enabled, False
@@ -188,7 +189,7 @@ class Model:
                 reachable=tuple(map(self._polled, left)),
                 unreachable=tuple(one for one in seen if one.key.hostname not in names),
             )
-            if isinstance(plan_promotion(frozen, PromotionPolicy(durability=self.policy)), Plan):
+            if isinstance(plan_promotion(frozen, PromotionPolicy(durability=self.policy)), FailoverPlan):
                 assert any(one.received == self.confirmed and not one.is_filtered for one in left), (
                     "a write is lost"
                 )

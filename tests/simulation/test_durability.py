@@ -4,8 +4,8 @@ from collections import Counter
 
 import pytest
 
-from services.planning.plan import StepKind
-from services.planning.semi_sync.policy_changes import DURABILITY_OPERATIONS, Transition
+from services.planning.semi_sync.policy_changes import Transition
+from services.planning.step_kinds import StepKind
 from tests.simulation.durability import simulate
 
 
@@ -19,7 +19,7 @@ def test_every_transition_is_interrupted_after_every_step(seeds):
             interruptions += simulate(seed)
         except AssertionError as error:
             pytest.fail(f"seed {seed}: {error}")
-    assert interruptions.keys() == DURABILITY_OPERATIONS
+    assert interruptions.keys() == {transition.value for transition in Transition}
 
 
 @pytest.mark.parametrize(

@@ -154,7 +154,7 @@ def _call(api: Api, command: Command, path: str, *, may_be_missing: bool = False
 def _with_cause(api: Api, response: Any) -> Any:
     if response.get("Message") == "Unauthorized":
         with contextlib.suppress(ClientError, NoSuchRouteError, KeyError, TypeError):
-            if why := api.get("v2/session", may_be_missing=True)["WhyNot"]:
+            if why := api.get("v2/session", may_be_missing=True)["NoRecoveryReason"]:
                 return {**response, "Message": f"Unauthorized: {why}"}
     return response
 

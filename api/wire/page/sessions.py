@@ -11,7 +11,7 @@ class Session(TypedDict):
     User: str
     """Empty if the method of authentication has no users."""
     MayChange: bool
-    WhyNot: str
+    NoRecoveryReason: str
     """Why changes are refused to this user."""
     Node: str
     Version: str

@@ -20,7 +20,7 @@ from services.model.records.registrations import InstanceTag, PoolMember, Recove
 from services.model.rejoin_state import errant_or_extra
 from services.node.interface import Node
 from services.planning.plan import Ranked
-from services.views.headline import headline_of
+from services.views.headline import ClusterHealth, headline_of
 from services.views.nodes import shown_names
 from services.views.overview import ClusterLine, Overview
 from services.views.servers import lag_of, link_of, queued_transactions
@@ -47,7 +47,7 @@ def standing_to_wire(node: Node, overview: Overview) -> Standing:
     status, acting = node.status(), node.acting()
     me, acting_name = shown_names(status, acting)
     states = [
-        (line.cluster.name, line.cluster.alias, line.state.rank, line.state.word) for line in overview.lines
+        ClusterHealth(line.cluster.name, line.cluster.alias, line.state.health) for line in overview.lines
     ]
     headline = headline_of(states)
     off = next((one for one in overview.holding.off if not one.cluster_id), None)
@@ -96,9 +96,9 @@ def cluster_state_to_wire(line: ClusterLine) -> ClusterState:
         "ClusterName": cluster.name,
         "ClusterAlias": cluster.alias,
         "ClusterId": cluster.id,
-        "State": state.word,
-        "Tone": state.tone,
-        "Rank": state.rank,
+        "State": state.health.word,
+        "Tone": state.health.tone,
+        "Rank": state.health.rank,
         "Sentence": state.sentence,
         "MasterKey": key_to_wire(cluster.master_key),
         "MasterName": line.about.name(cluster.master_key),

@@ -13,7 +13,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 
-from services.changes.environment import Environment
+from services.changes.environment import Environment, Supervisor
 from services.changes.executor import Executor
 from services.changes.failover.interrupted_promotion import promoted_candidate
 from services.changes.failover.replica_reads import (
@@ -25,7 +25,7 @@ from services.changes.failover.replica_reads import (
 )
 from services.changes.journal.plans import plan_entry, restore_environment
 from services.changes.journal.recovery_record import Decision
-from services.changes.results import RecoveryResult
+from services.changes.results import ChangeResult
 from services.changes.step_errors import (
     MasterAnswersError,
     NoProgressError,
@@ -50,7 +50,8 @@ from services.planning.failover.dead_master import (
 from services.planning.failover.followers import with_their_replicas
 from services.planning.failover.frozen_cluster import Frozen
 from services.planning.failover.replanning import after_failure, is_dispensable, plan_fetch, plan_substitutes
-from services.planning.plan import Plan, Refusal, Step, StepKind, turning_point
+from services.planning.plan import FailoverPlan, Refusal, Step, turning_point
+from services.planning.step_kinds import StepKind
 
 __all__ = ["DeadMasterRecovery"]
 
@@ -64,10 +65,11 @@ _NOT_OPENED = (
 )
 
 
-class DeadMasterRecovery:
+class DeadMasterRecovery(Supervisor):
     """One recovery. ``run`` does it; ``resume`` takes up what an earlier term left.
 
-    ``announce`` gets the result so far if the steps after the promotion are slow.
+    ``announce`` gets the result so far if the steps after the promotion are slow. ``forced`` returns the
+    designated replica, or NO_KEY, once an operator has forced the running failover, and None before that.
     """
 
     def __init__(
@@ -75,9 +77,11 @@ class DeadMasterRecovery:
         env: Environment,
         cluster_id: str,
         failed: InstanceKey,
-        announce: Callable[[RecoveryResult], Awaitable[None]] | None = None,
+        announce: Callable[[ChangeResult], Awaitable[None]] | None = None,
+        forced: Callable[[], InstanceKey | None] = lambda: None,
     ) -> None:
-        self._env = replace(env, reconsider=self._reconsider)
+        self._env = replace(env, supervisor=self)
+        self._forced = forced
         self._cluster_id = cluster_id
         self._failed = failed
         self._announce = announce
@@ -90,7 +94,7 @@ class DeadMasterRecovery:
         self._reconsidered: dict[int, float] = {}
 
     def _check_forced(self) -> None:
-        designated = self._env.forced()
+        designated = self._forced()
         if designated is not None:
             self._policy = replace(self._policy, forced=True, designated=designated)
 
@@ -103,28 +107,28 @@ class DeadMasterRecovery:
         is_alive: bool = False,
         below: Sequence[Instance] = (),
         strays: Sequence[Instance] = (),
-    ) -> RecoveryResult:
+    ) -> ChangeResult:
         """Freeze, read, decide, promote. A master that ``is_alive`` is closed first.
 
         Raises MandateOverError, RecoveryInterruptedError or a journal's error: then it is to be resumed.
         """
         self._policy = for_co_master(failed, replicas, policy)
         self._env.sessions.know((*below, *replicas))
-        self._env.before.update({replica.key: replica for replica in replicas})
-        self._env.names.update(names_of((failed, *replicas)))
+        self._env.state.before.update({replica.key: replica for replica in replicas})
+        self._env.state.names.update(names_of((failed, *replicas)))
         freeze = plan_freeze(self._cluster_id, failed, replicas)
         if is_alive:
             freeze = closed_first(freeze)
         self._executor.announce(plan_entry(self._env, freeze, replicas, failed.executed))
         self._touched += freeze.steps
-        self._env.ahead.with_stop = {replica.key: replica for replica in replicas}
+        self._env.state.ahead.with_stop = {replica.key: replica for replica in replicas}
         try:
             unstopped = await self._executor.run(freeze.steps)
         except StepFailedError as error:
             return await self._abandon(error=str(error))
-        self._env.ahead.with_stop = {}
+        self._env.state.ahead.with_stop = {}
         if is_alive:
-            failed = as_closed(failed, self._env.decided[freeze.steps[0].number])
+            failed = as_closed(failed, self._env.state.decided[freeze.steps[0].number])
         seen = tuple(one for one in replicas if one.seen_at)
         frozen = replace(
             self._frozen,
@@ -138,7 +142,7 @@ class DeadMasterRecovery:
         await self._drain_by_position()
         return await self._promote_the_best()
 
-    async def _promote_the_best(self) -> RecoveryResult:
+    async def _promote_the_best(self) -> ChangeResult:
         # A replica can fail to apply, to serve and to be prepared; the old master can return.
         for _ in range(3 * len(self._frozen.reachable) + 2):
             plan = await self._decide()
@@ -149,7 +153,7 @@ class DeadMasterRecovery:
             try:
                 return await self._promote(plan)
             except MasterAnswersError as error:
-                if why := await self._fetch_from_old_master(plan.candidate, error):
+                if why := await self._fetch_from_old_master(plan.successor, error):
                     return await self._abandon(error=why)
                 self._frozen = await with_progress(self._env, before)
             except StepFailedError as error:
@@ -163,17 +167,19 @@ class DeadMasterRecovery:
                 )
         return await self._abandon(error="no candidate could be prepared")
 
-    async def _decide(self) -> Plan | Refusal:
+    async def _decide(self) -> FailoverPlan | Refusal:
         self._check_forced()
         first = self._next_step()
         plan = plan_promotion(self._frozen, self._policy, first_step=first)
-        if isinstance(plan, Plan) and (stops := plan_last_stops(self._frozen, plan, first_step=first)):
+        if isinstance(plan, FailoverPlan) and (
+            stops := plan_last_stops(self._frozen, plan, first_step=first)
+        ):
             self._frozen = await read_again(self._env, self._frozen, await self._run(stops))
             first = self._next_step()
             plan = plan_promotion(self._frozen, self._policy, first_step=first)
         decision = Decision(frozen=self._frozen, policy=self._policy, first_step=first, decided=plan)
         self._env.record.decisions.append(decision)
-        if isinstance(plan, Plan):
+        if isinstance(plan, FailoverPlan):
             for remark in plan.notes:
                 await self._env.journal.note(remark)
             for ranked in plan.ranking:
@@ -182,12 +188,12 @@ class DeadMasterRecovery:
                 await self._env.journal.note(Note.of(NoteCode.RANKED, text))
         return plan
 
-    async def _run(self, plan: Plan) -> dict[InstanceKey, str]:
+    async def _run(self, plan: FailoverPlan) -> dict[InstanceKey, str]:
         self._executor.announce(plan_entry(self._env, plan))
         self._touched += plan.steps
         return await self._executor.run(plan.steps)
 
-    async def _reconsider(self, step: Step, waited: float) -> None:
+    async def reconsider(self, step: Step, waited: float) -> None:
         """Stop waiting for a slow replica once another one can be promoted without it."""
         self._check_forced()
         patience = _FORCED_WAIT_SECONDS if self._policy.forced else self._env.timing.no_progress
@@ -224,7 +230,7 @@ class DeadMasterRecovery:
             )
         return ""
 
-    async def resume(self, entries: Sequence[JournalEntry]) -> RecoveryResult:
+    async def resume(self, entries: Sequence[JournalEntry]) -> ChangeResult:
         """Take up a journal: complete it if its candidate is open, put the replicas back otherwise.
 
         Raises RecoveryInterruptedError while it is unknown whether the candidate is open, and as ``run``
@@ -232,7 +238,9 @@ class DeadMasterRecovery:
         """
         plans = restore_environment(self._env, entries, self._failed)
         steps = [step for plan in plans for step in plan.steps]
-        opened = await promoted_candidate(self._env, self._failed, entries, steps)
+        opened = await promoted_candidate(
+            self._env, self._failed, entries, steps, lambda: self._forced() is not None
+        )
         if opened is None:
             begun = {entry.step_no for entry in entries if entry.phase is JournalPhase.INTENT}
             self._touched = [step for step in steps if step.number in begun]
@@ -262,28 +270,28 @@ class DeadMasterRecovery:
             self._policy, drained=drained, undrainable=self._policy.undrainable | undrained.keys()
         )
 
-    async def _promote(self, plan: Plan) -> RecoveryResult:
+    async def _promote(self, plan: FailoverPlan) -> ChangeResult:
         self._executor.announce(plan_entry(self._env, plan))
         turning = turning_point(plan.steps)
         opening = turning.stage
         self._touched += [step for step in plan.steps if step.stage < opening]
         repointed = (step for step in plan.steps if step.kind is StepKind.REPOINT and not step.place)
-        self._env.ahead.with_opening = tuple(step.instance for step in repointed)
+        self._env.state.ahead.with_opening = tuple(step.instance for step in repointed)
         try:
             failures = await self._executor.run([step for step in plan.steps if step.stage <= opening])
         except StepFailedError as error:
             if error.step.kind is not StepKind.OPEN:
                 raise
             # It may be open nevertheless. Only a new session, which ends this one, can find out.
-            unknown = f"whether {plan.candidate} is writable is unknown: {error}"
+            unknown = f"whether {plan.successor} is writable is unknown: {error}"
             raise RecoveryInterruptedError(unknown) from None
-        text = f"{plan.candidate} is writable"
+        text = f"{plan.successor} is writable"
         if turning.kind is not StepKind.OPEN:
             why = "the cluster was read-only" if self._policy.apply_promotion else _NOT_OPENED
-            text = f"{plan.candidate} is the master, but was not made writable: {why}"
+            text = f"{plan.successor} is the master, but was not made writable: {why}"
         await self._env.journal.note(text)
         rest = [step for step in plan.steps if step.stage > opening]
-        outcome = await self._complete(plan.candidate, turning, rest, dict(plan.lost))
+        outcome = await self._complete(plan.successor, turning, rest, dict(plan.left_out))
         errors = (
             f"{key} was not fenced: {why}" if key == self._failed else f"{key}: {why}"
             for key, why in failures.items()
@@ -295,16 +303,16 @@ class DeadMasterRecovery:
             abandoned=plan.abandoned,
         )
 
-    async def _secure_acknowledgements(self, plan: Plan, outcome: RecoveryResult) -> str:
+    async def _secure_acknowledgements(self, plan: FailoverPlan, outcome: ChangeResult) -> str:
         """Replace acknowledging replicas that failed to follow. Returns why commits still hang, or ""."""
-        failed = {key for key, why in outcome.lost.items() if plan.lost.get(key) != why}
+        failed = {key for key, why in outcome.failures.items() if plan.left_out.get(key) != why}
         steps = plan_substitutes(plan, failed)
-        failed |= (await self._executor.run(steps)).keys() - {plan.candidate}
+        failed |= (await self._executor.run(steps)).keys() - {plan.successor}
         await self._executor.flush()
-        able = {*plan.acknowledging, *(step.instance for step in steps)} - failed - {plan.candidate}
-        warning = await why_commits_hang(self._env, plan.candidate, plan.steps, at_most=len(able))
+        able = {*plan.acknowledging, *(step.instance for step in steps)} - failed - {plan.successor}
+        warning = await why_commits_hang(self._env, plan.successor, plan.steps, at_most=len(able))
         old = self._frozen.failed
-        is_follower = old.master_key == plan.candidate and old.semi_sync_replica_enabled
+        is_follower = old.master_key == plan.successor and old.semi_sync_replica_enabled
         if not warning or not is_follower or old.last_check_outcome.is_unanswered:
             return warning
         # The host of the old co-master is up, and it acknowledges as soon as its mysqld has restarted.
@@ -312,11 +320,11 @@ class DeadMasterRecovery:
             await self._announce(outcome)
         if not await acknowledges_again(self._env, old):
             return warning
-        return await why_commits_hang(self._env, plan.candidate, plan.steps, at_most=len(able) + 1)
+        return await why_commits_hang(self._env, plan.successor, plan.steps, at_most=len(able) + 1)
 
     async def _complete(
         self, successor: InstanceKey, turning: Step, rest: Sequence[Step], lost: dict[InstanceKey, str]
-    ) -> RecoveryResult:
+    ) -> ChangeResult:
         """From the opening on the recovery is completed: what fails is reported, and the rest is done."""
         errors: list[str] = []
         verified = True
@@ -324,7 +332,7 @@ class DeadMasterRecovery:
         try:
             await asyncio.wait({completing}, timeout=_CLEAN_UP_SECONDS)
             if not completing.done() and self._announce is not None:
-                await self._announce(RecoveryResult(successor=successor, lost=dict(lost)))
+                await self._announce(ChangeResult(successor=successor, failures=dict(lost)))
             await completing
         except StepFailedError as error:
             verified = False
@@ -346,9 +354,9 @@ class DeadMasterRecovery:
         if self._env.detach_lost and attached:
             await self._detach(attached, max(step.number for step in (turning, *rest)) + 1)
         participants = {step.instance for step in rest if step.instance not in lost} - {self._failed}
-        return RecoveryResult(
+        return ChangeResult(
             successor=successor,
-            lost=lost,
+            failures=lost,
             participants=tuple(sorted(participants)),
             errors=tuple(errors),
             verified=verified,
@@ -375,14 +383,14 @@ class DeadMasterRecovery:
             done = f"could not be detached: {failures[key]}" if key in failures else "is detached"
             await self._env.journal.note(f"{key} is lost and {done}")
 
-    async def _abandon(self, *, refusal: Refusal | None = None, error: str = "") -> RecoveryResult:
+    async def _abandon(self, *, refusal: Refusal | None = None, error: str = "") -> ChangeResult:
         if error:
             await self._env.journal.note(error)
         for read in self._frozen.reachable:
             # Whoever re-pointed it after its last poll has also started it, and the freeze has undone that.
-            before = self._env.before.get(read.key)
+            before = self._env.state.before.get(read.key)
             if before is not None and read.is_replica and read.master_key != before.master_key:
-                self._env.before[read.key] = replace(before, receiver_state=ThreadState.RUNNING)
+                self._env.state.before[read.key] = replace(before, receiver_state=ThreadState.RUNNING)
         untouched = [
             one.key for one in self._frozen.unreachable if not self._env.sessions.has_reached(one.key)
         ]
@@ -391,7 +399,7 @@ class DeadMasterRecovery:
         for complaint in complaints:
             await self._env.journal.note(complaint)
         errors = tuple(text for text in (error, str(refusal or ""), *complaints) if text)
-        return RecoveryResult(refusal=refusal, errors=errors)
+        return ChangeResult(refusal=refusal, errors=errors)
 
     def _next_step(self) -> int:
         return 100 * (1 + max((step.number for step in self._touched), default=0) // 100)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from services.changes.environment import Environment
 from services.changes.step_errors import RecoveryInterruptedError
@@ -11,7 +11,8 @@ from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.mysql.errors import ConnectError, LostError
-from services.planning.plan import Step, StepKind, turning_point
+from services.planning.plan import Step, turning_point
+from services.planning.step_kinds import StepKind
 
 __all__ = ["promoted_candidate"]
 
@@ -19,18 +20,22 @@ _RESUME_PATIENCE_SECONDS = 5.0
 
 
 async def promoted_candidate(
-    env: Environment, failed: InstanceKey, entries: Sequence[JournalEntry], steps: Sequence[Step]
+    env: Environment,
+    failed: InstanceKey,
+    entries: Sequence[JournalEntry],
+    steps: Sequence[Step],
+    is_forced: Callable[[], bool],
 ) -> InstanceKey | None:
     if any(entry.kind == StepKind.OPEN.value for entry in entries):
-        return await _opened_candidate(env, failed, entries)
+        return await _opened_candidate(env, failed, entries, is_forced)
     if not any(entry.kind == StepKind.DEPOSE.value for entry in entries):
         return None
     candidate = turning_point(steps).source
-    return candidate if await env.is_master(candidate) else None
+    return candidate if await env.cluster.is_master(candidate) else None
 
 
 async def _opened_candidate(
-    env: Environment, failed: InstanceKey, entries: Sequence[JournalEntry]
+    env: Environment, failed: InstanceKey, entries: Sequence[JournalEntry], is_forced: Callable[[], bool]
 ) -> InstanceKey | None:
     """The server that was to be opened, if it is open. One that does not answer is polled for a while."""
     opening = [entry for entry in entries if entry.kind == StepKind.OPEN.value]
@@ -47,8 +52,8 @@ async def _opened_candidate(
             session = await env.sessions.on(key)
             is_closed = await session.is_read_only()
         except (ConnectError, LostError) as error:
-            if loop.time() > deadline or env.forced() is not None:
-                await _unanswered(env, failed, key, error)
+            if loop.time() > deadline or is_forced():
+                await _unanswered(env, failed, key, error, is_forced=is_forced())
                 return None
             await asyncio.sleep(0.1)
         else:
@@ -56,7 +61,12 @@ async def _opened_candidate(
 
 
 async def _unanswered(
-    env: Environment, failed: InstanceKey, key: InstanceKey, error: ConnectError | LostError
+    env: Environment,
+    failed: InstanceKey,
+    key: InstanceKey,
+    error: ConnectError | LostError,
+    *,
+    is_forced: bool,
 ) -> None:
     """It was about to be opened, and it is unknown whether it is open.
 
@@ -67,7 +77,7 @@ async def _unanswered(
         await env.journal.note(f"{key} was about to be made writable and refuses connections now: {error}")
         return
     text = f"{key} became unreachable during its promotion, and may already be writable: {error}"
-    if env.forced() is not None:
+    if is_forced:
         await env.journal.note(
             f"{text}; the failover is forced: set it read-only before clients can reach it"
         )

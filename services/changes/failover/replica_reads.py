@@ -16,7 +16,8 @@ from services.mysql.connection import Connection
 from services.mysql.errors import MySQLError
 from services.planning.failover.frozen_cluster import Frozen, is_spared
 from services.planning.failover.hanging_writes import hanging_writes, semi_sync_of
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 
 __all__ = ["acknowledges_again", "moved_by_others", "read_again", "why_commits_hang", "with_progress"]
 
@@ -76,18 +77,20 @@ async def with_progress(env: Environment, frozen: Frozen) -> Frozen:
 
 async def moved_by_others(env: Environment, steps: Sequence[Step]) -> list[InstanceKey]:
     """Return the replicas of an interrupted failover that someone has detached, or moved to another one."""
-    keys = sorted({step.instance for step in steps if step.kind is StepKind.REPOINT} & env.before.keys())
-    reads = await asyncio.gather(*(_read(env, env.before[key]) for key in keys), return_exceptions=True)
+    keys = sorted(
+        {step.instance for step in steps if step.kind is StepKind.REPOINT} & env.state.before.keys()
+    )
+    reads = await asyncio.gather(*(_read(env, env.state.before[key]) for key in keys), return_exceptions=True)
 
     def is_moved(read: Instance) -> bool:
         planned = {step.source for step in steps if step.instance == read.key}
-        return read.master_key == NO_KEY or read.master_key in env.before.keys() - planned
+        return read.master_key == NO_KEY or read.master_key in env.state.before.keys() - planned
 
     return [read.key for read in reads if isinstance(read, Instance) and is_moved(read)]
 
 
 async def _read(env: Environment, replica: Instance) -> Instance:
-    read = env.ahead.take_stopped(replica.key)
+    read = env.state.ahead.take_stopped(replica.key)
     if read is None:
         session = await env.sessions.on(replica.key)
         read = await session.read_replica(replica, timeout=env.timing.statement)

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
-from services.changes.journal.plans import steps_from_json, steps_to_json
+from services.changes.journal.plans import decode_steps, encode_steps
 from services.changes.journal.recovery_record import Decision, RecoveryRecord, StepRun
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import CheckOutcome, Instance
@@ -21,7 +21,7 @@ from services.monitoring.instance_json import instance_from_json, instance_to_js
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
 from services.planning.failover.frozen_cluster import Frozen
-from services.planning.plan import Cause, Plan, Ranked, Refusal, RefusalCode, Step
+from services.planning.plan import Cause, FailoverPlan, Ranked, Refusal, RefusalCode, Step
 from services.version import VERSION
 
 __all__ = ["RECORD_KIND", "Explained", "RecordedDecision", "record_from", "record_to_json", "replay"]
@@ -64,11 +64,15 @@ class Explained:
     steps: tuple[StepRun, ...] = ()
 
 
-def replay(recorded: RecordedDecision) -> tuple[Plan | Refusal, str]:
+def replay(recorded: RecordedDecision) -> tuple[FailoverPlan | Refusal, str]:
     """The decision of this program on the same servers, and how it differs from then; "" if it does not."""
     decided = plan_promotion(recorded.frozen, recorded.policy, first_step=recorded.first_step)
     candidate, refusal, steps = _outcome(decided)
-    if (candidate, refusal) != (recorded.candidate, recorded.refusal):
+    cause = decided.cause if isinstance(decided, Refusal) else None
+    is_other_cause = (
+        cause is not None and recorded.cause is not None and cause.code is not recorded.cause.code
+    )
+    if candidate != recorded.candidate or is_other_cause:
         then = recorded.refusal or f"{recorded.candidate} is promoted"
         return decided, f"then: {then}; now: {refusal or f'{candidate} is promoted'}"
     if _without_wording(steps) != _without_wording(recorded.steps):
@@ -80,10 +84,10 @@ def _without_wording(steps: Iterable[Step]) -> list[Step]:
     return [replace(step, what="", undo="") for step in steps]
 
 
-def _outcome(decided: Plan | Refusal) -> tuple[InstanceKey, str, tuple[Step, ...]]:
+def _outcome(decided: FailoverPlan | Refusal) -> tuple[InstanceKey, str, tuple[Step, ...]]:
     if isinstance(decided, Refusal):
         return NO_KEY, str(decided), ()
-    return decided.candidate, "", decided.steps
+    return decided.successor, "", decided.steps
 
 
 # writing
@@ -93,7 +97,7 @@ def record_to_json(record: RecoveryRecord) -> str:
     values = {
         "format": 1,
         "version": VERSION,
-        "steps": json.loads(steps_to_json([run.step for run in record.steps])),
+        "steps": encode_steps([run.step for run in record.steps]),
         "runs": [
             {"began": round(run.began, 4), "took": round(run.took, 4), "saw": run.saw, "error": run.error}
             for run in record.steps
@@ -126,7 +130,7 @@ def _decision(decision: Decision) -> dict[str, Any]:
             "unfit": _reasons(policy.unfit),
         },
         "first_step": decision.first_step,
-        "plan": json.loads(steps_to_json(steps)),
+        "plan": encode_steps(steps),
         "candidate": _pair(candidate),
         "refusal": refusal,
         "cause": _cause(decision.decided.cause) if isinstance(decision.decided, Refusal) else None,
@@ -134,9 +138,9 @@ def _decision(decision: Decision) -> dict[str, Any]:
             (*_pair(one.key), one.promotable, one.reasons, one.missing, one.errant)
             for one in decision.decided.ranking
         ],
-        "lost": _reasons(decision.decided.lost) if isinstance(decision.decided, Plan) else [],
-        "abandoned": decision.decided.abandoned if isinstance(decision.decided, Plan) else "",
-        "notes": decision.decided.notes if isinstance(decision.decided, Plan) else [],
+        "lost": _reasons(decision.decided.left_out) if isinstance(decision.decided, FailoverPlan) else [],
+        "abandoned": decision.decided.abandoned if isinstance(decision.decided, FailoverPlan) else "",
+        "notes": decision.decided.notes if isinstance(decision.decided, FailoverPlan) else [],
     }
 
 
@@ -172,7 +176,7 @@ def record_from(entries: Iterable[JournalEntry]) -> Explained:
     if not found:
         return Explained()
     values = json.loads(found)
-    steps = steps_from_json(json.dumps(values["steps"]))
+    steps = decode_steps(values["steps"])
     runs = (
         StepRun(step=step, began=run["began"], took=run["took"], saw=tuple(run["saw"]), error=run["error"])
         for step, run in zip(steps, values["runs"], strict=True)
@@ -209,7 +213,7 @@ def _decision_from(values: Mapping[str, Any]) -> RecordedDecision:
             unfit=_reasons_from(policy["unfit"]),
         ),
         first_step=values["first_step"],
-        steps=steps_from_json(json.dumps(values["plan"])),
+        steps=decode_steps(values["plan"]),
         candidate=_key(values["candidate"]),
         refusal=values["refusal"],
         cause=_cause_from(values["cause"]) if values.get("cause") else None,

@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
+
+import msgspec
 
 from services.changes.environment import CHANNEL_KIND, DECIDED_KIND, Environment
 from services.changes.journal.saved_state import BEFORE_KIND, state_from_json, state_to_json
@@ -16,19 +18,20 @@ from services.changes.steps.replication_account import ChannelTemplate
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import JournalEntry
-from services.planning.operation import OperationPlan
-from services.planning.plan import Plan, SemiSync, Step, StepKind
+from services.planning.plan import FailoverPlan, Plan, SemiSync, Step
+from services.planning.step_kinds import KINDS_BY_NAME, StepKind
+from services.planning.step_options import Threads
 
 __all__ = [
     "OPERATION_KIND",
     "PLAN_KIND",
     "JournalledPlan",
     "channels_in",
+    "decode_steps",
+    "encode_steps",
     "plan_entry",
     "plans_in",
     "restore_environment",
-    "steps_from_json",
-    "steps_to_json",
 ]
 
 PLAN_KIND, OPERATION_KIND = "plan", "operation"
@@ -37,7 +40,7 @@ PLAN_KIND, OPERATION_KIND = "plan", "operation"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JournalledPlan:
-    plan: OperationPlan
+    plan: Plan
     """``left_out`` are the replicas that it loses."""
     before: Mapping[InstanceKey, Instance] = field(default_factory=dict)
     names: Mapping[InstanceKey, InstanceKey] = field(default_factory=dict)
@@ -47,23 +50,23 @@ class JournalledPlan:
 
 
 def plan_entry(
-    env: Environment, plan: Plan | OperationPlan, before: Sequence[Instance] = (), executed: str = ""
+    env: Environment, plan: Plan, before: Sequence[Instance] = (), executed: str = ""
 ) -> JournalEntry:
-    lost = plan.lost if isinstance(plan, Plan) else dict(plan.left_out)
+    lost = plan.left_out
     values = {
-        "steps": json.loads(steps_to_json(plan.steps)),
+        "steps": encode_steps(plan.steps),
         "before": json.loads(state_to_json(before)),
         "lost": {str(key): why for key, why in lost.items()},
         "lost_ones": [(*_pair(key), why) for key, why in lost.items()],
         "executed": executed,
-        "hooks": env.hook_facts,
+        "hooks": env.hooks.facts_text if env.hooks is not None else "",
     }
     first = plan.steps[0].number if plan.steps else 0
-    if isinstance(plan, Plan):
-        values["names"] = [_pair(name) for name, key in env.names.items() if key == plan.failed]
-        return env.entry(PLAN_KIND, json.dumps(values), first, plan.candidate)
+    if isinstance(plan, FailoverPlan):
+        values["names"] = [_pair(name) for name, key in env.state.names.items() if key == plan.subject]
+        return env.entry(PLAN_KIND, json.dumps(values), first, plan.successor)
     values |= {
-        "names": [(_pair(name), _pair(key)) for name, key in env.names.items()],
+        "names": [(_pair(name), _pair(key)) for name, key in env.state.names.items()],
         "name": plan.name,
         "subject": str(plan.subject),
         "successor": str(plan.successor) if plan.successor != NO_KEY else "",
@@ -85,14 +88,12 @@ def plans_in(entries: Iterable[JournalEntry], failed: InstanceKey = NO_KEY) -> l
 def _read(entry: JournalEntry, failed: InstanceKey) -> JournalledPlan:
     values = json.loads(entry.detail)
     lost = [(InstanceKey(host, port), why) for host, port, why in values.get("lost_ones", ())]
-    plan = OperationPlan(
+    plan = Plan(
         name=values.get("name", ""),
         subject=InstanceKey.parse(values["subject"]) if "subject" in values else failed,
         successor=InstanceKey.parse(values["successor"]) if values.get("successor") else entry.instance,
-        steps=steps_from_json(json.dumps(values["steps"])),
-        left_out=tuple(
-            lost or ((InstanceKey.parse(key), why) for key, why in values.get("lost", {}).items())
-        ),
+        steps=decode_steps(values["steps"]),
+        left_out=dict(lost or ((InstanceKey.parse(key), why) for key, why in values.get("lost", {}).items())),
     )
     before = state_from_json(json.dumps(values.get("before", [])))
     if entry.kind == PLAN_KIND:
@@ -110,10 +111,10 @@ def _read(entry: JournalEntry, failed: InstanceKey) -> JournalledPlan:
     )
 
 
-def _implied_states(values: Mapping[str, Any], plan: OperationPlan) -> dict[InstanceKey, Instance]:
+def _implied_states(values: Mapping[str, Any], plan: Plan) -> dict[InstanceKey, Instance]:
     """Release 77a7177 journalled only the sources of an operation's servers. Its masters were writable."""
     named, states = state_from_json(json.dumps(values.get("named_channels", []))), {}
-    running = {step.instance for step in plan.steps if "receiver" in step.threads}
+    running = {step.instance for step in plan.steps if step.threads.has_receiver}
     for key in plan.servers:
         source = values.get("sources", {}).get(str(key))
         threads = ThreadState.RUNNING if key in running else ThreadState.STOPPED
@@ -134,50 +135,56 @@ def channels_in(entries: Iterable[JournalEntry]) -> dict[InstanceKey, ChannelTem
 
 def restore_environment(
     env: Environment, entries: Sequence[JournalEntry], failed: InstanceKey = NO_KEY
-) -> list[OperationPlan]:
+) -> list[Plan]:
     """Give ``env`` all that the interrupted run had learned. Returns its plans."""
     plans = plans_in(entries, failed)
     for one in plans:
-        env.before.update(one.before)
-        env.names.update(one.names)
+        env.state.before.update(one.before)
+        env.state.names.update(one.names)
     for entry in entries:
         if entry.kind == BEFORE_KIND:
-            env.before.update(state_from_json(entry.detail))
+            env.state.before.update(state_from_json(entry.detail))
         elif entry.kind == DECIDED_KIND:
-            env.decided[entry.step_no] = entry.detail
-    env.sessions.know(env.before.values())
+            env.state.decided[entry.step_no] = entry.detail
+    env.sessions.know(env.state.before.values())
     for key, template in channels_in(entries).items():
-        env.channels[key] = template
+        env.state.channels[key] = template
         env.sessions.name_channel(key, template.name)
     return [one.plan for one in plans]
 
 
-def steps_to_json(steps: Sequence[Step]) -> str:
-    """The steps as the journal keeps them."""
-    return json.dumps(steps, default=_fields_of)
+def encode_steps(steps: Iterable[Step]) -> list[dict[str, Any]]:
+    """Convert steps to the journal's JSON values. Earlier releases reject any additional field."""
+    return [_encode_step(step) for step in steps]
 
 
-def _fields_of(value: Any) -> dict[str, Any]:
-    """Of a data class; ``asdict`` would copy every value, on the way of a failover."""
-    values = {field.name: getattr(value, field.name) for field in fields(value)}
-    if values.get("kind") is StepKind.DISABLE_EVENTS:  # the previous release stops the scheduler instead
-        values.update(kind=StepKind.STOP_SCHEDULER, argument=StepKind.DISABLE_EVENTS.value)
+def _encode_step(step: Step) -> dict[str, Any]:
+    values: dict[str, Any] = msgspec.to_builtins(step)
+    del values["options"]
+    values["argument"] = step.options.encode()
+    if step.kind is StepKind.DISABLE_EVENTS:  # the previous release stops the scheduler instead
+        values.update(kind=StepKind.STOP_SCHEDULER.value, argument=step.kind.value)
     return values
 
 
-def steps_from_json(text: str) -> tuple[Step, ...]:
-    """Read what ``steps_to_json`` wrote."""
+def decode_steps(encoded: Iterable[Mapping[str, Any]]) -> tuple[Step, ...]:
+    """Read steps that this or an earlier release has journalled."""
+    return tuple(map(_decode_step, encoded))
 
-    def step(values: dict[str, object]) -> Step:
-        semi_sync = values.pop("semi_sync")
-        for name in ("instance", "source"):
-            key = values[name]
-            assert isinstance(key, dict)
-            values[name] = InstanceKey(**key)
-        if values.get("argument") == StepKind.DISABLE_EVENTS.value:
-            values.update(kind=values["argument"], argument="")
-        values["kind"] = StepKind(values["kind"])
-        values["semi_sync"] = SemiSync(**semi_sync) if isinstance(semi_sync, dict) else None
-        return Step(**values)  # type: ignore[arg-type]
 
-    return tuple(step(values) for values in json.loads(text))
+def _decode_step(encoded: Mapping[str, Any]) -> Step:
+    values = dict(encoded)
+    argument = values.pop("argument", "")
+    disables_events = values["kind"] == StepKind.STOP_SCHEDULER and argument == StepKind.DISABLE_EVENTS
+    kind = KINDS_BY_NAME.get(argument if disables_events else values["kind"])
+    if kind is None:
+        raise ValueError(f"unknown kind of step: {values['kind']}")
+    values.update(
+        kind=kind,
+        instance=InstanceKey(**values["instance"]),
+        source=InstanceKey(**values["source"]),
+        semi_sync=SemiSync(**values["semi_sync"]) if values["semi_sync"] else None,
+        options=kind.options.decode(argument),
+        threads=Threads(values.get("threads", "")),
+    )
+    return Step(**values)

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import Frozen
-from services.planning.plan import Plan, Refusal, Step
+from services.planning.plan import FailoverPlan, Refusal, Step
 
 __all__ = ["Decision", "RecoveryRecord", "StepRun", "remark"]
 
@@ -31,7 +31,7 @@ class Decision:
     frozen: Frozen
     policy: PromotionPolicy
     first_step: int
-    decided: Plan | Refusal
+    decided: FailoverPlan | Refusal
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

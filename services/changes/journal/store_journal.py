@@ -13,7 +13,7 @@ from services.changes.journal.recovery_record import remark
 from services.host.times import utc_now
 from services.model.records.notes import Note
 from services.model.records.recoveries import JournalEntry, JournalPhase
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 from services.store.errors import StoreError
 from services.store.store import Store
 

@@ -10,12 +10,14 @@ import time
 from services.changes.environment import Environment
 from services.changes.journal.recovery_record import remark
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.actions import implements
 from services.changes.steps.relay_logs import channel_of, start_would_discard
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.literals import quoted_file
 from services.mysql.session import ActingSession
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 
 __all__ = [
     "abort_applier",
@@ -107,10 +109,12 @@ async def refuse_blocked_applier(step: Step, session: ActingSession) -> None:
         await asyncio.sleep(_CHECK_SECONDS)
 
 
+@implements(StepKind.ABORT_APPLIER)
 async def abort_applier(step: Step, env: Environment) -> None:
     await stop_both_threads(step, env, await env.sessions.on(step.instance))
 
 
+@implements(StepKind.KEEP_RELAY_LOG)
 async def pin_relay_log(step: Step, env: Environment) -> None:
     """MariaDB keeps its relay log at the next START only if the channel does not use GTID."""
     session = await env.sessions.on(step.instance)

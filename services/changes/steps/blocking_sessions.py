@@ -8,12 +8,14 @@ from dataclasses import dataclass
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
+from services.model.backoff import Backoff
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
 from services.mysql.session import ActingSession
 from services.mysql.statement_kinds import is_read
 from services.planning.operations.takeover import END_TRANSACTIONS
 from services.planning.plan import Step
+from services.planning.step_options import TakeoverOptions
 
 __all__ = ["blocking_sessions", "listed", "wait_until_unblocked"]
 
@@ -45,9 +47,9 @@ class BlockingSession:
 
 
 async def wait_until_unblocked(step: Step, env: Environment, master: ActingSession) -> None:
-    """With END_TRANSACTIONS the sessions are killed. They keep their locks until they have rolled back."""
-    began, pause, killed = time.monotonic(), env.timing.poll, set[int]()
-    kills = step.argument == END_TRANSACTIONS
+    """With ``kills_blockers`` the sessions are killed. They keep their locks until they have rolled back."""
+    began, backoff, killed = time.monotonic(), Backoff(env.timing.poll, 0.15), set[int]()
+    kills = step.options_as(TakeoverOptions).kills_blockers
     while found := await blocking_sessions(master):
         waited = time.monotonic() - began
         if waited > (env.timing.prepare if kills else env.timing.obstacles):
@@ -62,10 +64,9 @@ async def wait_until_unblocked(step: Step, env: Environment, master: ActingSessi
             if kills and not each.is_rolling_back and each.id not in killed:
                 killed.add(each.id)
                 await _kill(step, env, master, each)
-        await env.reconsider(step, waited)
-        await asyncio.sleep(pause)
+        await env.supervisor.reconsider(step, waited)
+        await asyncio.sleep(backoff.next())
         # InnoDB refreshes its list of transactions only after 0.1 s without a reader.
-        pause = min(pause * 2, 0.15)
 
 
 async def _kill(step: Step, env: Environment, master: ActingSession, session: BlockingSession) -> None:

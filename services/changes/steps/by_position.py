@@ -18,6 +18,7 @@ from services.mysql.connection import Row
 from services.mysql.literals import quoted_file
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
+from services.planning.step_options import RepointOptions
 
 __all__ = ["next_relay_log", "see_log_end", "stop_for_position", "wait_relay_log_executed"]
 
@@ -29,7 +30,7 @@ _PAGES = 40
 
 async def wait_relay_log_executed(step: Step, env: Environment, session: ActingSession) -> None:
     """Until all that is complete in the relay log is executed, as long as the applier makes progress."""
-    started, progress_at, last, pause = False, time.monotonic(), "", env.timing.poll
+    started, progress_at, last, backoff = False, time.monotonic(), "", env.timing.polling()
     progress = Progress(session, env.timing.no_progress)
     began = time.monotonic()
     while True:
@@ -52,9 +53,8 @@ async def wait_relay_log_executed(step: Step, env: Environment, session: ActingS
             return
         if await progress.has_ended(applied):
             raise NoProgressError(step, f"its SQL thread made no progress for {env.timing.no_progress:g} s")
-        await env.reconsider(step, time.monotonic() - began)
-        await asyncio.sleep(pause)
-        pause = min(pause * 1.5, env.timing.poll * 10)
+        await env.supervisor.reconsider(step, time.monotonic() - began)
+        await asyncio.sleep(backoff.next())
 
 
 async def see_log_end(step: Step, session: ActingSession) -> None:
@@ -71,9 +71,10 @@ async def stop_for_position(step: Step, env: Environment, session: ActingSession
     if channel["Replica_IO_Running"] != "No":
         await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
         channel = await channel_of(session) or channel
-    if step.argument and (is_torn(channel) or _executed(channel) != step.argument):
+    expected = step.options_as(RepointOptions).expected_position
+    if expected and (is_torn(channel) or _executed(channel) != expected):
         at = _executed(channel)
-        raise StepFailedError(step, f"it stands at {at}, and its new place is known for {step.argument} only")
+        raise StepFailedError(step, f"it stands at {at}, and its new place is known for {expected} only")
     if is_torn(channel):
         # A transaction without an end, and the next one would wait for it for ever: with both threads
         # stopped, the relay log is thrown away.

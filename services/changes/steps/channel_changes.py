@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.actions import implements
 from services.changes.steps.channel_settings import (
     at_position,
     change_channel,
@@ -25,18 +26,22 @@ from services.mysql.errors import MySQLError
 from services.mysql.literals import quoted_text
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import DelayOptions
 
 __all__ = ["reattach", "set_account", "set_delay", "use_gtid", "use_position"]
 
 _RECEIVER, _APPLIER, _BOTH = "receiver", "applier", "both"
 
 
+@implements(StepKind.SET_DELAY)
 async def set_delay(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     async with _stopped(step, env, session, _APPLIER):
-        await change_channel(step, session, {"DELAY": str(int(step.argument))})
+        await change_channel(step, session, {"DELAY": str(step.options_as(DelayOptions).seconds)})
 
 
+@implements(StepKind.SET_ACCOUNT)
 async def set_account(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     account = await env.replication_account(session)
@@ -46,6 +51,7 @@ async def set_account(step: Step, env: Environment) -> None:
         await change_channel(step, session, account.options)
 
 
+@implements(StepKind.USE_GTID)
 async def use_gtid(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     if session.dialect.mariadb and session.several_sources:
@@ -69,6 +75,7 @@ async def _gtid_position(step: Step, env: Environment, channel: Row) -> str:
     return str(row["place"])
 
 
+@implements(StepKind.USE_POSITION)
 async def use_position(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     async with _stopped(step, env, session, _BOTH) as channel:
@@ -77,6 +84,7 @@ async def use_position(step: Step, env: Environment) -> None:
             await change_channel(step, session, off | _executed_position(channel))
 
 
+@implements(StepKind.REATTACH)
 async def reattach(step: Step, env: Environment) -> None:
     """Whether it reaches its source then shows in its state: that may be down."""
     session = await env.sessions.on(step.instance)
@@ -118,6 +126,6 @@ async def _stopped(step: Step, env: Environment, session: ActingSession, stops: 
 
 async def _start(step: Step, env: Environment, session: ActingSession) -> None:
     if start := start_statements(
-        session, receiver=_RECEIVER in step.threads, applier=_APPLIER in step.threads
+        session, receiver=step.threads.has_receiver, applier=step.threads.has_applier
     ):
         await session.act(*start, step=str(step.number), timeout=env.timing.stop)

@@ -7,6 +7,7 @@ import time
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.actions import implements
 from services.changes.steps.fencing import fence
 from services.changes.steps.relay_logs import channel_of, start_would_discard
 from services.changes.steps.retrieved import execute_retrieved, why_not_retrieved_again
@@ -14,7 +15,9 @@ from services.mysql.connection import Row
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_file
 from services.mysql.session import ActingSession
-from services.planning.plan import ENDING_SESSIONS, Step
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import KillOptions, PurgeOptions, ReadOnlyOptions, SemiSyncOptions
 
 __all__ = [
     "close",
@@ -26,6 +29,7 @@ __all__ = [
     "semi_sync_replica",
     "semi_sync_source_off",
     "semi_sync_source_on",
+    "set_semi_sync_replica",
     "start_replication",
     "stop_replication",
 ]
@@ -51,21 +55,28 @@ async def _set_first_known(session: ActingSession, names: tuple[str, ...], value
         raise StepFailedError(step, "the semi-sync plugin is not loaded there")
 
 
+@implements(StepKind.SEMI_SYNC_SOURCE_OFF)
 async def semi_sync_source_off(step: Step, env: Environment) -> None:
     """A replica that waited for acknowledgements of what it applies would stand still."""
     await _set_first_known(await env.sessions.on(step.instance), _SOURCE_SIDE, 0, step)
 
 
+@implements(StepKind.SEMI_SYNC_SOURCE_ON)
 async def semi_sync_source_on(step: Step, env: Environment) -> None:
     await _set_first_known(await env.sessions.on(step.instance), _SOURCE_SIDE, 1, step)
 
 
+@implements(StepKind.SEMI_SYNC_REPLICA)
 async def semi_sync_replica(step: Step, env: Environment) -> None:
     """A receiver that runs takes it over when it connects anew."""
-    session = await env.sessions.on(step.instance)
-    await _set_first_known(session, _REPLICA_SIDE, int(step.argument), step)
+    await set_semi_sync_replica(step, env, enabled=step.options_as(SemiSyncOptions).enabled)
 
 
+async def set_semi_sync_replica(step: Step, env: Environment, *, enabled: bool) -> None:
+    await _set_first_known(await env.sessions.on(step.instance), _REPLICA_SIDE, int(enabled), step)
+
+
+@implements(StepKind.START_REPLICATION)
 async def start_replication(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     await env.sessions.stopped(step.instance)
@@ -78,19 +89,19 @@ async def start_replication(step: Step, env: Environment) -> None:
 
 
 async def _wait_running(step: Step, env: Environment, session: ActingSession, *threads: str) -> None:
-    deadline, pause = time.monotonic() + _RUNNING_SECONDS, env.timing.poll
+    deadline, backoff = time.monotonic() + _RUNNING_SECONDS, env.timing.polling()
     while not _runs(channel := await channel_of(session), threads):
         if time.monotonic() > deadline:
             error = (channel or {}).get("Last_IO_Error") or (channel or {}).get("Last_SQL_Error")
             raise StepFailedError(step, f"Replication not running: {error or 'it has not connected yet'}")
-        await asyncio.sleep(pause)
-        pause = min(pause * 1.5, env.timing.poll * 10)
+        await asyncio.sleep(backoff.next())
 
 
 def _runs(channel: Row | None, threads: tuple[str, ...]) -> bool:
     return channel is not None and all(channel[thread] == "Yes" for thread in threads)
 
 
+@implements(StepKind.STOP_REPLICATION)
 async def stop_replication(step: Step, env: Environment) -> None:
     """MariaDB by GTID discards the relay log at the next start, so nothing may exist only there."""
     session = await env.sessions.on(step.instance)
@@ -99,6 +110,7 @@ async def stop_replication(step: Step, env: Environment) -> None:
     await session.act(session.dialect.stop_replica, step=str(step.number), timeout=env.timing.stop)
 
 
+@implements(StepKind.RESTART_RECEIVER)
 async def restart_receiver(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     channel, dialect = await channel_of(session), session.dialect
@@ -113,6 +125,7 @@ async def restart_receiver(step: Step, env: Environment) -> None:
     await _wait_running(step, env, session, "Replica_IO_Running")
 
 
+@implements(StepKind.RESTART_APPLIER)
 async def restart_applier(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     await session.act(session.dialect.stop_applier, step=str(step.number), timeout=env.timing.stop)
@@ -120,32 +133,36 @@ async def restart_applier(step: Step, env: Environment) -> None:
     await _wait_running(step, env, session, "Replica_SQL_Running")
 
 
+@implements(StepKind.CLOSE)
 async def close(step: Step, env: Environment) -> None:
-    """``argument``: "all" binds privileged accounts too, where the flavour can."""
-    session = await env.sessions.on(step.instance)
-    if step.argument == ENDING_SESSIONS:
+    session, options = await env.sessions.on(step.instance), step.options_as(ReadOnlyOptions)
+    if options.fences:
         await fence(session, step=str(step.number))
-    elif step.argument == "all" or session.dialect.read_only_levels:
+    elif options.all_accounts or session.dialect.read_only_levels:
         await session.set_read_only(step=str(step.number))
     else:
         await session.act("SET GLOBAL read_only = 1", step=str(step.number))
 
 
+@implements(StepKind.FLUSH_LOGS)
 async def flush_logs(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     await session.act("FLUSH LOCAL BINARY LOGS", step=str(step.number), timeout=_FLUSH_SECONDS)
 
 
+@implements(StepKind.PURGE_LOGS)
 async def purge_logs(step: Step, env: Environment) -> None:
     """The server keeps a file that is being read, and all after it."""
     session = await env.sessions.on(step.instance)
-    purge = f"PURGE BINARY LOGS TO {quoted_file(step.argument)}"
+    first_kept = step.options_as(PurgeOptions).first_kept
+    purge = f"PURGE BINARY LOGS TO {quoted_file(first_kept)}"
     rows = await session.act(purge, step=str(step.number), then="SHOW BINARY LOGS", timeout=_FLUSH_SECONDS)
     first = str(rows[0]["Log_name"]) if rows else ""
-    if first != step.argument:
+    if first != first_kept:
         raise StepFailedError(step, f"it kept {first} and what follows: a client still reads that")
 
 
+@implements(StepKind.KILL_QUERY)
 async def kill_query(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
-    await session.act(f"KILL QUERY {int(step.argument)}", step=str(step.number))
+    await session.act(f"KILL QUERY {step.options_as(KillOptions).connection_id}", step=str(step.number))

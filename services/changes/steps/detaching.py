@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.actions import implements
 from services.changes.steps.channel_settings import at_position, change_source, start_statements
 from services.changes.steps.relay_logs import channel_of, executed_on, has_backlog
 from services.changes.steps.source_names import source_of
@@ -17,10 +18,12 @@ from services.model.keys import InstanceKey
 from services.mysql.connection import Row
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 
 __all__ = ["detach"]
 
 
+@implements(StepKind.DETACH)
 async def detach(step: Step, env: Environment) -> None:
     """From ``step.source``. What replicates from another server by now, or is detached, is left as it is."""
     session = await env.sessions.on(step.instance)

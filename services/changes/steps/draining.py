@@ -8,6 +8,7 @@ import time
 from services.changes.environment import Environment
 from services.changes.journal.recovery_record import remark
 from services.changes.step_errors import NoProgressError, StepFailedError
+from services.changes.steps.actions import implements
 from services.changes.steps.applier_progress import Progress
 from services.changes.steps.appliers import start_without_delay
 from services.changes.steps.by_position import wait_relay_log_executed
@@ -17,14 +18,17 @@ from services.changes.steps.relay_logs import (
     read_text,
 )
 from services.mysql.session import ActingSession
-from services.planning.plan import START_APPLIER, Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import ApplierOptions
 
 __all__ = ["drain", "wait_executed"]
 
 
+@implements(StepKind.DRAIN)
 async def drain(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
-    if step.argument == START_APPLIER:
+    if step.options_as(ApplierOptions).starts_applier:
         await start_without_delay(step, env, session)
     if step.by_position:
         await wait_relay_log_executed(step, env, session)
@@ -34,7 +38,7 @@ async def drain(step: Step, env: Environment) -> None:
 
 async def wait_executed(step: Step, env: Environment, session: ActingSession) -> None:
     """Until the server has executed ``step.gtid_set``, as long as its applier makes progress (rule 1)."""
-    started, began, pause = False, time.monotonic(), env.timing.poll
+    started, began, backoff = False, time.monotonic(), env.timing.polling()
     missing: int | None = None
     progress = Progress(session, env.timing.no_progress)
     wanted = read_text(session, step.gtid_set)
@@ -68,6 +72,5 @@ async def wait_executed(step: Step, env: Environment, session: ActingSession) ->
             if covering and channel["Replica_IO_Running"] != "Yes":
                 raise StepFailedError(step, f"it could not connect to {step.source} {patience}")
             raise NoProgressError(step, f"its SQL thread made no progress {patience}")
-        await env.reconsider(step, time.monotonic() - began)
-        await asyncio.sleep(pause)
-        pause = min(pause * 1.5, env.timing.poll * 10)
+        await env.supervisor.reconsider(step, time.monotonic() - began)
+        await asyncio.sleep(backoff.next())

@@ -8,15 +8,17 @@ from contextlib import suppress
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.actions import implements
 from services.changes.steps.relay_logs import channel_of
 from services.changes.steps.source_names import source_of
 from services.changes.steps.waiting_commits import commit_counters
 from services.model.coordinates import BinlogCoordinates, IncomparableCoordinatesError
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.log_prefix import LogPrefix
-from services.model.records.durability_record import DurabilityRecord
 from services.mysql.errors import MySQLError
-from services.planning.plan import COMMITS_WAIT, Step
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import AwaitOptions, BlockedOptions, DurabilityOptions
 
 __all__ = ["await_replicas", "confirm_blocked", "record_durability"]
 
@@ -26,28 +28,31 @@ _STILL_BLOCKED_SECONDS = 0.3
 _LOOK_SECONDS = 0.02
 
 
+@implements(StepKind.RECORD_DURABILITY)
 async def record_durability(step: Step, env: Environment) -> None:
     """``step.source`` is the failed master, if the record is that of its successor."""
-    if step.source == NO_KEY and not await env.is_master(step.instance):
+    if step.source == NO_KEY and not await env.cluster.is_master(step.instance):
         raise StepFailedError(step, "it is not the recorded master of its cluster")
-    await env.store_durability(step.instance, DurabilityRecord.from_json(step.argument))
+    await env.cluster.store_durability(step.instance, step.options_as(DurabilityOptions).record)
 
 
+@implements(StepKind.AWAIT_REPLICAS)
 async def await_replicas(step: Step, env: Environment) -> None:
     """Compares positions, because a GTID set lacks commits that are acknowledged but not yet finished."""
-    count, *names = step.argument.split()
+    options = step.options_as(AwaitOptions)
     (row,) = await (await env.sessions.on(step.instance)).binary_log_status()
     end = BinlogCoordinates(str(row["File"]), int(row["Position"]))
-    tasks = [asyncio.ensure_future(_reaches(InstanceKey.parse(name), end, step, env)) for name in names]
+    tasks = [asyncio.ensure_future(_reaches(replica, end, step, env)) for replica in options.replicas]
     began = time.monotonic()
     try:
-        while sum(task.done() and task.result() for task in tasks) < int(count):
+        while sum(task.done() and task.result() for task in tasks) < options.count:
             waited = time.monotonic() - began
             if waited > env.timing.switch or all(task.done() for task in tasks):
                 raise StepFailedError(
-                    step, f"too few of {', '.join(names)} have received its binary log up to {end}"
+                    step,
+                    f"too few of {', '.join(map(str, options.replicas))} have received its binary log up to {end}",
                 )
-            await env.reconsider(step, waited)
+            await env.supervisor.reconsider(step, waited)
             await asyncio.sleep(env.timing.poll)
     finally:
         for task in tasks:
@@ -67,14 +72,16 @@ async def _reaches(replica: InstanceKey, end: BinlogCoordinates, step: Step, env
     return False
 
 
+@implements(StepKind.CONFIRM_BLOCKED)
 async def confirm_blocked(step: Step, env: Environment) -> None:
     """A replica that merely reconnects, or that only we cannot reach, is no reason to weaken semi-sync."""
     master, began = await env.sessions.on(step.instance), time.monotonic()
     _, before = await commit_counters(master)
-    seconds = _STILL_BLOCKED_SECONDS if step.argument == COMMITS_WAIT else _BLOCKED_SECONDS
+    must_wait = step.options_as(BlockedOptions).needs_waiting_commits
+    seconds = _STILL_BLOCKED_SECONDS if must_wait else _BLOCKED_SECONDS
     while (waited := time.monotonic() - began) < seconds:
-        await env.reconsider(step, waited)
+        await env.supervisor.reconsider(step, waited)
         await asyncio.sleep(_LOOK_SECONDS)
         waiting, acknowledged = await commit_counters(master)
-        if acknowledged != before or (step.argument == COMMITS_WAIT and not waiting):
+        if acknowledged != before or (must_wait and not waiting):
             raise StepFailedError(step, "its commits are being acknowledged")

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.actions import implements
 from services.changes.steps.channel_settings import at_position, change_source, read_channel
 from services.changes.steps.moving import wait_until_source_has
 from services.changes.steps.pointing import wait_receiving
@@ -28,6 +29,8 @@ from services.mysql.channel_options import options_in
 from services.mysql.errors import ConnectError, StatementError
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import RejoinOptions
 
 __all__ = ["check_no_extra", "copy_channel", "follow", "rejoin"]
 
@@ -35,6 +38,7 @@ _BEHIND_BINLOG = 1947
 _POSITION_ATTEMPTS = 50
 
 
+@implements(StepKind.FOLLOW)
 async def follow(step: Step, env: Environment, like: InstanceKey = NO_KEY) -> None:
     """Point ``step.instance``, which has no source, to ``step.source``, and see that it receives.
 
@@ -54,10 +58,10 @@ async def follow(step: Step, env: Environment, like: InstanceKey = NO_KEY) -> No
 
 async def copy_channel(step: Step, env: Environment, model: InstanceKey, to: InstanceKey) -> ChannelTemplate:
     """The channel that ``to`` will get. It is read once, so the model may die afterwards."""
-    template = env.channels.get(to)
+    template = env.state.channels.get(to)
     if template is None:
         theirs, ours = await env.sessions.on(model), await env.sessions.on(to)
-        known, template = await read_channel(theirs), env.channels.get(model, ChannelTemplate())
+        known, template = await read_channel(theirs), env.state.channels.get(model, ChannelTemplate())
         if known.status is not None:
             template = ChannelTemplate(theirs.dialect.channel or "", options_in(known.settings))
         if await channel_of(ours) is not None:  # a leftover channel is reused
@@ -70,7 +74,7 @@ async def copy_channel(step: Step, env: Environment, model: InstanceKey, to: Ins
             account = await env.replication_account(await env.sessions.on(to))
         if account is None:
             raise StepFailedError(step, NO_ACCOUNT.format(source=model))
-        template = env.channels[to] = replace(template, account=account)
+        template = env.state.channels[to] = replace(template, account=account)
     return template
 
 
@@ -141,6 +145,7 @@ async def _set_replica_position(step: Step, session: ActingSession) -> str:
     raise StepFailedError(step, "it commits too often to set gtid_slave_pos: retry under less load")
 
 
+@implements(StepKind.REJOIN)
 async def rejoin(step: Step, env: Environment) -> None:
     """``argument`` is the server whose account and settings it gets, ``gtid_set`` what it had as a master.
 
@@ -159,9 +164,10 @@ async def rejoin(step: Step, env: Environment) -> None:
     # A fresh copy has been compared with its donor, which may have had no transactions.
     if step.gtid_set and (reason := forgotten(read_text(session, step.gtid_set), executed, theirs)):
         raise StepFailedError(step, reason)
-    await follow(step, env, like=InstanceKey.parse(step.argument))
+    await follow(step, env, like=step.options_as(RejoinOptions).template)
 
 
+@implements(StepKind.CHECK_NO_EXTRA)
 async def check_no_extra(step: Step, env: Environment) -> None:
     """Neither executed nor in its relay log, beyond what ``source`` has and ``gtid_set`` allows."""
     session = await env.sessions.on(step.instance)

@@ -14,20 +14,23 @@ from dataclasses import replace
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.actions import implements
 from services.changes.steps.promotion import fence_and_read
 from services.model.instance import Instance
 from services.model.log_prefix import LogPrefix
 from services.mysql.errors import LostError, MySQLError
 from services.planning.holdings import executed_by, holdings_of, none_of
 from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 
 __all__ = ["as_closed", "close_master"]
 
 _DIALS = 3
 
 
+@implements(StepKind.CLOSE_MASTER)
 async def close_master(step: Step, env: Environment) -> None:
-    replicas = [one for key, one in env.before.items() if key != step.instance]
+    replicas = [one for key, one in env.state.before.items() if key != step.instance]
     if isinstance(none_of(Instance(key=step.instance), replicas), LogPrefix):
         raise StepFailedError(
             step, "it was not set read-only: without GTID it is unknown which replica has caught up"

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.actions import implements
 from services.changes.steps.appliers import refuse_blocked_applier
 from services.changes.steps.channel_settings import (
     ChannelState,
@@ -43,13 +44,13 @@ from services.mysql.connection import Row
 from services.mysql.errors import MySQLError
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import MoveOptions
 
 __all__ = ["check_source_has_all", "move", "wait_until_source_has"]
 
-AGAIN = "again"
-"""As the step's argument: connect anew, also to the present source. Otherwise it is the present source."""
 
-
+@implements(StepKind.MOVE)
 async def move(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     if step.semi_sync_replica:
@@ -59,7 +60,7 @@ async def move(step: Step, env: Environment) -> None:
     if channel is None:
         raise StepFailedError(step, "it is not a replica")
     is_there = source_of(channel, env) == step.source
-    if is_there and channel["Replica_IO_Running"] == "Yes" and step.argument != AGAIN:
+    if is_there and channel["Replica_IO_Running"] == "Yes" and not step.options_as(MoveOptions).reconnects:
         return
     if is_there and not replicates_by_gtid(session, channel):
         await connect_again(step, env, session)
@@ -69,7 +70,7 @@ async def move(step: Step, env: Environment) -> None:
     try:
         await _stop_receiver(step, env, session, applies=channel["Replica_SQL_Running"] == "Yes")
         await point_and_start(step, env, session)
-        if step.starts("receiver"):
+        if step.starts_receiver:
             await wait_receiving(step, env, session)
         await check_settings(step, session, known)
     except (StepFailedError, MySQLError) as error:
@@ -98,8 +99,9 @@ class _Origin:
     def of(cls, step: Step, channel: Row) -> _Origin:
         """An earlier term may have changed its source already: the plan has the one before."""
         source = configured_source(channel)
-        if source == step.source and step.argument not in ("", AGAIN):
-            return cls(InstanceKey.parse(step.argument), step.starts("receiver"), step.starts("applier"))
+        origin = step.options_as(MoveOptions).origin
+        if source == step.source and origin.hostname:
+            return cls(origin, step.starts_receiver, step.starts_applier)
         return cls(source, channel["Replica_IO_Running"] != "No", channel["Replica_SQL_Running"] == "Yes")
 
 
@@ -150,7 +152,7 @@ async def wait_until_source_has(step: Step, env: Environment, held: TransactionS
     """As long as the new source makes progress."""
     source = await env.sessions.on(step.source)
     deadline = time.monotonic() + env.timing.prepare
-    lacking, since, pause = held, time.monotonic(), env.timing.poll
+    lacking, since, backoff = held, time.monotonic(), env.timing.polling()
     while True:
         theirs = await executed_on(source)
         now = held - theirs
@@ -163,6 +165,5 @@ async def wait_until_source_has(step: Step, env: Environment, held: TransactionS
         elif time.monotonic() - since > env.timing.no_progress:
             late = f"after {env.timing.no_progress:g} s"
             raise StepFailedError(step, f"it has {lacking}, which {step.source} still lacks {late}")
-        await env.reconsider(step, time.monotonic() - since)
-        await asyncio.sleep(pause)
-        pause = min(pause * 1.5, env.timing.poll * 10)
+        await env.supervisor.reconsider(step, time.monotonic() - since)
+        await asyncio.sleep(backoff.next())

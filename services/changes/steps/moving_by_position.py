@@ -18,6 +18,7 @@ from functools import partial
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.actions import implements
 from services.changes.steps.channel_settings import (
     at_position,
     change_source,
@@ -35,12 +36,15 @@ from services.mysql.errors import MySQLError
 from services.mysql.literals import quoted_file
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import MoveOptions
 
 __all__ = ["connect_again", "move_below", "move_up"]
 
 _TRIES = 5
 
 
+@implements(StepKind.MOVE_BELOW)
 async def move_below(step: Step, env: Environment) -> None:
     async with _both(step, env, step.source) as (replica, sibling):
         if await _was_there(step, env, replica):
@@ -55,9 +59,9 @@ async def move_below(step: Step, env: Environment) -> None:
         await _point(step, env, replica, end, back=place)
 
 
+@implements(StepKind.MOVE_UP)
 async def move_up(step: Step, env: Environment) -> None:
-    """``step.argument`` is its present source."""
-    async with _both(step, env, InstanceKey.parse(step.argument)) as (replica, source):
+    async with _both(step, env, step.options_as(MoveOptions).origin) as (replica, source):
         if await _was_there(step, env, replica):
             return
         await _act(step, env, source, source.dialect.stop_applier)
@@ -143,7 +147,7 @@ async def _point(
     await change_source(step, replica, source, at_position(place.log_file, place.log_pos), known=known)
     try:
         await _start_as_planned(step, env, replica)
-        if step.starts("receiver"):
+        if step.starts_receiver:
             await wait_receiving(step, env, replica)
         await check_settings(step, replica, known)
     except (StepFailedError, MySQLError):
@@ -156,7 +160,7 @@ async def _point(
 
 
 async def _start_as_planned(step: Step, env: Environment, session: ActingSession) -> None:
-    if start := start_statements(session, receiver=step.starts("receiver"), applier=step.starts("applier")):
+    if start := start_statements(session, receiver=step.starts_receiver, applier=step.starts_applier):
         await _act(step, env, session, *start)
 
 
@@ -201,7 +205,7 @@ async def _wait(
     step: Step, env: Environment, session: ActingSession, reached: Callable[[Row], bool], what: str
 ) -> None:
     """As long as it moves."""
-    pause, at, since = env.timing.poll, "", time.monotonic()
+    backoff, at, since = env.timing.polling(), "", time.monotonic()
     while not reached(channel := await _channel(step, session)):
         now = f"{_executed(channel)} of {_read(channel)}"
         if now != at:
@@ -209,5 +213,4 @@ async def _wait(
         if time.monotonic() - since > env.timing.no_progress:
             why = channel["Last_SQL_Error"] or channel["Last_IO_Error"] or f"it stands at {now}"
             raise StepFailedError(step, f"{session.key} does not {what}: {why}")
-        await asyncio.sleep(pause)
-        pause = min(pause * 1.5, env.timing.poll * 10)
+        await asyncio.sleep(backoff.next())

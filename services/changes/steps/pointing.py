@@ -36,7 +36,9 @@ from services.model.coordinates import BinlogCoordinates
 from services.model.transactions import TransactionSet
 from services.mysql.connection import Row
 from services.mysql.session import ActingSession
-from services.planning.plan import DISCARD_SURPLUS, Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import RepointOptions
 
 __all__ = ["point_and_start", "wait_receiving"]
 
@@ -54,7 +56,7 @@ async def point_and_start(
     channel = known.status
     if channel is None:
         raise StepFailedError(step, "it no longer has a replication channel")
-    start = start_statements(session, receiver=step.starts("receiver"), applier=step.starts("applier"))
+    start = start_statements(session, receiver=step.starts_receiver, applier=step.starts_applier)
     by_gtid = replicates_by_gtid(session, channel)
     position = {} if by_gtid else dialect.by_gtid
     if step.place:
@@ -64,7 +66,7 @@ async def point_and_start(
         await stop_for_position(step, env, session, channel)
         place = BinlogCoordinates.parse(step.place)
         position = at_position(place.log_file, place.log_pos)
-    elif step.argument == DISCARD_SURPLUS:
+    elif isinstance(step.options, RepointOptions) and step.options.discards_surplus:
         await _stop_before_surplus(step, env, session, channel)
     elif dialect.mariadb:
         await _stop_mariadb(step, env, session, channel, known.executed)
@@ -101,7 +103,7 @@ async def _stop_mariadb(
 ) -> None:
     """The CHANGE discards the relay log, so the replica first applies what the new source has purged."""
     if channel["Replica_IO_Running"] != "No":
-        if step.starts("applier"):
+        if step.starts_applier:
             await keep_applier_running(step, session)
         await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
         now, executed = await channel_and_executed(session)
@@ -127,7 +129,7 @@ async def wait_receiving(step: Step, env: Environment, session: ActingSession) -
     MySQL shows the name of the source's binary log from then on. MariaDB, and a channel without GTID, show
     one before.
     """
-    deadline, pause, since = time.monotonic() + env.timing.connect_replica, env.timing.poll, math.inf
+    deadline, backoff, since = time.monotonic() + env.timing.connect_replica, env.timing.polling(), math.inf
     while True:
         channel, now = await channel_of(session), time.monotonic()
         if channel is None:
@@ -139,5 +141,4 @@ async def wait_receiving(step: Step, env: Environment, session: ActingSession) -
             return
         if (state == "No" and int(channel["Last_IO_Errno"])) or now > deadline:
             raise StepFailedError(step, f"it does not receive from {step.source}: {why or 'no reason given'}")
-        await asyncio.sleep(pause)
-        pause = min(pause * 1.5, env.timing.poll * 10)
+        await asyncio.sleep(backoff.next())

@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from functools import partial
 
 from services.changes.environment import Environment
 from services.changes.journal.recovery_record import remark
 from services.changes.step_errors import MasterAnswersError, StepFailedError
-from services.changes.steps.appliers import abort_applier, pin_relay_log, stop_both_threads
+from services.changes.steps.actions import implements
+from services.changes.steps.appliers import stop_both_threads
 from services.changes.steps.by_position import see_log_end
 from services.changes.steps.channel_settings import ChannelState, read_channel
-from services.changes.steps.detaching import detach
-from services.changes.steps.draining import drain, wait_executed
+from services.changes.steps.draining import wait_executed
 from services.changes.steps.fencing import accounts_not_bound, fence
 from services.changes.steps.pointing import point_and_start, wait_receiving
 from services.changes.steps.receivers import await_stop, issue_stop
@@ -39,35 +38,32 @@ from services.mysql.instance_from_rows import apply_semi_sync
 from services.mysql.poll_queries import SEMI_SYNC_VARIABLES
 from services.mysql.session import ActingSession, MandateOverError
 from services.planning.plan import (
-    EVEN_IF_STALLED,
-    EVEN_IF_WRITABLE,
-    HAS_LOST_DATA,
-    START_APPLIER,
     SemiSync,
     Step,
-    StepKind,
 )
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import ApplierOptions, OldMasterOptions
 
 __all__ = [
-    "ACTIONS",
     "apply_semi_sync_source",
     "fence_and_read",
     "semi_sync_replica_on",
 ]
 
-Action = Callable[[Step, Environment], Awaitable[None]]
 
 _UNKNOWN_VARIABLE = 1193
 _DIALS = 3
 """A master that accepts the login and loses the connection is dialled so many times."""
 
 
+@implements(StepKind.STOP_RECEIVER)
 async def stop_receiver(step: Step, env: Environment) -> None:
     """Having issued the STOP is enough: a receiver that hangs in a connect cannot acknowledge."""
     session = await env.sessions.on(step.instance)
-    if step.argument == START_APPLIER:
+    options = step.options_as(ApplierOptions)
+    if options.starts_applier:
         await keep_applier_running(step, session)
-    elif session.dialect.mariadb and step.argument != EVEN_IF_STALLED:
+    elif session.dialect.mariadb and not options.even_if_stalled:
         channel = await channel_of(session)
         if (
             channel is not None
@@ -81,17 +77,18 @@ async def stop_receiver(step: Step, env: Environment) -> None:
         return
     statement, number = session.dialect.stop_receiver, str(step.number)
     try:
-        if (known := env.ahead.with_stop.pop(step.instance, None)) is None:
+        if (known := env.state.ahead.with_stop.pop(step.instance, None)) is None:
             await session.act(statement, step=number, timeout=env.timing.dial)
         else:
             read = await session.act_and_read(statement, known, step=number, timeout=env.timing.dial)
-            env.ahead.put_stopped(read)
+            env.state.ahead.put_stopped(read)
     except LostError as error:
         if not error.timed_out:
             raise
         await await_stop(step, env)
 
 
+@implements(StepKind.COVER)
 async def cover(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     await point_and_start(step, env, session)
@@ -104,15 +101,17 @@ async def cover(step: Step, env: Environment) -> None:
     await stop()
 
 
+@implements(StepKind.DIAL_OLD_MASTER)
 async def dial_old_master(step: Step, env: Environment) -> None:
     """Rule 12: if it answers, it is fenced first; with more on it than the candidate has, all is undone.
 
     How it was is journalled before it is fenced, so that every abort, after a crash too, opens it again.
     """
+    options = step.options_as(OldMasterOptions)
     for _ in range(_DIALS):
         try:
             session = await env.sessions.dial(step.instance)
-            if step.argument == HAS_LOST_DATA:
+            if options.has_lost_data:
                 if not await session.is_read_only():
                     raise MasterAnswersError(step, "it has been made writable meanwhile")
                 remark("it is read-only")
@@ -127,7 +126,7 @@ async def dial_old_master(step: Step, env: Environment) -> None:
             continue  # it answered a moment ago: it is dead only if it does not answer when dialled again
         except StatementError as error:
             raise MasterAnswersError(step, f"it is reachable, but cannot be fenced: {error.text}") from None
-        if step.argument != EVEN_IF_WRITABLE:
+        if not options.even_if_writable:
             await env.journal.note(_compared(step, env, session, executed))
         return
     raise MasterAnswersError(step, "it is reachable, but drops every connection")
@@ -135,7 +134,7 @@ async def dial_old_master(step: Step, env: Environment) -> None:
 
 def _compared(step: Step, env: Environment, session: ActingSession, executed: TransactionSet) -> str:
     """Explain why the failover may continue although its old master answers, or raise MasterAnswersError."""
-    is_read_only = env.before[step.instance].read_only
+    is_read_only = env.state.before[step.instance].read_only
     if step.by_position and is_read_only:
         return f"{step.instance} is back, read-only; without GTID, its last transactions are not fetched"
     if step.by_position:
@@ -169,6 +168,7 @@ async def fence_and_read(step: Step, env: Environment, session: ActingSession) -
     return await executed_on(session)
 
 
+@implements(StepKind.SEMI_SYNC_SOURCE)
 async def semi_sync_source(step: Step, env: Environment) -> None:
     """Rule 11: on, with the failed master's settings, and seen to be so, before the server is opened."""
     if step.semi_sync is None:
@@ -209,18 +209,21 @@ async def apply_semi_sync_source(
     return "the semi-sync source plugin is not loaded there"
 
 
+@implements(StepKind.FENCE)
 async def fence_processes(step: Step, env: Environment) -> None:
     if env.mandate.remaining_seconds() <= 0:
         raise MandateOverError(f"{step.title}: the leader's lease has ended (term {env.mandate.term})")
-    failure = await env.fence(step.instance, step.source) if env.fence is not None else ""
+    failure = await env.hooks.fence(step.instance, step.source) if env.hooks is not None else ""
     if failure:
         raise StepFailedError(step, failure)
 
 
+@implements(StepKind.DEPOSE)
 async def depose(step: Step, env: Environment) -> None:
-    await env.depose(step.instance, step.source)
+    await env.cluster.depose(step.instance, step.source)
 
 
+@implements(StepKind.OPEN)
 async def open_for_writes(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     try:
@@ -230,8 +233,8 @@ async def open_for_writes(step: Step, env: Environment) -> None:
             raise
         # The server ends the session when this process pauses for a second. A newer term refuses the new one.
         session = await env.sessions.on(step.instance)
-    for key in env.ahead.with_opening:
-        env.ahead.channels[key] = asyncio.ensure_future(_follower_channel(key, env))
+    for key in env.state.ahead.with_opening:
+        env.state.ahead.channels[key] = asyncio.ensure_future(_follower_channel(key, env))
     await session.set_writable(step=str(step.number), timeout=env.timing.statement)
 
 
@@ -239,7 +242,7 @@ async def _follower_channel(key: InstanceKey, env: Environment) -> ChannelState 
     """None unless it is at rest and can be read at once: then the step that needs it reads it again."""
     if (session := env.sessions.at_hand(key)) is None:
         return None
-    before = env.before.get(key)
+    before = env.state.before.get(key)
     names = before.semi_sync_replica_names if before and before.semi_sync_replica_enabled else None
     try:
         known = await read_channel(session, names)
@@ -253,21 +256,23 @@ async def _follower_channel(key: InstanceKey, env: Environment) -> ChannelState 
     return None if has_backlog(session, known.status, known.executed) else known
 
 
+@implements(StepKind.FORGET_SOURCE)
 async def forget_source(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     known = await read_channel(session)
     if known.status is None:
         return
-    if step.instance not in env.channels:  # the old master of a pair has no other model when it rejoins
+    if step.instance not in env.state.channels:  # the old master of a pair has no other model when it rejoins
         template = ChannelTemplate(session.dialect.channel or "", options_in(known.settings))
         await env.remember_channel(step, step.instance, template)
     await stop_both_threads(step, env, session)
     await session.act(session.dialect.reset_replica_all, step=str(step.number), timeout=env.timing.statement)
 
 
+@implements(StepKind.REPOINT)
 async def repoint(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
-    reading = env.ahead.channels.pop(step.instance, None)
+    reading = env.state.ahead.channels.pop(step.instance, None)
     known = None if reading is None else await reading
     if step.semi_sync_replica and not (known is not None and known.is_semi_sync_enabled):
         await semi_sync_replica_on(step, session)
@@ -284,6 +289,7 @@ async def semi_sync_replica_on(step: Step, session: ActingSession) -> None:
         await session.act(f"SET GLOBAL {OLD_NAMES.replica_enabled} = 1", step=str(step.number))
 
 
+@implements(StepKind.VERIFY)
 async def verify(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     if step.place:
@@ -292,21 +298,3 @@ async def verify(step: Step, env: Environment) -> None:
     if await session.is_read_only():
         raise StepFailedError(step, "it is read-only")
     remark("it takes writes")
-
-
-ACTIONS: dict[StepKind, Action] = {
-    StepKind.STOP_RECEIVER: stop_receiver,
-    StepKind.DRAIN: drain,
-    StepKind.COVER: cover,
-    StepKind.DIAL_OLD_MASTER: dial_old_master,
-    StepKind.SEMI_SYNC_SOURCE: semi_sync_source,
-    StepKind.FENCE: fence_processes,
-    StepKind.DEPOSE: depose,
-    StepKind.OPEN: open_for_writes,
-    StepKind.DETACH: detach,
-    StepKind.FORGET_SOURCE: forget_source,
-    StepKind.REPOINT: repoint,
-    StepKind.VERIFY: verify,
-    StepKind.KEEP_RELAY_LOG: pin_relay_log,
-    StepKind.ABORT_APPLIER: abort_applier,
-}

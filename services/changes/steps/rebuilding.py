@@ -9,16 +9,19 @@ from contextlib import suppress
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.actions import implements
 from services.changes.steps.relay_logs import executed_on, read_text
+from services.model.abilities import Ability
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import LostError, MySQLError, StatementError, secret_statement
 from services.mysql.literals import quoted_host, quoted_text
-from services.mysql.privileges import SHOW_GRANTS, Ability, is_granted, missing_privileges
+from services.mysql.privileges import SHOW_GRANTS, is_granted, missing_privileges
 from services.planning.plan import Step
-from services.planning.rejoin.rebuild import BY_HOOK, MUST_BE_EMPTY
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import CopyOptions
 
 __all__ = ["await_restart", "check_rebuild", "copy_data"]
 
@@ -49,10 +52,12 @@ async def _read(env: Environment, key: InstanceKey, *statements: str) -> list[li
         await connection.close()
 
 
+@implements(StepKind.CHECK_REBUILD)
 async def check_rebuild(step: Step, env: Environment) -> None:
-    if MUST_BE_EMPTY in step.argument:
+    options = step.options_as(CopyOptions)
+    if options.must_be_empty:
         await _check_empty(step, env)
-    if BY_HOOK in step.argument:
+    if options.by_hook:
         return
     plugins, settings, problems = {}, {}, []
     for key, ability in ((step.instance, Ability.CLONE), (step.source, Ability.DONATE)):
@@ -96,13 +101,14 @@ async def _check_empty(step: Step, env: Environment) -> None:
         )
 
 
+@implements(StepKind.COPY_DATA)
 async def copy_data(step: Step, env: Environment) -> None:
-    if step.argument != BY_HOOK:
+    if not step.options_as(CopyOptions).by_hook:
         await _clone(step, env)
         return
     await env.sessions.close()
-    assert env.copy_by_hook is not None
-    if failure := await env.copy_by_hook(step):
+    assert env.hooks is not None
+    if failure := await env.hooks.copy(step.source, env.supervisor.stop_reason):
         raise StepFailedError(step, failure)
 
 
@@ -139,7 +145,7 @@ async def _follow(step: Step, env: Environment, cloning: asyncio.Task[list[Row]]
     began = read_at = time.monotonic()
     reported = -1
     while not (await asyncio.wait({cloning}, timeout=_LOOK_SECONDS))[0]:
-        await env.reconsider(step, time.monotonic() - began)
+        await env.supervisor.reconsider(step, time.monotonic() - began)
         if time.monotonic() - read_at < _PROGRESS_SECONDS:
             continue
         read_at = time.monotonic()
@@ -171,7 +177,7 @@ async def _has_completed(step: Step, env: Environment, *, since: str) -> bool:
             break
         except MySQLError:
             pass  # it is restarting
-        await env.reconsider(step, waited)
+        await env.supervisor.reconsider(step, waited)
         await asyncio.sleep(_LOOK_SECONDS)
     return False
 
@@ -180,6 +186,7 @@ def _has_restarted(donors: list[Row]) -> bool:
     return not any(_MARKER in row["Value"] for row in donors)
 
 
+@implements(StepKind.AWAIT_RESTART)
 async def await_restart(step: Step, env: Environment) -> None:
     """``gtid_set`` is what the donor had before the copy."""
     began, why = time.monotonic(), "it has not restarted"
@@ -192,7 +199,7 @@ async def await_restart(step: Step, env: Environment) -> None:
                 return
         except MySQLError as error:
             why = str(error)
-        await env.reconsider(step, waited)
+        await env.supervisor.reconsider(step, waited)
         await asyncio.sleep(_LOOK_SECONDS)
     raise StepFailedError(step, f"it is not up after RebuildTimeoutSeconds: {why}")
 

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from services.changes.environment import Environment
 from services.changes.step_errors import NoProgressError, StepFailedError
+from services.changes.steps.actions import implements
 from services.changes.steps.by_position import wait_relay_log_executed
 from services.changes.steps.draining import wait_executed
 from services.changes.steps.relay_logs import (
@@ -28,13 +29,13 @@ from services.model.keys import InstanceKey
 from services.mysql.errors import MySQLError
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import RelayLogOptions
 
 __all__ = ["execute_retrieved", "why_not_retrieved_again"]
 
-ALL = "all"
-"""As the step's argument: all is executed, also if the source still has it."""
 
-
+@implements(StepKind.EXECUTE_RETRIEVED)
 async def execute_retrieved(step: Step, env: Environment) -> None:
     """Stop the receiver, and wait until all that it retrieved is executed. If that fails, it runs again."""
     session = await env.sessions.on(step.instance)
@@ -50,7 +51,7 @@ async def execute_retrieved(step: Step, env: Environment) -> None:
         await _wait(step, env, session)
     except (StepFailedError, MySQLError) as error:
         reason = error.reason
-        if step.argument != ALL and isinstance(error, NoProgressError):
+        if not _applies_all(step) and isinstance(error, NoProgressError):
             lost = await why_not_retrieved_again(env, session)
             if not lost:
                 return
@@ -71,11 +72,16 @@ async def _wait(step: Step, env: Environment, session: ActingSession) -> None:
     retrieved = read_text(session, retrieved_by(channel))
     if retrieved <= executed:
         return
-    if int(channel.get("SQL_Delay") or 0) and step.argument != ALL:
+    if int(channel.get("SQL_Delay") or 0) and not _applies_all(step):
         raise NoProgressError(step, f"it is delayed by {channel['SQL_Delay']} s")
-    if step.argument != ALL:  # one that lags far behind is not waited for
+    if not _applies_all(step):  # one that lags far behind is not waited for
         env = replace(env, timing=replace(env.timing, drain_within=env.timing.no_progress))
     await wait_executed(replace(step, gtid_set=str(retrieved)), env, session)
+
+
+def _applies_all(step: Step) -> bool:
+    """Steps of other kinds also apply the relay log, and have no such option."""
+    return isinstance(step.options, RelayLogOptions) and step.options.applies_all
 
 
 async def why_not_retrieved_again(env: Environment, session: ActingSession) -> str:

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import json
-
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.actions import implements
 from services.model.versions import Version
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import EventOptions
 
 __all__ = ["disable_events", "enable_events", "set_scheduler", "start_scheduler", "stop_scheduler"]
 
@@ -27,18 +28,21 @@ async def set_scheduler(session: ActingSession, state: str, *, step: str) -> Non
         await session.act(f"SET GLOBAL event_scheduler = {state}", step=step)
 
 
+@implements(StepKind.START_SCHEDULER)
 async def start_scheduler(step: Step, env: Environment) -> None:
     await set_scheduler(await env.sessions.on(step.instance), "ON", step=str(step.number))
 
 
+@implements(StepKind.STOP_SCHEDULER)
 async def stop_scheduler(step: Step, env: Environment) -> None:
     await set_scheduler(await env.sessions.on(step.instance), "OFF", step=str(step.number))
 
 
+@implements(StepKind.ENABLE_EVENTS)
 async def enable_events(step: Step, env: Environment) -> None:
     """The statements are replicated, which disables the events on the old master when it follows."""
     session, failures = await env.sessions.on(step.instance), []
-    wanted = {(schema, name) for schema, name in json.loads(step.argument)}
+    wanted = {(event.schema, event.name) for event in step.options_as(EventOptions).events}
     (scheduler,), events = await session.read_all("SELECT @@global.event_scheduler AS state", _EVENTS)
     for event in events:
         is_wanted = (event["db"], event["name"]) in wanted
@@ -64,6 +68,7 @@ async def enable_events(step: Step, env: Environment) -> None:
         raise StepFailedError(step, "; ".join(failures))
 
 
+@implements(StepKind.DISABLE_EVENTS)
 async def disable_events(step: Step, env: Environment) -> None:
     """Give the events of a rebuilt server the status that they have on any replica, without a GTID."""
     session, number = await env.sessions.on(step.instance), str(step.number)

@@ -14,6 +14,7 @@ from itertools import islice
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.actions import implements
 from services.changes.steps.by_position import next_relay_log
 from services.changes.steps.relay_logs import (
     channel_and_executed,
@@ -31,6 +32,8 @@ from services.mysql.literals import quoted_file, quoted_text
 from services.mysql.session import ActingSession
 from services.mysql.worker_errors import STOPPED_BY_ANOTHER_WORKER
 from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import Threads
 
 __all__ = ["forget_errant", "inject_empty", "skip_transaction"]
 
@@ -45,14 +48,15 @@ _BATCH = 32
 """Empty transactions in one round trip: each commit waits for the disk, and perhaps for a replica."""
 
 
+@implements(StepKind.SKIP_TRANSACTION)
 async def skip_transaction(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
-    if env.decided.get(step.number, _WORKERS).startswith(_WORKERS):
+    if env.state.decided.get(step.number, _WORKERS).startswith(_WORKERS):
         what = await _failed(step, env, session)
         if not what:
             return
         await env.decide(step, what)
-    what = env.decided[step.number]
+    what = env.state.decided[step.number]
     if what.startswith(_AT):
         await _skip_by_position(step, session, what)
     elif session.dialect.mariadb:
@@ -99,7 +103,7 @@ async def _fail_with_one_worker(step: Step, env: Environment, session: ActingSes
         return
     workers, number = session.dialect.workers, str(step.number)
     (row,) = await session.read(f"SELECT @@global.{workers} AS workers")
-    count = int(env.decided.get(step.number, "").removeprefix(_WORKERS) or row["workers"])
+    count = int(env.state.decided.get(step.number, "").removeprefix(_WORKERS) or row["workers"])
     before = await channel_of(session)
     if before is None or count <= 1:
         return
@@ -185,6 +189,7 @@ async def _commit_empty(step: Step, session: ActingSession, gtids: list[str]) ->
         raise
 
 
+@implements(StepKind.INJECT_EMPTY)
 async def inject_empty(step: Step, env: Environment) -> None:
     """What the master has by now is left out, so that a repetition does the rest."""
     session = await env.sessions.on(step.instance)
@@ -197,14 +202,15 @@ async def inject_empty(step: Step, env: Environment) -> None:
         raise StepFailedError(step, f"it does not have {left}")
 
 
+@implements(StepKind.FORGET_ERRANT)
 async def forget_errant(step: Step, env: Environment) -> None:
     """The set to keep is journalled first: between the wipe and the SET the server has none."""
     session = await env.sessions.on(step.instance)
     executed = GtidSet.parse(str(await executed_on(session)))
     errant = GtidSet.parse(step.gtid_set)
-    if step.number not in env.decided:
+    if step.number not in env.state.decided:
         await env.decide(step, str(executed - errant))
-    kept = GtidSet.parse(env.decided[step.number])
+    kept = GtidSet.parse(env.state.decided[step.number])
     if executed == kept:
         return
     if executed - errant not in (kept, GtidSet.EMPTY):
@@ -219,7 +225,7 @@ async def forget_errant(step: Step, env: Environment) -> None:
         reason = f"{error.reason}; gtid_purged has to be set to {kept}"
         if isinstance(error, StatementError) and GtidSet.parse(str(await executed_on(session))) == executed:
             reason = f"nothing was changed: {error.reason}"
-            if step.threads:
+            if step.threads is not Threads.DEFAULT:
                 await session.act(session.dialect.start_replica, step=number, timeout=env.timing.stop)
         raise StepFailedError(step, reason) from None
     if found != kept:

@@ -30,7 +30,7 @@ def names_of(instances: Iterable[Instance]) -> dict[InstanceKey, InstanceKey]:
 
 def named_as_known(read: Instance, env: Environment) -> Instance:
     """What was read of a replica, with its source under the name that it has here."""
-    known = env.names.get(read.master_key)
+    known = env.state.names.get(read.master_key)
     return read if known is None else replace(read, master_key=known)
 
 
@@ -41,7 +41,7 @@ def configured_source(channel: Row) -> InstanceKey:
 def source_of(channel: Row, env: Environment) -> InstanceKey:
     """The server that a channel replicates from."""
     key = configured_source(channel)
-    return env.names.get(key, key)
+    return env.state.names.get(key, key)
 
 
 async def source_endpoint(step: Step, env: Environment) -> InstanceKey:
@@ -60,10 +60,10 @@ async def _source_host(step: Step, env: Environment) -> str:
         return step.source.hostname
     named = InstanceKey(step.source_name, step.source.port)
     pair = named, step.source
-    if pair not in env.same:  # all replicas need the same comparison
+    if pair not in env.state.same:  # all replicas need the same comparison
         comparing = is_same_server(named, step.source, env.login, timeout=env.timing.statement)
-        env.same[pair] = asyncio.ensure_future(comparing)
-    is_same = await asyncio.shield(env.same[pair])
+        env.state.same[pair] = asyncio.ensure_future(comparing)
+    is_same = await asyncio.shield(env.state.same[pair])
     if is_same:
         return step.source_name
     why = "leads to another server" if is_same is False else "cannot be reached"

@@ -23,6 +23,7 @@ from collections.abc import Collection
 
 from services.changes.environment import Environment
 from services.changes.step_errors import RecoveryInterruptedError, StepFailedError
+from services.changes.steps.actions import implements
 from services.changes.steps.blocking_sessions import blocking_sessions, listed
 from services.changes.steps.fencing import end_client_sessions
 from services.changes.steps.promotion import apply_semi_sync_source
@@ -33,6 +34,7 @@ from services.mysql.errors import LostError, MySQLError, StatementError
 from services.mysql.server_socket import ignore_outcome
 from services.mysql.session import ActingSession, MandateOverError
 from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 
 __all__ = ["switch"]
 
@@ -40,6 +42,7 @@ _INTERRUPTED = 1317
 _ATTEMPTS = 2
 
 
+@implements(StepKind.SWITCH)
 async def switch(step: Step, env: Environment) -> None:
     for _ in range(_ATTEMPTS - 1):
         try:
@@ -66,7 +69,7 @@ async def _switch(step: Step, env: Environment) -> None:
     unbound = await _users_not_bound(old)
     beside = await old.second_session(timeout=env.timing.statement)
     try:
-        async with env.hold_clients(step.source, step.instance):
+        async with env.clients.held(env.cluster_id, step.source, step.instance, env.journal.note):
             await _hand_over(step, env, (old, beside), new, unbound)
     finally:
         await beside.close()
@@ -90,7 +93,7 @@ async def _hand_over(
         if unbound is None or unbound:
             executed = await _end_unbound(step, env, old, unbound)
         await _wait_executed(step, env, new, executed)
-        await env.during_switch()
+        await env.supervisor.during_switch()
     except Exception as error:  # including those of the journal
         await _open_again(step, env, error)
         raise
@@ -170,7 +173,7 @@ async def _end_unbound(
 
 async def _open_again(step: Step, env: Environment, error: Exception) -> None:
     """The old master takes writes as before. Raises RecoveryInterruptedError if that is not known."""
-    if env.before[step.source].read_only:
+    if env.state.before[step.source].read_only:
         return
     for attempt in (1, 2):  # an interruption that came late ends the next statement
         try:

@@ -12,6 +12,7 @@ import time
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.actions import implements
 from services.changes.steps.blocking_sessions import wait_until_unblocked
 from services.changes.steps.fencing import accounts_not_bound
 from services.changes.steps.relay_logs import channel_of, executed_on
@@ -19,8 +20,9 @@ from services.host import round_trips
 from services.mysql.connection import Row
 from services.mysql.literals import quoted_file, quoted_text
 from services.mysql.session import ActingSession
-from services.planning.operations.takeover import END_TRANSACTIONS
 from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import TakeoverOptions
 
 __all__ = [
     "check_takeover",
@@ -37,6 +39,7 @@ _STEADY_SECONDS = 2.0
 _SLICE_SECONDS = 0.5
 
 
+@implements(StepKind.CHECK_TAKEOVER)
 async def check_takeover(step: Step, env: Environment) -> None:
     """``step.instance`` is to take the place of ``step.source``, which still takes writes."""
     new, old = await env.sessions.on(step.instance), await env.sessions.on(step.source)
@@ -54,7 +57,7 @@ async def predict_takeover(step: Step, env: Environment) -> None:
     new, old = await env.sessions.on(step.instance), await env.sessions.on(step.source)
     if not step.by_position:
         await _see_nothing_errant(step, env, new, old)
-    if step.argument != END_TRANSACTIONS:
+    if not step.options_as(TakeoverOptions).kills_blockers:
         await wait_until_unblocked(step, env, old)
 
 
@@ -81,7 +84,7 @@ async def _time_to_reach(step: Step, env: Environment, new: ActingSession, posit
     began = time.monotonic()
     while not await wait_for_all(step, new, position, _SLICE_SECONDS):
         waited, channel = time.monotonic() - began, await channel_of(new) or {}
-        await env.reconsider(step, waited)
+        await env.supervisor.reconsider(step, waited)
         if channel.get("Replica_SQL_Running") != "Yes":
             why = channel.get("Last_SQL_Error") or "no error"
             raise StepFailedError(step, f"its SQL thread has stopped: {why}")

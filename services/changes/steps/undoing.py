@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.actions import implements
 from services.changes.steps.channel_settings import change_source
-from services.changes.steps.controls import restart_receiver, semi_sync_replica, semi_sync_source_off
+from services.changes.steps.controls import restart_receiver, semi_sync_source_off, set_semi_sync_replica
 from services.changes.steps.promotion import apply_semi_sync_source
 from services.changes.steps.relay_logs import start_would_discard
 from services.changes.steps.retrieved import why_not_retrieved_again
 from services.model.instance import ThreadState
 from services.model.keys import InstanceKey
 from services.mysql.errors import StatementError
-from services.planning.plan import START_APPLIER, SemiSync, Step
+from services.planning.plan import SemiSync, Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import ApplierOptions
 
 __all__ = [
     "restore_semi_sync_replica",
@@ -32,22 +33,24 @@ def _label(step: Step) -> str:
     return f"{step.number}-undo"
 
 
+@implements(StepKind.RESTORE_WRITES)
 async def restore_writes(step: Step, env: Environment) -> None:
     """Of a master that was set read-only, and was not replaced."""
-    session, before = await env.sessions.on(step.instance), env.before[step.instance]
+    session, before = await env.sessions.on(step.instance), env.state.before[step.instance]
     if before.semi_sync_master_enabled:  # fencing or a restart may have disabled it
         await restore_semi_sync_source(step, env)
     if not before.read_only:
         if await session.is_read_only():
-            if why := await env.why_not_reopen(step.instance):
+            if why := await env.cluster.why_not_reopen(step.instance):
                 raise StepFailedError(step, f"it stays read-only: {why}")
             await session.set_writable(step=_label(step))
     elif not before.super_read_only and session.dialect.allow_privileged_writes:
         await session.act(session.dialect.allow_privileged_writes, step=_label(step))
 
 
+@implements(StepKind.RESTORE_SEMI_SYNC_SOURCE)
 async def restore_semi_sync_source(step: Step, env: Environment) -> None:
-    session, before = await env.sessions.on(step.instance), env.before[step.instance]
+    session, before = await env.sessions.on(step.instance), env.state.before[step.instance]
     if not before.semi_sync_master_wait_point:  # no plugin, or its settings were not journalled
         await semi_sync_source_off(step, env)
         return
@@ -57,23 +60,26 @@ async def restore_semi_sync_source(step: Step, env: Environment) -> None:
         raise StepFailedError(step, f"semi-sync could not be restored: {wrong}")
 
 
+@implements(StepKind.RESTORE_SEMI_SYNC_REPLICA)
 async def restore_semi_sync_replica(step: Step, env: Environment) -> None:
-    before = env.before[step.instance]
-    await semi_sync_replica(replace(step, argument=str(int(before.semi_sync_replica_enabled))), env)
+    before = env.state.before[step.instance]
+    await set_semi_sync_replica(step, env, enabled=before.semi_sync_replica_enabled)
     if before.receiver_state is ThreadState.RUNNING:
         await restart_receiver(step, env)
 
 
+@implements(StepKind.RESTORE_SOURCE)
 async def restore_source(step: Step, env: Environment) -> None:
-    session, before = await env.sessions.on(step.instance), env.before[step.instance]
+    session, before = await env.sessions.on(step.instance), env.state.before[step.instance]
     await session.act(session.dialect.stop_replica, step=_label(step), timeout=env.timing.stop)
     source = InstanceKey(before.source_host or before.master_key.hostname, before.master_key.port)
     await change_source(step, session, source)
 
 
+@implements(StepKind.RESTORE_THREADS)
 async def restore_threads(step: Step, env: Environment) -> None:
     """An SQL thread is stopped again only if the change may have started it (``START_APPLIER``)."""
-    session, before = await env.sessions.on(step.instance), env.before[step.instance]
+    session, before = await env.sessions.on(step.instance), env.state.before[step.instance]
     dialect, label = session.dialect, _label(step)
     await env.sessions.stopped(before.key)
     starts = before.receiver_state is not ThreadState.STOPPED or before.applier_state is ThreadState.RUNNING
@@ -88,7 +94,7 @@ async def restore_threads(step: Step, env: Environment) -> None:
             await session.act(dialect.start_receiver, step=label, timeout=env.timing.stop)
         if before.applier_state is ThreadState.RUNNING:
             await session.act(dialect.start_applier, step=label)
-        elif before.applier_state is ThreadState.STOPPED and step.argument == START_APPLIER:
+        elif before.applier_state is ThreadState.STOPPED and step.options_as(ApplierOptions).starts_applier:
             await session.act(dialect.stop_applier, step=label)
     except StatementError as error:
         if error.errno not in _NOT_A_REPLICA:  # it is no replica any more: nothing to start

@@ -14,12 +14,15 @@ import time
 from dataclasses import replace
 
 from services.changes.environment import Environment
+from services.changes.steps.actions import implements
 from services.changes.steps.channel_changes import use_gtid, use_position
 from services.changes.steps.pointing import wait_receiving
 from services.changes.steps.relay_logs import channel_of
 from services.model.keys import NO_KEY
 from services.mysql.session import ActingSession
 from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import Threads
 
 __all__ = ["commit_counters", "release_writes"]
 
@@ -30,11 +33,12 @@ _COUNTERS = (
 )
 
 
+@implements(StepKind.RELEASE_WRITES)
 async def release_writes(step: Step, env: Environment) -> None:
     """``step.source`` is a replica that acknowledges now."""
     master = await env.sessions.on(step.instance)
-    on_replica = replace(step, instance=step.source, source=step.instance, threads="receiver applier")
-    if step.number in env.decided:  # interrupted while it replicated by position
+    on_replica = replace(step, instance=step.source, source=step.instance, threads=Threads.BOTH)
+    if step.number in env.state.decided:  # interrupted while it replicated by position
         await use_gtid(on_replica, env)
     if await master.is_read_only() or not await _is_stuck(env, master):
         return

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from services.config import Settings, settings_for
+from services.host.tasks import TaskSet
 from services.integrations.proxies.hostgroups import Hostgroups
 from services.integrations.proxies.proxysql_admin import ProxySQLAdmin
 from services.integrations.proxies.proxysql_keeper import Claims, Keeper, Surroundings, Writers
@@ -57,7 +58,7 @@ class ProxySQL:
         self._claims: dict[InstanceKey, dict[Hostgroups, list[str]]] = {}
         self._wishes: dict[str, tuple[Writers, float]] = {}
         """By cluster, with the time at which each ends."""
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks = TaskSet()
 
     @property
     def problems(self) -> tuple[str, ...]:
@@ -83,8 +84,7 @@ class ProxySQL:
                         ended.result()  # a keeper ends only by a defect: it is logged, and all begin anew
         finally:
             self._keepers.clear()
-            for task in self._tasks:
-                task.cancel()
+            self._tasks.cancel()
             await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def promoted(self, cluster_id: str, new: InstanceKey) -> None:
@@ -170,7 +170,4 @@ class ProxySQL:
         return {groups: masters(ids) for groups, ids in self._claims.get(address, {}).items()}
 
     def _spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        task = asyncio.ensure_future(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
+        return self._tasks.start(work)

@@ -19,6 +19,7 @@ from enum import Enum
 
 import structlog
 
+from services.host.tasks import TaskSet
 from services.integrations.publish.hook_context import HookContext
 from services.integrations.publish.processes import Limits, StopReason, never, run_shell_text
 from services.integrations.publish.shell_text import UnsafeValueError, shell_text
@@ -114,7 +115,7 @@ class HookRunner:
     ) -> None:
         """Runners that share ``background`` share the limit on commands that are not waited for."""
         self._policy = policy
-        self._asynchronous = set() if background is None else background
+        self._asynchronous = TaskSet()
 
     def has(self, kind: HookKind) -> bool:
         """Whether there is a command for this event."""
@@ -173,9 +174,7 @@ class HookRunner:
         if len(self._asynchronous) >= _ASYNCHRONOUS_MAX:
             await report(f"{title} not run: {_ASYNCHRONOUS_MAX} others that are not waited for still run")
             return ""
-        task = asyncio.ensure_future(event.run(title, text, policy.asynchronous_seconds))
-        self._asynchronous.add(task)
-        task.add_done_callback(self._asynchronous.discard)
+        self._asynchronous.start(event.run(title, text, policy.asynchronous_seconds))
         return ""
 
 

@@ -87,7 +87,7 @@ def _notes(node: RaftNode, state: RaftState, members: Sequence[Member]) -> Itera
         yield f"raft has no leader: no node can recover a master{_way_out(state, node.peers())}"
     problems = [*(one.problem for one in others if one.problem), *node.connection_problems()]
     yield from problems
-    if any("another secret" in problem for problem in problems):
+    if node.has_secret_mismatch():
         yield _LOCKED_OUT
     if unready := _why_unready(state):
         yield unready

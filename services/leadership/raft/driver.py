@@ -18,13 +18,13 @@ from random import SystemRandom
 import structlog
 
 from services.host import round_trips
+from services.host.tasks import cancel_and_wait
 from services.host.timeouts import wait_for
 from services.leadership.consensus.core import Raft
 from services.leadership.consensus.messages import AppendEntries, InstallSnapshot, Message
 from services.leadership.consensus.state import ConsensusError, Leadership, Ready, Role
 from services.leadership.raft.admission import PROTOCOL, Standing, founding_id
 from services.leadership.raft.applier import Applier, StateMachine
-from services.leadership.raft.cancellation import cancel_and_wait
 from services.leadership.raft.config import RaftConfig
 from services.leadership.raft.errors import (
     StorageError,
@@ -178,6 +178,9 @@ class Driver:
             for standing in (self._peers.standing_of(name) or Standing(),)
             if name in self.members
         )
+
+    def has_secret_mismatch(self) -> bool:
+        return self._peers.has_secret_mismatch
 
     def connection_problems(self) -> tuple[str, ...]:
         """Members with a different configuration, and refused connections."""

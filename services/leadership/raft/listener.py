@@ -13,16 +13,21 @@ import ipaddress
 import socket
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import structlog
 
 from services.host import round_trips
 from services.host.clock import boottime
+from services.host.tasks import TaskSet, cancel_and_wait
 from services.host.timeouts import wait_for
-from services.leadership.raft.cancellation import cancel_and_wait
 from services.leadership.raft.channel import FRAME_BYTES_MAX, Channel, accept
-from services.leadership.raft.errors import NotAdmittedError, PeerError, RaftConfigurationError
+from services.leadership.raft.errors import (
+    NotAdmittedError,
+    OtherSecretError,
+    PeerError,
+    RaftConfigurationError,
+)
 from services.leadership.raft.own_end import OwnEnd
 
 __all__ = ["HANDSHAKE_SECONDS", "Listener"]
@@ -39,6 +44,12 @@ _ACCEPT_AGAIN_SECONDS = 0.2
 Receive = Callable[[Channel], Awaitable[None]]
 
 
+class _RefusedConnection(NamedTuple):
+    at: float
+    reason: str
+    has_other_secret: bool
+
+
 class Listener:
     """``receive`` reads from each admitted connection until it ends."""
 
@@ -47,9 +58,9 @@ class Listener:
         """By member."""
         self._own, self._receive = own, receive
         self._sockets: list[socket.socket] = []
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = TaskSet()
         self._unauthenticated = 0
-        self._refused: dict[str, tuple[float, str]] = {}
+        self._refused: dict[str, _RefusedConnection] = {}
 
     async def start(self) -> None:
         """Raises RaftConfigurationError if the address cannot be used."""
@@ -67,20 +78,23 @@ class Listener:
             one.close()
 
     @property
+    def has_refused_secret(self) -> bool:
+        """Whether a recent connection was refused because it uses a different secret."""
+        oldest = boottime() - _REFUSED_SECONDS
+        return any(refusal.has_other_secret and refusal.at > oldest for refusal in self._refused.values())
+
+    @property
     def refused(self) -> tuple[str, ...]:
         """Recently refused connections, with the reason."""
         oldest = boottime() - _REFUSED_SECONDS
-        self._refused = {host: one for host, one in self._refused.items() if one[0] > oldest}
+        self._refused = {host: one for host, one in self._refused.items() if one.at > oldest}
         return tuple(
-            f"refused a raft connection from {host}: {why}"
-            for host, (_, why) in sorted(self._refused.items())
+            f"refused a raft connection from {host}: {refusal.reason}"
+            for host, refusal in sorted(self._refused.items())
         )
 
     def _spawn(self, work: Awaitable[None]) -> asyncio.Task[None]:
-        task = asyncio.ensure_future(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
+        return self._tasks.start(work)
 
     async def _accept_all(self, listening: socket.socket) -> None:
         await self._own.is_ready.wait()
@@ -117,7 +131,7 @@ class Listener:
             await self._receive(channel)
         except (PeerError, OSError) as error:
             if channel is None:
-                self._note_refusal(error.member if isinstance(error, NotAdmittedError) else host, str(error))
+                self._note_refusal(error.member if isinstance(error, NotAdmittedError) else host, error)
             else:
                 _log.info("raft: a connection ended", member=channel.member, error=str(error))
         finally:
@@ -151,20 +165,20 @@ class Listener:
 
     def _replace_channel(self, channel: Channel, host: str) -> None:
         self._refused.pop(channel.member, None)
-        if boottime() - self._refused.get(host, (0.0, ""))[0] < HANDSHAKE_SECONDS:
+        if host in self._refused and boottime() - self._refused[host].at < HANDSHAKE_SECONDS:
             del self._refused[host]  # it has tried its other secret
         before = self.channels.get(channel.member)
         if before is not None:
             before.abort()  # the member has connected again
         self.channels[channel.member] = channel
 
-    def _note_refusal(self, host: str, why: str) -> None:
-        known = self._refused.pop(host, (0.0, ""))
-        if known[1] != why:
+    def _note_refusal(self, host: str, error: Exception) -> None:
+        known, why = self._refused.pop(host, None), str(error)
+        if known is None or known.reason != why:
             _log.warning("raft: a connection was refused", host=host, reason=why)
         while len(self._refused) >= _REFUSED_MAX:
             del self._refused[next(iter(self._refused))]
-        self._refused[host] = boottime(), why
+        self._refused[host] = _RefusedConnection(boottime(), why, isinstance(error, OtherSecretError))
 
 
 async def _listening(host: str, port: int) -> list[socket.socket]:

@@ -16,8 +16,8 @@ import msgpack
 import structlog
 
 from services.host import round_trips
+from services.host.tasks import TaskSet, cancel_and_wait
 from services.host.timeouts import wait_for
-from services.leadership.raft.cancellation import cancel_and_wait
 from services.leadership.raft.errors import PeerError
 
 __all__ = ["QUERY", "REPLY", "MemberQueries", "QueryHandler", "refuse_queries"]
@@ -45,7 +45,7 @@ class MemberQueries:
         self._send, self._answer = send, answer
         self._numbers = itertools.count(secrets.randbits(48))  # replies to an earlier run do not match
         self._pending: dict[int, asyncio.Queue[tuple[str, bytes]]] = {}
-        self._answering: set[asyncio.Task[None]] = set()
+        self._answering = TaskSet()
 
     async def send(
         self, members: Iterable[str], query: bytes, *, seconds: float, on_reply: Callable[[str, bytes], bool]
@@ -88,9 +88,7 @@ class MemberQueries:
     def _handle(self, sender: str, number: int, query: bytes) -> None:
         if len(self._answering) >= _ANSWERING_MAX:
             return  # to the sender this is a member that does not reply
-        task = asyncio.ensure_future(self._reply(sender, number, query))
-        self._answering.add(task)
-        task.add_done_callback(self._answering.discard)
+        self._answering.start(self._reply(sender, number, query))
 
     async def _reply(self, sender: str, number: int, query: bytes) -> None:
         try:

@@ -20,10 +20,10 @@ import structlog
 
 from services.host import round_trips
 from services.host.clock import boottime
+from services.host.tasks import cancel_and_wait
 from services.host.timeouts import wait_for
 from services.leadership.consensus.messages import AppendEntries, AppendReply, InstallSnapshot, Message
 from services.leadership.raft.admission import PROTOCOL
-from services.leadership.raft.cancellation import cancel_and_wait
 from services.leadership.raft.channel import FRAME_BYTES_MAX, Channel, greet
 from services.leadership.raft.errors import OtherSecretError, PeerError
 from services.leadership.raft.listener import HANDSHAKE_SECONDS
@@ -31,6 +31,7 @@ from services.leadership.raft.name_resolver import NameResolver
 from services.leadership.raft.own_end import OwnEnd
 from services.leadership.raft.wire import STANDING, encode, extension_frame
 from services.model.addresses import is_loopback
+from services.model.backoff import Backoff
 
 __all__ = ["PART_BYTES", "Peer"]
 
@@ -52,6 +53,7 @@ class Peer:
         self.address = own.config.address_of(member)
         self.connected = False
         self.error = "not connected yet"
+        self.has_other_secret = False
         self.dropped = 0
         self._answered_at = -math.inf
         self._own = own
@@ -126,7 +128,7 @@ class Peer:
 
     async def run(self) -> None:
         """Connect, send, and connect again, until cancelled."""
-        pause = _RECONNECT_SECONDS[0]
+        backoff = Backoff(*_RECONNECT_SECONDS)
         try:
             await self._own.is_ready.wait()
             while True:
@@ -135,10 +137,9 @@ class Peer:
                 except Exception as error:  # whatever it was, a link that is given up never returns
                     self._failed(error)
                 else:
-                    pause = _RECONNECT_SECONDS[0]
+                    backoff.reset()
                     await self._use(channel)
-                await asyncio.sleep(pause * random.uniform(0.8, 1.2))  # noqa: S311  (spreads, hides nothing)
-                pause = min(pause * 2, _RECONNECT_SECONDS[1])
+                await asyncio.sleep(backoff.next() * random.uniform(0.8, 1.2))  # noqa: S311  (spreads, hides nothing)
         finally:
             self._names.end()
 
@@ -153,7 +154,8 @@ class Peer:
         # A refusal by a process there says more than an address at which nothing answers.
         failure = next((one for one in failures if isinstance(one, PeerError)), failures[-1])
         if self._names.error:
-            raise PeerError(f"{self._names.error}; at its last known address: {_text(failure)}")
+            kind = OtherSecretError if isinstance(failure, OtherSecretError) else PeerError
+            raise kind(f"{self._names.error}; at its last known address: {_text(failure)}")
         raise failure
 
     async def _with_either_secret(self, address: str) -> Channel:
@@ -205,6 +207,7 @@ class Peer:
         self._queue.clear()
         self._parts.clear()
         self.connected, self.error, self._channel = True, "", channel
+        self.has_other_secret = False
         self.announce()
         ended = asyncio.ensure_future(channel.read(0))  # the other side never sends on it
         sending = asyncio.ensure_future(self._send_all(channel))
@@ -233,6 +236,7 @@ class Peer:
         if text != self.error:
             _log.info("raft: no connection", member=self.member, address=str(self.address), error=text)
         self.error = text
+        self.has_other_secret = isinstance(error, OtherSecretError)
 
 
 def _text(error: BaseException) -> str:

@@ -10,10 +10,10 @@ from dataclasses import dataclass, replace
 
 import msgpack
 
+from services.host.tasks import cancel_and_wait
 from services.leadership.consensus.learners import may_handle
 from services.leadership.consensus.messages import AppendEntries, AppendReply, Message
 from services.leadership.raft.admission import Standing
-from services.leadership.raft.cancellation import cancel_and_wait
 from services.leadership.raft.channel import Channel
 from services.leadership.raft.config import RaftConfig
 from services.leadership.raft.errors import PeerError
@@ -96,6 +96,13 @@ class Peers:
 
     def can_receive_from(self, member: str) -> bool:
         return self.standing_of(member) is not None
+
+    @property
+    def has_secret_mismatch(self) -> bool:
+        """Whether a connection in either direction has failed because the secrets differ."""
+        return self._listener.has_refused_secret or any(
+            peer.has_other_secret for peer in self.members.values()
+        )
 
     @property
     def refused(self) -> tuple[str, ...]:

@@ -29,22 +29,15 @@ from services.planning.failover.refusals import (
 )
 from services.planning.failover.succession import Succession
 from services.planning.holdings import none_of
-from services.planning.plan import (
-    EVEN_IF_STALLED,
-    START_APPLIER,
-    Cause,
-    Plan,
-    Refusal,
-    RefusalCode,
-    Step,
-    StepKind,
-)
+from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode, Step
 from services.planning.ranking import Option, may_apply, rank
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import ApplierOptions
 
 __all__ = ["closed_first", "plan_drain", "plan_freeze", "plan_last_stops", "plan_promotion"]
 
 
-def plan_freeze(cluster_id: str, failed: Instance, replicas: Sequence[Instance]) -> Plan:
+def plan_freeze(cluster_id: str, failed: Instance, replicas: Sequence[Instance]) -> FailoverPlan:
     """Stop every receiver. A replica that cannot be reached is left; the promotion decides about it."""
     steps = tuple(
         Step(
@@ -59,24 +52,25 @@ def plan_freeze(cluster_id: str, failed: Instance, replicas: Sequence[Instance])
         )
         for number, replica in enumerate(sorted(replicas, key=lambda instance: instance.key), start=1)
     )
-    return Plan(cluster_id=cluster_id, failed=failed.key, candidate=NO_KEY, steps=steps)
+    return FailoverPlan(cluster_id=cluster_id, subject=failed.key, successor=NO_KEY, steps=steps)
 
 
-def plan_last_stops(frozen: Frozen, promotion: Plan, *, first_step: int) -> Plan | None:
+def plan_last_stops(frozen: Frozen, promotion: FailoverPlan, *, first_step: int) -> FailoverPlan | None:
     """Stop the receivers that the freeze spared, now that a promotion is possible. None if there are none."""
     spared = [one for one in frozen.reachable if is_spared(one)]
     if not spared:
         return None
-    started = {step.instance for step in promotion.steps if step.argument == START_APPLIER}
+    starting, stalled = ApplierOptions(starts_applier=True), ApplierOptions(even_if_stalled=True)
+    started = {step.instance for step in promotion.steps if step.options == starting}
     plan = plan_freeze(frozen.cluster_id, frozen.failed, spared)
     steps = (
-        replace(step, number=number, argument=START_APPLIER if step.instance in started else EVEN_IF_STALLED)
+        replace(step, number=number, options=starting if step.instance in started else stalled)
         for number, step in enumerate(plan.steps, first_step)
     )
     return replace(plan, steps=tuple(steps))
 
 
-def plan_drain(frozen: Frozen, policy: PromotionPolicy, *, first_step: int) -> Plan | None:
+def plan_drain(frozen: Frozen, policy: PromotionPolicy, *, first_step: int) -> FailoverPlan | None:
     """Without GTID: have the replicas execute their relay logs, so that positions can be compared.
 
     None with GTID: then ``plan_promotion`` drains the replicas that need it.
@@ -97,10 +91,14 @@ def plan_drain(frozen: Frozen, policy: PromotionPolicy, *, first_step: int) -> P
         )
         for number, replica in enumerate(able, start=first_step)
     )
-    return Plan(cluster_id=frozen.cluster_id, failed=frozen.failed.key, candidate=NO_KEY, steps=steps)
+    return FailoverPlan(
+        cluster_id=frozen.cluster_id, subject=frozen.failed.key, successor=NO_KEY, steps=steps
+    )
 
 
-def plan_promotion(frozen: Frozen, policy: PromotionPolicy, *, first_step: int = 100) -> Plan | Refusal:
+def plan_promotion(
+    frozen: Frozen, policy: PromotionPolicy, *, first_step: int = 100
+) -> FailoverPlan | Refusal:
     """Promote the best replica and have the others replicate from it, or refuse with the reason."""
     refusal = refusal_of_any(frozen)
     if refusal is not None:
@@ -162,13 +160,13 @@ def _unknown(candidates: Sequence[Candidate]) -> Cause | None:
     return Cause(RefusalCode.NOT_COMPARABLE, unknown) if unknown else None
 
 
-def closed_first(freeze: Plan) -> Plan:
+def closed_first(freeze: FailoverPlan) -> FailoverPlan:
     """``freeze`` behind a step that closes the master. Its replicas still receive then."""
     closing = Step(
         number=1,
         stage=1,
         kind=StepKind.CLOSE_MASTER,
-        instance=freeze.failed,
+        instance=freeze.subject,
         what="set it read-only, and wait for a replica to catch up",
         undo="make it writable again",
     )

@@ -21,11 +21,12 @@ from dataclasses import dataclass, field, replace
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.planning.compatibility import uses_gtid
-from services.planning.operation import OperationPlan
-from services.planning.operations.move_checks import RefusedError, Servers
+from services.planning.operations.move_checks import MoveRefusedError, Servers
 from services.planning.operations.moves import single_move
 from services.planning.operations.regrouping import fullest
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Plan, Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import RepointOptions
 
 __all__ = ["NO_ROUNDS", "Rounds", "plan_for_co_master", "plan_for_group_member", "plan_for_intermediate"]
 
@@ -55,7 +56,7 @@ class _Targets:
     """One orphan goes far, and the others follow it."""
 
 
-def plan_for_intermediate(failed: InstanceKey, servers: Servers, before: Rounds = NO_ROUNDS) -> OperationPlan:
+def plan_for_intermediate(failed: InstanceKey, servers: Servers, before: Rounds = NO_ROUNDS) -> Plan:
     known = servers.known(failed)
     siblings = [one for one in servers.replicas_of(known.master_key) if _can_adopt(one, known, servers)]
     siblings.sort(key=lambda one: _preference(one, known, servers))
@@ -68,13 +69,13 @@ def plan_for_intermediate(failed: InstanceKey, servers: Servers, before: Rounds 
     return _plan(known, servers, targets, before)
 
 
-def plan_for_co_master(failed: InstanceKey, servers: Servers, before: Rounds = NO_ROUNDS) -> OperationPlan:
+def plan_for_co_master(failed: InstanceKey, servers: Servers, before: Rounds = NO_ROUNDS) -> Plan:
     """Of the one that is not the cluster's master."""
     known = servers.known(failed)
     return _plan(known, servers, _Targets(near=_source(known, servers)), before)
 
 
-def plan_for_group_member(failed: InstanceKey, servers: Servers, before: Rounds = NO_ROUNDS) -> OperationPlan:
+def plan_for_group_member(failed: InstanceKey, servers: Servers, before: Rounds = NO_ROUNDS) -> Plan:
     """The group elects its primary itself. Secondaries are preferred, as the primary has the writes."""
     known = servers.known(failed)
     members = [
@@ -122,9 +123,9 @@ def _check_passes_on(target: Instance, failed: Instance) -> None:
     if is_master or target.is_group_member:
         return
     if target.sql_delay_seconds:
-        raise RefusedError(f"{target.key} is a delayed replica")
+        raise MoveRefusedError(f"{target.key} is a delayed replica")
     if target.applier_state is not ThreadState.RUNNING or target.receiver_state is ThreadState.STOPPED:
-        raise RefusedError(f"replication is stopped or broken on {target.key}")
+        raise MoveRefusedError(f"replication is stopped or broken on {target.key}")
 
 
 def _preference(sibling: Instance, failed: Instance, servers: Servers) -> tuple[object, ...]:
@@ -137,7 +138,7 @@ def _preference(sibling: Instance, failed: Instance, servers: Servers) -> tuple[
     )
 
 
-def _plan(failed: Instance, servers: Servers, targets: _Targets, before: Rounds) -> OperationPlan:
+def _plan(failed: Instance, servers: Servers, targets: _Targets, before: Rounds) -> Plan:
     round_ = _Round(failed, servers, before)
     steps: list[Step] = []
     left: list[Instance] = []
@@ -164,12 +165,12 @@ def _plan(failed: Instance, servers: Servers, targets: _Targets, before: Rounds)
             reasons[orphan.key] = step
     sources = [step.source for step in steps]
     waiting = (f"then the others follow {first.instance}",) if first is not None else ()
-    return OperationPlan(
+    return Plan(
         name="recover",
         subject=failed.key,
         steps=tuple(replace(step, number=number, stage=1) for number, step in enumerate(steps, 1)),
         successor=first.instance if first is not None else max(sources, key=sources.count, default=NO_KEY),
-        left_out=tuple(sorted(reasons.items())),
+        left_out=dict(sorted(reasons.items())),
         notes=(*waiting, *(f"{key} stays where it is: {why}" for key, why in sorted(reasons.items()))),
     )
 
@@ -196,14 +197,14 @@ class _Round:
         for target in targets:
             try:
                 return self._step(orphan, target)
-            except RefusedError as error:
+            except MoveRefusedError as error:
                 reasons.append(str(error))
         return "; ".join(reasons) or f"no server can take the place of {self.failed.key}"
 
     def _step(self, orphan: Instance, target: Instance) -> Step:
         reason = self.before.failed.get((orphan.key, target.key))
         if reason is not None:
-            raise RefusedError(f"it could not follow {target.key}: {reason}")
+            raise MoveRefusedError(f"it could not follow {target.key}: {reason}")
         _check_passes_on(target, self.failed)
         self.servers.check_can_follow(orphan, target, in_place_of=self.failed)
         if uses_gtid(orphan) or self.failed.is_last_check_valid:
@@ -216,7 +217,7 @@ class _Round:
         while len(able) > 1:
             try:
                 chosen = fullest(self.failed, able, self.servers.ignores)
-            except RefusedError:
+            except MoveRefusedError:
                 return None
             others = [one for one in orphans if one.key != chosen.key]
             step = self.move(chosen, targets)
@@ -233,18 +234,18 @@ def _by_position(orphan: Instance, failed: Instance, target: Instance) -> Step:
     that it had received, and if the orphan has executed its binary log to the end at that time.
     """
     if target.key != failed.master_key:
-        raise RefusedError(f"{orphan.key} does not use GTID: its place in {target.key} is unknown")
+        raise MoveRefusedError(f"{orphan.key} does not use GTID: its place in {target.key} is unknown")
     stood_still = (
         failed.binlog_coordinates_stale_seconds > 0 and failed.exec_coordinates == failed.read_coordinates
     )
     if not stood_still:
-        raise RefusedError(
+        raise MoveRefusedError(
             f"{orphan.key} does not use GTID, and {failed.key} was writing when it was last polled: the "
             f"place in {target.key} is unknown"
         )
     has_all = orphan.exec_coordinates == orphan.read_coordinates == failed.self_coordinates
     if not has_all or orphan.applier_state is not ThreadState.RUNNING:
-        raise RefusedError(
+        raise MoveRefusedError(
             f"{orphan.key} does not use GTID, and has executed the binary log of {failed.key} up to "
             f"{orphan.exec_coordinates}, and only the place for {failed.self_coordinates} is known"
         )
@@ -256,7 +257,7 @@ def _by_position(orphan: Instance, failed: Instance, target: Instance) -> Step:
         source=target.key,
         source_name=target.unresolved_hostname,
         place=str(failed.exec_coordinates),
-        argument=str(failed.self_coordinates),
+        options=RepointOptions(expected_position=str(failed.self_coordinates)),
         required=False,
         what=f"replicate from {target.key}, from {failed.exec_coordinates} on",
     )

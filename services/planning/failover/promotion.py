@@ -15,10 +15,12 @@ from services.planning.failover.candidates import Candidate, Stall
 from services.planning.failover.followers import Followers, followers_of, is_guaranteed
 from services.planning.failover.frozen_cluster import Frozen, acknowledges, was_never_seen
 from services.planning.failover.hanging_writes import hanging_writes
-from services.planning.plan import DISCARD_SURPLUS, START_APPLIER, Plan, Ranked, SemiSync, StepKind, StepList
+from services.planning.plan import FailoverPlan, Ranked, SemiSync, StepList
 from services.planning.ranking import Option
 from services.planning.scheduled_events import events_warning, moving_events
 from services.planning.semi_sync.replica_selection import recording
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import ApplierOptions, RepointOptions, SemiSyncOptions, Threads
 from services.planning.write_gate import Verdict
 
 __all__ = ["promotion_of"]
@@ -33,7 +35,7 @@ def promotion_of(
     first_step: int,
     policy: PromotionPolicy,
     gate: Verdict | None,
-) -> Plan:
+) -> FailoverPlan:
     """Plan the promotion. Without a ``gate`` the successor stays read-only."""
     steps, chosen = StepList(first_step, first_stage=2), option.candidate
     key, failed = chosen.key, frozen.failed.key
@@ -58,13 +60,13 @@ def promotion_of(
     if gate is not None:
         steps.add_stage(moving_events(frozen.failed, chosen.instance, policy.durability))
     warning = hanging_writes(key, followers.semi_sync, len(followers.acknowledging))
-    return Plan(
+    return FailoverPlan(
         cluster_id=frozen.cluster_id,
-        failed=failed,
-        candidate=key,
+        subject=failed,
+        successor=key,
         steps=tuple(steps.made),
         ranking=ranking,
-        lost=followers.lost,
+        left_out=followers.lost,
         notes=tuple(
             filter(
                 None,
@@ -128,8 +130,8 @@ def _catch_up(steps: StepList, option: Option, failed: InstanceKey) -> None:
         steps.add(stage, StepKind.ABORT_APPLIER, key, what, undo="start it, if it was running")
     elif chosen.undrained or (is_held_back and option.holders):
         what = f"apply the {chosen.undrained.count} transactions in its relay log"
-        argument = START_APPLIER if is_held_back else ""
-        steps.add(stage, StepKind.DRAIN, key, what, gtid_set=str(chosen.retrieved), argument=argument)
+        options = ApplierOptions(starts_applier=is_held_back)
+        steps.add(stage, StepKind.DRAIN, key, what, gtid_set=str(chosen.retrieved), options=options)
     for holder in option.holders:
         if holder.undrained and holder.drainable:
             what = "apply its relay log, so that the candidate can fetch it"
@@ -148,7 +150,14 @@ def _enable_semi_sync(
     semi_sync = followers.semi_sync
     for one in followers.dismissed:
         what = f"disable semi-sync: under DurabilityPolicy it does not acknowledge for {key}"
-        steps.add(stage, StepKind.SEMI_SYNC_REPLICA, one.key, what, argument="0", required=False)
+        steps.add(
+            stage,
+            StepKind.SEMI_SYNC_REPLICA,
+            one.key,
+            what,
+            options=SemiSyncOptions(enabled=False),
+            required=False,
+        )
     if semi_sync is None:
         return
     timeout = (
@@ -174,7 +183,14 @@ def _enable_semi_sync(
     ]
     for replica in own:
         what = "enable semi-sync, so that the new master can commit"
-        steps.add(stage, StepKind.SEMI_SYNC_REPLICA, replica, what, argument="1", required=False)
+        steps.add(
+            stage,
+            StepKind.SEMI_SYNC_REPLICA,
+            replica,
+            what,
+            options=SemiSyncOptions(enabled=True),
+            required=False,
+        )
     stage = next(steps.stages) if own else stage
     for replica in own:
         steps.add(stage, StepKind.RESTART_RECEIVER, replica, "restart its IO thread", required=False)
@@ -184,12 +200,21 @@ def _repoint(steps: StepList, stage: int, option: Option, followers: Followers, 
     chosen, acknowledging = option.candidate, {one.key for one in followers.acknowledging}
     for one in followers.repointed:
         steps.add(
-            stage, StepKind.REPOINT, one.key, f"replicate from {chosen.key}", source=chosen.key,
-            gtid_set="" if place else str(one.holds), required=False, place=place,
-            semi_sync_replica=one.key in acknowledging, source_name=chosen.instance.unresolved_hostname,
-            threads="receiver" if one.instance.applier_state is ThreadState.STOPPED else "",
-            argument=DISCARD_SURPLUS if one.holds & option.abandoned else "",
-        )  # fmt: skip
+            stage,
+            StepKind.REPOINT,
+            one.key,
+            f"replicate from {chosen.key}",
+            source=chosen.key,
+            gtid_set="" if place else str(one.holds),
+            required=False,
+            place=place,
+            semi_sync_replica=one.key in acknowledging,
+            source_name=chosen.instance.unresolved_hostname,
+            threads=Threads.RECEIVER
+            if one.instance.applier_state is ThreadState.STOPPED
+            else Threads.DEFAULT,
+            options=RepointOptions(discards_surplus=bool(one.holds & option.abandoned)),
+        )
     for one in followers.left:
         if (
             one.instance.using_mariadb_gtid

@@ -4,21 +4,20 @@ from __future__ import annotations
 
 from services.model.keys import InstanceKey
 from services.planning.failover.orphans import Rounds
-from services.planning.operation import OperationPlan
 from services.planning.operations.control import opening_steps
 from services.planning.operations.move_checks import Servers
-from services.planning.plan import in_sequence
+from services.planning.plan import Plan, in_sequence
 from services.planning.write_gate import Claim, write_gate
 
 __all__ = ["plan_opening"]
 
 
-def plan_opening(master: InstanceKey, servers: Servers, _before: Rounds) -> OperationPlan:
+def plan_opening(master: InstanceKey, servers: Servers, _before: Rounds) -> Plan:
     """Plan to make a read-only master writable. The plan's successor is the master itself."""
     known = servers.known(master)
     gate = write_gate(Claim.READ_ONLY_ROOT, known, known, servers)
     if why := gate.refusal if known.is_last_check_valid else f"it is unreachable: {known.last_check_error}":
-        return OperationPlan(name="recover", subject=master, steps=(), left_out=((master, why),))
-    return OperationPlan(
+        return Plan(name="recover", subject=master, steps=(), left_out={master: why})
+    return Plan(
         name="recover", subject=master, steps=in_sequence(opening_steps(known, gate)), successor=master
     )

@@ -12,7 +12,7 @@ from services.planning.failover.dead_master import plan_drain, plan_freeze, plan
 from services.planning.failover.frozen_cluster import Frozen, indirect_replicas
 from services.planning.failover.loss import Loss, loss_of
 from services.planning.failover.poll_moments import caught_up
-from services.planning.plan import Plan, Refusal, Step
+from services.planning.plan import FailoverPlan, Refusal, Step
 
 __all__ = ["Rehearsal", "rehearse"]
 
@@ -21,7 +21,7 @@ _FIRST_PROMOTION_STEP = 100
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rehearsal:
-    decided: Plan | Refusal
+    decided: FailoverPlan | Refusal
     steps: tuple[Step, ...]
     """From the first STOP on. If a promotion is refused, what was stopped is started again."""
     loss: Loss
@@ -55,19 +55,21 @@ def rehearse(
         steps += tuple(replace(step, stage=step.stage + 1) for step in drain.steps)
         frozen, policy = _drained(frozen, policy, drain)
     decided = plan_promotion(frozen, policy, first_step=_FIRST_PROMOTION_STEP)
-    if isinstance(decided, Plan):
+    if isinstance(decided, FailoverPlan):
         before = max((step.stage for step in steps), default=0)
         first = min(step.stage for step in decided.steps)
         steps += tuple(replace(step, stage=step.stage + before + 1 - first) for step in decided.steps)
     return Rehearsal(
         decided=decided,
         steps=steps,
-        loss=loss_of(master, frozen.reachable, decided.abandoned if isinstance(decided, Plan) else ""),
+        loss=loss_of(
+            master, frozen.reachable, decided.abandoned if isinstance(decided, FailoverPlan) else ""
+        ),
         caveats=tuple(caveats(master, replicas)),
     )
 
 
-def _drained(frozen: Frozen, policy: PromotionPolicy, drain: Plan) -> tuple[Frozen, PromotionPolicy]:
+def _drained(frozen: Frozen, policy: PromotionPolicy, drain: FailoverPlan) -> tuple[Frozen, PromotionPolicy]:
     """Without GTID: once the replicas in ``drain`` have executed their relay logs."""
     able = frozenset(step.instance for step in drain.steps)
     reachable = tuple(

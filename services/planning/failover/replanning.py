@@ -11,7 +11,9 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
 from services.planning.failover.frozen_cluster import Frozen
 from services.planning.failover.hanging_writes import semi_sync_of
-from services.planning.plan import Plan, Step, StepKind
+from services.planning.plan import FailoverPlan, Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import NO_OPTIONS, SemiSyncOptions
 
 __all__ = ["after_failure", "is_dispensable", "plan_fetch", "plan_substitutes"]
 
@@ -33,13 +35,13 @@ def is_dispensable(slow: InstanceKey, frozen: Frozen, policy: PromotionPolicy) -
     if slow == policy.designated:
         return False
     plan = plan_promotion(frozen, replace(policy, undrainable=policy.undrainable | {slow}))
-    if not isinstance(plan, Plan) or plan.candidate == slow or (plan.abandoned and not policy.forced):
+    if not isinstance(plan, FailoverPlan) or plan.successor == slow or (plan.abandoned and not policy.forced):
         return False
     is_ready = not any(step.kind in (StepKind.DRAIN, StepKind.ABORT_APPLIER) for step in plan.steps)
-    return is_ready or plan.candidate == policy.designated
+    return is_ready or plan.successor == policy.designated
 
 
-def plan_fetch(frozen: Frozen, candidate: InstanceKey, surplus: str, *, number: int) -> Plan:
+def plan_fetch(frozen: Frozen, candidate: InstanceKey, surplus: str, *, number: int) -> FailoverPlan:
     """Have the candidate catch up with a failed master that came back read-only."""
     failed = frozen.failed
     fetch = Step(
@@ -60,25 +62,34 @@ def plan_fetch(frozen: Frozen, candidate: InstanceKey, surplus: str, *, number: 
         instance=candidate,
         what="disable source-side semi-sync",
     )
-    return Plan(cluster_id=frozen.cluster_id, failed=failed.key, candidate=candidate, steps=(off, fetch))
+    return FailoverPlan(
+        cluster_id=frozen.cluster_id, subject=failed.key, successor=candidate, steps=(off, fetch)
+    )
 
 
-def plan_substitutes(plan: Plan, failed: Collection[InstanceKey]) -> list[Step]:
+def plan_substitutes(plan: FailoverPlan, failed: Collection[InstanceKey]) -> list[Step]:
     """After a promotion: enable semi-sync on further replicas in place of those that ``failed`` to follow."""
     semi_sync = semi_sync_of(plan.steps)
     needed = semi_sync.wait_count - sum(key not in failed for key in plan.acknowledging) if semi_sync else 0
     keys = [key for key in plan.substitutes if key not in failed][: max(0, needed)]
     stages = (
-        (StepKind.SEMI_SYNC_REPLICA, keys, "1", "enable semi-sync in place of a lost replica"),
-        (StepKind.RESTART_RECEIVER, keys, "", "restart its IO thread"),
+        (
+            StepKind.SEMI_SYNC_REPLICA,
+            keys,
+            SemiSyncOptions(enabled=True),
+            "enable semi-sync in place of a lost replica",
+        ),
+        (StepKind.RESTART_RECEIVER, keys, NO_OPTIONS, "restart its IO thread"),
         (
             StepKind.RELEASE_WRITES,
-            [plan.candidate] if keys else [],
-            "",
+            [plan.successor] if keys else [],
+            NO_OPTIONS,
             "have the waiting commits acknowledged",
         ),
     )
-    numbers = count(plan.steps[-1].number + len(plan.lost) + len(failed) + 1)  # after the steps that detach
+    numbers = count(
+        plan.steps[-1].number + len(plan.left_out) + len(failed) + 1
+    )  # after the steps that detach
     return [
         Step(
             number=next(numbers),
@@ -86,10 +97,10 @@ def plan_substitutes(plan: Plan, failed: Collection[InstanceKey]) -> list[Step]:
             kind=kind,
             instance=key,
             source=keys[0] if kind is StepKind.RELEASE_WRITES else NO_KEY,
-            argument=argument,
+            options=options,
             what=what,
             required=False,
         )
-        for stage, (kind, instances, argument, what) in enumerate(stages, 1)
+        for stage, (kind, instances, options, what) in enumerate(stages, 1)
         for key in instances
     ]

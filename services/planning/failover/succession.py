@@ -21,16 +21,10 @@ from services.planning.lost_data import (
     shown,
     without_refusals,
 )
-from services.planning.plan import (
-    EVEN_IF_WRITABLE,
-    HAS_LOST_DATA,
-    Cause,
-    Plan,
-    Refusal,
-    RefusalCode,
-    StepKind,
-)
+from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode
 from services.planning.ranking import Option
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import OldMasterOptions
 from services.planning.write_gate import Claim, Verdict, write_gate
 
 __all__ = ["Succession"]
@@ -121,23 +115,23 @@ class Succession:
         before = next((one for one in self.frozen.seen if one.key == replica.key), replica)
         return replica if replica.read_only else replace(replica, receiver_state=before.receiver_state)
 
-    def completed(self, plan: Plan) -> Plan:
+    def completed(self, plan: FailoverPlan) -> FailoverPlan:
         """Add what follows from the record to a promotion."""
         failed = self._polled
         why = f"it has transactions that {failed.key} lost in a restore"
         lost = {key: f"{why}: {rebuild_advice(Instance(key=key))}" for key in sorted(self._diverged)}
-        plan = replace(plan, lost={**plan.lost, **lost})
+        plan = replace(plan, left_out={**plan.left_out, **lost})
         if self.policy.apply_promotion and all(step.kind is not StepKind.OPEN for step in plan.steps):
             note = (
-                f"{plan.candidate} stays read-only, as {failed.key} was; if the cluster is to take writes, "
-                f"run `orchestray -c set-writeable -i {plan.candidate}`"
+                f"{plan.successor} stays read-only, as {failed.key} was; if the cluster is to take writes, "
+                f"run `orchestray -c set-writeable -i {plan.successor}`"
             )
             plan = replace(plan, notes=(*plan.notes, note))
         if not self._is_replaced:
             return plan
-        argument = EVEN_IF_WRITABLE if self.policy.forced else HAS_LOST_DATA
+        options = OldMasterOptions(has_lost_data=not self.policy.forced, even_if_writable=self.policy.forced)
         steps = (
-            replace(step, argument=argument) if step.kind is StepKind.DIAL_OLD_MASTER else step
+            replace(step, options=options) if step.kind is StepKind.DIAL_OLD_MASTER else step
             for step in plan.steps
         )
         return replace(plan, steps=tuple(steps))

@@ -14,7 +14,7 @@ from services.model.lossless import lossless_settings
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
-from services.planning.plan import Plan, Refusal, RefusalCode
+from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
 
@@ -40,7 +40,10 @@ class Survival:
 
 
 def survivals(
-    master: Instance, cluster: Sequence[Instance], policy: PromotionPolicy, failover: Plan | Refusal | None
+    master: Instance,
+    cluster: Sequence[Instance],
+    policy: PromotionPolicy,
+    failover: FailoverPlan | Refusal | None,
 ) -> tuple[Survival, ...]:
     """The master first. ``failover`` is the rehearsal of its loss; None if it has no replicas."""
     if master.is_group_member or not master.is_last_check_valid:
@@ -85,7 +88,9 @@ def _of_own_zone(
     return found
 
 
-def _of_failover(master: Instance, decided: Plan | Refusal | None, policy: PromotionPolicy) -> Survival:
+def _of_failover(
+    master: Instance, decided: FailoverPlan | Refusal | None, policy: PromotionPolicy
+) -> Survival:
     if decided is None:
         return Survival(Outcome.NEEDS_HUMAN, "it has no replica", "add a replica")
     if isinstance(decided, Refusal):
@@ -96,14 +101,14 @@ def _of_failover(master: Instance, decided: Plan | Refusal | None, policy: Promo
             fix = "start, fix or rebuild a replica"
         return Survival(Outcome.NEEDS_HUMAN, decided.reason, fix)
     if decided.warning:
-        detail = f"{decided.candidate} is promoted, but its commits wait for a semi-sync replica"
+        detail = f"{decided.successor} is promoted, but its commits wait for a semi-sync replica"
         return Survival(Outcome.NEEDS_HUMAN, detail, _more_replicas(policy))
     if lossless_settings(master):
         fix = "" if policy.durability.is_managed else "set DurabilityPolicy to lossless"
         return Survival(
-            Outcome.FAILOVER, f"{decided.candidate} is promoted; the last commits may be lost", fix
+            Outcome.FAILOVER, f"{decided.successor} is promoted; the last commits may be lost", fix
         )
-    return Survival(Outcome.FAILOVER, f"{decided.candidate} is promoted")
+    return Survival(Outcome.FAILOVER, f"{decided.successor} is promoted")
 
 
 def _more_replicas(policy: PromotionPolicy) -> str:

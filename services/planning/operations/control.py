@@ -6,10 +6,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from services.model.instance import Instance
-from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.operations import control_gtid, control_logs, control_replication
 from services.planning.operations.control_subject import Subject, step
-from services.planning.plan import Step, StepKind, in_sequence
+from services.planning.plan import Plan, Refusal, Step, in_sequence
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import KillOptions, ReadOnlyOptions
 from services.planning.write_gate import Claim, Verdict, write_gate
 
 __all__ = ["CONTROLS", "Control", "opening_steps", "plan_control"]
@@ -36,17 +37,17 @@ class Control:
     warning: Callable[[Subject], str] = _no_warning
 
 
-def plan_control(name: str, subject: Subject) -> OperationPlan | OperationRefusal:
+def plan_control(name: str, subject: Subject) -> Plan | Refusal:
     """``name`` is one of CONTROLS."""
     control, instance = CONTROLS[name], subject.instance
     unblocks = name == "disable-semi-sync-master" and instance.may_await_acknowledgement
     reason = "" if unblocks else _why_no_answer(instance) or control.why_not(subject)
     if reason:
-        return OperationRefusal(f"{instance.key}: {reason}")
+        return Refusal.because(f"{instance.key}: {reason}")
     steps = in_sequence(control.steps(subject))
     checks = (f"{instance.key} is reachable", *control.checks)
     notes = control.notes(subject)
-    return OperationPlan(
+    return Plan(
         name=name,
         subject=instance.key,
         steps=steps,
@@ -70,7 +71,7 @@ def _anything(_subject: Subject) -> str:
 def _close(subject: Subject) -> tuple[Step, ...]:
     instance, all_accounts = subject.instance, subject.policy.use_super_read_only
     what = "set read-only, for privileged accounts too" if all_accounts else "set read-only"
-    steps = [step(instance, StepKind.CLOSE, what, argument="all" if all_accounts else "")]
+    steps = [step(instance, StepKind.CLOSE, what, options=ReadOnlyOptions(all_accounts=all_accounts))]
     if instance.semi_sync_priority > 0 and instance.semi_sync_master_enabled:
         what = "disable source-side semi-sync"
         steps.append(step(instance, StepKind.SEMI_SYNC_SOURCE_OFF, what))
@@ -113,7 +114,7 @@ def _why_no_query(subject: Subject) -> str:
 
 def _kill_query(subject: Subject) -> tuple[Step, ...]:
     what = f"kill the query of connection {subject.number}"
-    return (step(subject.instance, StepKind.KILL_QUERY, what, argument=str(subject.number)),)
+    return (step(subject.instance, StepKind.KILL_QUERY, what, options=KillOptions(subject.number or 0)),)
 
 
 _replica, _replication = control_replication.why_not_replica, control_replication

@@ -7,7 +7,9 @@ from services.model.instance import Instance, ThreadState
 from services.model.rejoin_state import own_transactions, why_not_comparable
 from services.planning.operations.control_replication import running_threads, why_not_replica
 from services.planning.operations.control_subject import Subject, step
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import Threads
 
 __all__ = [
     "disable",
@@ -162,7 +164,7 @@ def reset(subject: Subject) -> _Steps:
     if instance.is_replica:
         stop = step(instance, StepKind.STOP_REPLICATION, "stop replication", threads=threads)
         steps.insert(0, stop)
-    if threads:
+    if threads is not Threads.DEFAULT:
         steps.append(step(instance, StepKind.START_REPLICATION, "start replication"))
     return tuple(steps)
 

@@ -6,7 +6,9 @@ from services.model.coordinates import BinlogCoordinates, IncomparableCoordinate
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.planning.operations.control_subject import Subject, step
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import PurgeOptions
 
 __all__ = ["flush", "note_on_purge", "purge", "why_no_log", "why_not_purge"]
 
@@ -41,7 +43,7 @@ def why_not_purge(subject: Subject) -> str:
 def purge(subject: Subject) -> tuple[Step, ...]:
     file = _first_kept(subject).log_file
     what = f"delete the binary logs before {file}"
-    return (step(subject.instance, StepKind.PURGE_LOGS, what, argument=file),)
+    return (step(subject.instance, StepKind.PURGE_LOGS, what, options=PurgeOptions(file)),)
 
 
 def note_on_purge(subject: Subject) -> tuple[str, ...]:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.planning.operations.control_subject import Subject, step
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import DelayOptions, RelayLogOptions, SemiSyncOptions, Threads
 
 __all__ = [
     "change_credentials",
@@ -39,19 +39,21 @@ def why_not_replica(subject: Subject) -> str:
     return "" if subject.instance.is_replica else "it is not a replica"
 
 
-def running_threads(instance: Instance) -> str:
+def running_threads(instance: Instance) -> Threads:
     """For ``Step.threads``: what runs is to run again afterwards. A receiver that tries to connect runs."""
-    states = {"receiver": instance.receiver_state, "applier": instance.applier_state}
     stopped = (ThreadState.STOPPED, ThreadState.NO_THREAD)
-    return " ".join(name for name, state in states.items() if state not in stopped)
+    receives = instance.receiver_state not in stopped
+    if instance.applier_state in stopped:
+        return Threads.RECEIVER if receives else Threads.DEFAULT
+    return Threads.BOTH if receives else Threads.APPLIER
 
 
-def threads_to_keep(replica: Instance) -> str:
+def threads_to_keep(replica: Instance) -> Threads:
     """The same for a takeover. An IO thread that failed on the old source is started on the new one."""
     receives = replica.receiver_state is not ThreadState.STOPPED or bool(replica.last_io_errno)
     if replica.applier_state is ThreadState.STOPPED:
-        return "receiver" if receives else "none"
-    return "" if receives else "applier"
+        return Threads.RECEIVER if receives else Threads.NONE
+    return Threads.DEFAULT if receives else Threads.APPLIER
 
 
 def start(subject: Subject) -> _Steps:
@@ -88,15 +90,17 @@ def stop_nicely(subject: Subject) -> _Steps:
     instance = subject.instance
     if instance.sql_delay_seconds:
         return stop(subject)
-    return (_execute_retrieved(instance, "all"), *stop(subject))
+    return (_execute_retrieved(instance, applies_all=True), *stop(subject))
 
 
-def _execute_retrieved(instance: Instance, argument: str = "") -> Step:
+def _execute_retrieved(instance: Instance, *, applies_all: bool = False) -> Step:
     what = "stop the IO thread, and apply the relay log"
     threads = running_threads(instance)
-    undo = "start the IO thread again" if "receiver" in threads else ""
+    undo = "start the IO thread again" if threads.has_receiver else ""
     kind = StepKind.EXECUTE_RETRIEVED
-    return step(instance, kind, what, argument=argument, threads=threads, undo=undo)
+    return step(
+        instance, kind, what, options=RelayLogOptions(applies_all=applies_all), threads=threads, undo=undo
+    )
 
 
 def reset(subject: Subject) -> _Steps:
@@ -140,7 +144,7 @@ def reattach(subject: Subject) -> _Steps:
     instance = subject.instance
     source = InstanceKey(instance.master_key.hostname.lstrip("/"), instance.master_key.port)
     what = f"replicate from {source} again"
-    return (step(instance, StepKind.REATTACH, what, source=source, threads="receiver applier"),)
+    return (step(instance, StepKind.REATTACH, what, source=source, threads=Threads.BOTH),)
 
 
 def _keeping_relay_log(instance: Instance) -> _Steps:
@@ -164,7 +168,7 @@ def delay(subject: Subject) -> _Steps:
             instance,
             StepKind.SET_DELAY,
             what,
-            argument=str(seconds),
+            options=DelayOptions(seconds or 0),
             threads=running_threads(instance),
         ),
     )
@@ -199,9 +203,9 @@ def _switch_replica_side(instance: Instance, *, on: bool) -> _Steps:
     if instance.receiver_state in (ThreadState.STOPPED, ThreadState.NO_THREAD):
         return (switch,)
     what = "restart the IO thread: it reads the setting when it connects"
-    return (switch, replace(switch, kind=StepKind.RESTART_RECEIVER, what=what))
+    return (switch, step(instance, StepKind.RESTART_RECEIVER, what))
 
 
 def _semi_sync_replica(instance: Instance, *, on: bool) -> Step:
     what = f"turn replica-side semi-sync {'on' if on else 'off'}"
-    return step(instance, StepKind.SEMI_SYNC_REPLICA, what, argument=str(int(on)))
+    return step(instance, StepKind.SEMI_SYNC_REPLICA, what, options=SemiSyncOptions(enabled=on))

@@ -8,7 +8,8 @@ from typing import Any
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 
 __all__ = ["ControlPolicy", "Subject", "step"]
 

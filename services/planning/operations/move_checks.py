@@ -21,16 +21,16 @@ from services.planning.compatibility import (
     why_not_follow,
     why_not_replicate_by_gtid,
 )
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 
-__all__ = ["RefusedError", "Servers", "check_co_master", "nobody"]
+__all__ = ["MoveRefusedError", "Servers", "check_co_master", "nobody"]
 
 
 def nobody(_key: InstanceKey) -> bool:
     return False
 
 
-class RefusedError(Exception):
+class MoveRefusedError(Exception):
     """The text is the reason."""
 
 
@@ -57,34 +57,34 @@ class Servers:
         """It may be dead."""
         found = self._instances.get(key)
         if found is None:
-            raise RefusedError(f"Cannot read instance: {key}")
+            raise MoveRefusedError(f"Cannot read instance: {key}")
         return found
 
     def server(self, key: InstanceKey) -> Instance:
         """It answers."""
         found = self.known(key)
         if not found.is_last_check_valid:
-            raise RefusedError(f"{key} is unreachable: {found.last_check_error or 'not polled yet'}")
+            raise MoveRefusedError(f"{key} is unreachable: {found.last_check_error or 'not polled yet'}")
         return found
 
     def source_of(self, replica: Instance) -> Instance:
         """It may be dead."""
         if not replica.is_replica:
-            raise RefusedError(f"instance is not a replica: {replica.key}")
+            raise MoveRefusedError(f"instance is not a replica: {replica.key}")
         return self.known(replica.master_key)
 
     def above(self, replica: Instance) -> Instance:
         """The source of its source, which answers."""
         source = self.source_of(replica)
         if not source.is_replica:
-            raise RefusedError(f"master is not a replica itself: {source.key}")
+            raise MoveRefusedError(f"master is not a replica itself: {source.key}")
         return self.server(source.master_key)
 
     def replicas_of(self, key: InstanceKey, pattern: str = "") -> tuple[Instance, ...]:
         try:
             wanted = re.compile(pattern)
         except re.error as error:
-            raise RefusedError(f"the pattern {pattern!r} is not a regular expression: {error}") from None
+            raise MoveRefusedError(f"the pattern {pattern!r} is not a regular expression: {error}") from None
         replicas = (one for one in self._instances.values() if one.master_key == key and one.key != key)
         return tuple(
             sorted((one for one in replicas if wanted.search(str(one.key))), key=lambda one: one.key)
@@ -102,17 +102,17 @@ class Servers:
     def how(self, replica: Instance, source: Instance, *, by_gtid: bool = False) -> StepKind:
         """How ``replica`` can be moved below ``source``; ``by_gtid``: in no other way than by GTID.
 
-        Raises RefusedError with the rule against it.
+        Raises MoveRefusedError with the rule against it.
         """
         self.server(replica.key)
         _check_group(replica, source)
         if not replica.is_replica:
-            raise RefusedError(f"instance is not a replica: {replica.key}")
+            raise MoveRefusedError(f"instance is not a replica: {replica.key}")
         if replica.key == source.key or self._is_below(source.key, replica.key):
-            raise RefusedError(f"{source.key} is {replica.key} or one of its replicas")
+            raise MoveRefusedError(f"{source.key} is {replica.key} or one of its replicas")
         self.check_can_follow(replica, source)
         if by_gtid and not uses_gtid(replica):
-            raise RefusedError(why_not_replicate_by_gtid(replica, source))
+            raise MoveRefusedError(why_not_replicate_by_gtid(replica, source))
         if uses_gtid(replica):
             if source.key != replica.master_key:
                 self._check_nothing_is_left_behind(replica, source)
@@ -125,12 +125,12 @@ class Servers:
         self, replica: Instance, source: Instance, in_place_of: Instance | None = None
     ) -> None:
         if reason := why_not_follow(replica, source, self.policy, in_place_of=in_place_of):
-            raise RefusedError(reason)
+            raise MoveRefusedError(reason)
 
     def _by_position(self, replica: Instance, source: Instance) -> StepKind:
         if source.master_key == replica.master_key:
             if source.is_co_master and not source.read_only:
-                raise RefusedError(f"{source.key} is a writable co-master: make it read-only first")
+                raise MoveRefusedError(f"{source.key} is a writable co-master: make it read-only first")
             if self._answers(replica.master_key):
                 self._check_replicates(replica, source)
             else:
@@ -140,7 +140,7 @@ class Servers:
         if source.key == present.master_key:
             self._check_replicates(replica, present)
             return StepKind.MOVE_UP
-        raise RefusedError(
+        raise MoveRefusedError(
             f"{replica.key} does not replicate by GTID: it can only follow a sibling or the source "
             f"of its source, and {source.key} is neither"
         )
@@ -157,7 +157,7 @@ class Servers:
         """What only the replica has may be needed where it is, and is of no use in another cluster."""
         elsewhere = replica.cluster_name != source.cluster_name
         if elsewhere and replica.has_several_sources:
-            raise RefusedError(
+            raise MoveRefusedError(
                 f"{replica.key} has several sources: it is moved only within {replica.cluster_name}"
             )
         is_orphan = replica.master_key in self._instances and not self._answers(replica.master_key)
@@ -166,10 +166,10 @@ class Servers:
         try:
             more = _held(replica) - _held(source)
         except GtidSyntaxError as error:
-            raise RefusedError(f"{replica.key} and {source.key} cannot be compared: {error}") from None
+            raise MoveRefusedError(f"{replica.key} and {source.key} cannot be compared: {error}") from None
         if more:
             of = f" of {replica.master_key}, which is unreachable," if is_orphan else ""
-            raise RefusedError(f"{replica.key} has transactions{of} that {source.key} lacks: {more}")
+            raise MoveRefusedError(f"{replica.key} has transactions{of} that {source.key} lacks: {more}")
 
     def _check_replicates(self, *replicas: Instance) -> None:
         """Both have to reach the same place soon."""
@@ -177,12 +177,12 @@ class Servers:
         for one in replicas:
             if not one.replication_running:
                 why = one.last_io_error or one.last_sql_error or "start its replication first"
-                raise RefusedError(f"instance is not replicating: {one.key}: {why}")
+                raise MoveRefusedError(f"instance is not replicating: {one.key}: {why}")
             lag = one.replication_lag_seconds
             if lag is None:
-                raise RefusedError(f"cannot determine replication lag: {one.key}")
+                raise MoveRefusedError(f"cannot determine replication lag: {one.key}")
             if abs(lag - one.sql_delay_seconds) > most:
-                raise RefusedError(f"lags too much: {one.key}: {lag} s")
+                raise MoveRefusedError(f"lags too much: {one.key}: {lag} s")
 
 
 def _held(instance: Instance) -> TransactionSet:
@@ -197,9 +197,11 @@ def _check_same_place(replica: Instance, sibling: Instance) -> None:
     """Their source is dead: neither can receive what only the other one has."""
     for one in (replica, sibling):
         if one.applier_state is not ThreadState.RUNNING:
-            raise RefusedError(f"instance is not replicating: {one.key}: {one.last_sql_error or 'stopped'}")
+            raise MoveRefusedError(
+                f"instance is not replicating: {one.key}: {one.last_sql_error or 'stopped'}"
+            )
     if replica.read_coordinates != sibling.read_coordinates:
-        raise RefusedError(
+        raise MoveRefusedError(
             f"{replica.master_key} is unreachable, and of its binary log {replica.key} has received up to "
             f"{replica.read_coordinates}, {sibling.key} up to {sibling.read_coordinates}"
         )
@@ -207,7 +209,7 @@ def _check_same_place(replica: Instance, sibling: Instance) -> None:
 
 def _check_not_secondary(replica: Instance) -> None:
     if replica.is_group_member and replica.replication_group_member_role == "SECONDARY":
-        raise RefusedError(
+        raise MoveRefusedError(
             f"{replica.key} is a secondary replication group member, hence, it cannot be relocated"
         )
 
@@ -217,32 +219,32 @@ def _check_group(replica: Instance, source: Instance) -> None:
         return
     _check_not_secondary(replica)
     if replica.replication_group_name == source.replication_group_name:
-        raise RefusedError(f"{replica.key} and {source.key} are members of the same replication group")
+        raise MoveRefusedError(f"{replica.key} and {source.key} are members of the same replication group")
 
 
 def check_co_master(servers: Servers, replica: Instance, master: Instance) -> None:
-    """Whether ``master`` may replicate from its own replica. Raises RefusedError.
+    """Whether ``master`` may replicate from its own replica. Raises MoveRefusedError.
 
     Without GTID it begins where the replica's binary log ends: everything before is the master's own. A
     master that replicates from another one has to end that first, because its place there would be lost.
     """
     _check_not_secondary(replica)
     if master.master_key == replica.key:
-        raise RefusedError(f"instance {replica.key} is already co master of {master.key}")
+        raise MoveRefusedError(f"instance {replica.key} is already co master of {master.key}")
     if not replica.read_only:
-        raise RefusedError(f"instance {replica.key} is not read-only; first make it read-only")
+        raise MoveRefusedError(f"instance {replica.key} is not read-only; first make it read-only")
     if master.is_co_master:
         other = servers.known(master.master_key)
         if other.is_last_check_valid and not other.read_only:
-            raise RefusedError(
+            raise MoveRefusedError(
                 f"{master.key} has the writable co-master {other.key}; cowardly refusing to demote it: make "
                 "it read-only first"
             )
     elif master.is_replica:
-        raise RefusedError(f"{master.key} is not a real master: it replicates from {master.master_key}")
+        raise MoveRefusedError(f"{master.key} is not a real master: it replicates from {master.master_key}")
     servers.check_can_follow(master, replica)
     if master.is_replica and not uses_gtid(replica):
-        raise RefusedError(
+        raise MoveRefusedError(
             f"{replica.key} does not replicate by GTID, and {master.key} replicates from "
             f"{master.master_key}: end that first (`orchestray -c reset-replica -i {master.key}`)"
         )

@@ -10,10 +10,11 @@ from itertools import count
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.planning.compatibility import ReplicationPolicy, uses_gtid
-from services.planning.operation import OperationPlan, OperationRefusal
-from services.planning.operations.move_checks import RefusedError, Servers, check_co_master, nobody
+from services.planning.operations.move_checks import MoveRefusedError, Servers, check_co_master, nobody
 from services.planning.operations.regrouping import fullest
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Plan, Refusal, Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import MoveOptions, Threads
 
 __all__ = ["MOVES", "MoveRequest", "plan_move", "single_move"]
 
@@ -80,11 +81,11 @@ def _step(number: int, stage: int, move: _Move) -> Step:
         source=source.key,
         source_name=source.unresolved_hostname,
         by_position=move.kind is StepKind.FOLLOW and not uses_gtid(source),
-        argument="again" if again else str(replica.master_key),
+        options=MoveOptions(reconnects=True) if again else MoveOptions(origin=replica.master_key),
         required=move.required,
-        threads="receiver"
+        threads=Threads.RECEIVER
         if replica.applier_state is ThreadState.STOPPED and not move.starts_applier
-        else "",
+        else Threads.DEFAULT,
         what=f"connect to {source.key} again" if again else f"replicate from {source.key}",
         undo="" if again else f"replicate from {replica.master_key} again",
     )
@@ -114,12 +115,12 @@ def _many(
             continue
         try:
             kind = servers.how(replica, source, by_gtid=by_gtid)
-        except RefusedError as error:
+        except MoveRefusedError as error:
             left_out.append((replica.key, str(error)))
         else:
             moves.append(_Move(replica, source, kind, required=False))
     if left_out and not moves:
-        raise RefusedError("; ".join(reason for _, reason in left_out))
+        raise MoveRefusedError("; ".join(reason for _, reason in left_out))
     return _Moves(stages=(tuple(moves),), left_out=tuple(left_out))
 
 
@@ -138,7 +139,7 @@ def _move_up(servers: Servers, request: MoveRequest) -> _Moves:
 def _move_below(servers: Servers, request: MoveRequest) -> _Moves:
     replica, sibling = servers.server(request.key), servers.server(request.other)
     if replica.master_key != sibling.master_key:
-        raise RefusedError(f"instances are not siblings: {replica.key}, {sibling.key}")
+        raise MoveRefusedError(f"instances are not siblings: {replica.key}, {sibling.key}")
     return _one(servers, replica.key, sibling.key)
 
 
@@ -172,9 +173,11 @@ def _take_master(servers: Servers, request: MoveRequest) -> _Moves:
     replica = servers.server(request.key)
     source = servers.source_of(replica)
     if not source.is_replica:
-        raise RefusedError(f"{source.key} is not a replica: use graceful-master-takeover to replace a master")
+        raise MoveRefusedError(
+            f"{source.key} is not a replica: use graceful-master-takeover to replace a master"
+        )
     if source.is_co_master:
-        raise RefusedError(f"{source.key} is a co-master")
+        raise MoveRefusedError(f"{source.key} is a co-master")
     above = servers.above(replica)
     up = _Move(replica, above, servers.how(replica, above))
     then = servers.with_source(replica, above)  # they are siblings then
@@ -196,7 +199,7 @@ def _regroup(servers: Servers, request: MoveRequest, *, by_gtid: bool = False) -
     replicas = servers.replicas_of(request.key)
     answering = [one for one in replicas if one.is_last_check_valid]
     if not answering:
-        raise RefusedError(f"{request.key} has no reachable replica")
+        raise MoveRefusedError(f"{request.key} has no reachable replica")
     if len(replicas) == 1:
         return _Moves(stages=(), successor=replicas[0].key)
     chosen = fullest(servers.known(request.key), answering, servers.ignores)
@@ -241,12 +244,12 @@ def plan_move(
     instances: Iterable[Instance],
     policy: ReplicationPolicy,
     ignores: Callable[[InstanceKey], bool] = nobody,
-) -> OperationPlan | OperationRefusal:
+) -> Plan | Refusal:
     """``ignores``: whether ``PromotionIgnoreHostnameFilters`` has a server."""
     try:
         moves = MOVES[request.name](Servers(instances, policy, ignores), request)
-    except RefusedError as error:
-        return OperationRefusal(str(error))
+    except MoveRefusedError as error:
+        return Refusal.because(str(error))
     errant = [
         f"{one.replica.key} has errant transactions: {one.replica.gtid_errant}"
         for stage in moves.stages
@@ -255,11 +258,11 @@ def plan_move(
     ]
     steps = tuple(_steps(moves))
     nothing = () if steps else ("no replica has to be moved",)
-    return OperationPlan(
+    return Plan(
         name=request.name,
         subject=request.key,
         steps=steps,
         successor=moves.successor,
-        left_out=moves.left_out,
+        left_out=dict(moves.left_out),
         notes=(*(f"{key} stays where it is: {reason}" for key, reason in moves.left_out), *errant, *nothing),
     )

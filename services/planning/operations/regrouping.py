@@ -8,7 +8,7 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Stall, assess
-from services.planning.operations.move_checks import RefusedError
+from services.planning.operations.move_checks import MoveRefusedError
 from services.planning.ranking import rank
 
 __all__ = ["fullest"]
@@ -19,7 +19,7 @@ def fullest(
 ) -> Instance:
     """The one that holds most of those that may be promoted, ranked as for the recovery of ``source``.
 
-    Raises RefusedError if there is none.
+    Raises MoveRefusedError if there is none.
     """
     policy = PromotionPolicy(ignores=ignores)
     candidates = assess(source, replicas, policy)
@@ -31,7 +31,7 @@ def fullest(
     ]
     if not fit:
         reasons = "; ".join(f"{one.candidate.key} {', '.join(one.ranked(source).reasons)}" for one in options)
-        raise RefusedError(f"no replica of {source.key} can become the source of the others: {reasons}")
+        raise MoveRefusedError(f"no replica of {source.key} can become the source of the others: {reasons}")
     everything = fit[0].holds
     for candidate in candidates:
         everything = everything | candidate.holds

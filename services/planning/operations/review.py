@@ -7,10 +7,11 @@ from dataclasses import replace
 
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
-from services.planning.operation import OperationPlan, OperationRefusal
-from services.planning.plan import MOVING, Step, StepKind, stages_of
+from services.planning.plan import Plan, Refusal, Step, stages_of
 from services.planning.rollback import plan_rollback
 from services.planning.semi_sync.blocking_check import first_shortage, shortages_after
+from services.planning.step_kinds import MOVING, StepKind
+from services.planning.step_options import NO_OPTIONS
 
 __all__ = ["reviewed"]
 
@@ -26,8 +27,8 @@ _FORCE = "or accept that with --force (?force=true)"
 
 
 def reviewed(
-    plan: OperationPlan, cluster: Sequence[Instance], deposed: Collection[InstanceKey], *, may_block: bool
-) -> OperationPlan | OperationRefusal:
+    plan: Plan, cluster: Sequence[Instance], deposed: Collection[InstanceKey], *, may_block: bool
+) -> Plan | Refusal:
     """``may_block``: stopping a replica or changing semi-sync is what was asked for, so it only warns."""
     servers = {one.key: one for one in cluster}
     before, after = shortages_after((), cluster), shortages_after(plan.steps, cluster)
@@ -39,7 +40,7 @@ def reviewed(
         if not servers[key].is_mariadb
     ]
     if not may_block and pauses:
-        return OperationRefusal(
+        return Refusal.because(
             f"{pauses[0]}: run enable-semi-sync-replica on another direct replica, {_FORCE}"
         )
     # Unless it may block, a plan that stops a replica starts it again: that is judged as a reconnect.
@@ -48,7 +49,7 @@ def reviewed(
         shortage := first_shortage(lasting, cluster)
         or first_shortage(_undone(plan, lasting, servers), cluster)
     ):
-        return OperationRefusal(str(shortage))
+        return Refusal.because(str(shortage))
     shortages = (str(found) for key, found in after.items() if key not in before)
     warning = "; ".join(filter(None, (plan.warning, *pauses, *shortages)))
     relieved = sorted((before.keys() | interrupted) - after.keys() - set(deposed))
@@ -64,11 +65,11 @@ def _connects(step: Step, replica: Instance) -> bool:
     return step.kind in _CONNECTING or (step.kind is StepKind.SET_DELAY and replica.is_mariadb)
 
 
-def _interrupted(plan: OperationPlan, servers: Mapping[InstanceKey, Instance]) -> Iterator[InstanceKey]:
+def _interrupted(plan: Plan, servers: Mapping[InstanceKey, Instance]) -> Iterator[InstanceKey]:
     """Masters that lack an acknowledging replica while it reconnects to them."""
     for stage in stages_of(plan.steps):
         stops = [
-            replace(step, kind=StepKind.STOP_RECEIVER)
+            replace(step, kind=StepKind.STOP_RECEIVER, options=NO_OPTIONS)
             for step in stage
             if step.source in (NO_KEY, servers[step.instance].master_key)
             and step.kind is not StepKind.START_REPLICATION
@@ -78,9 +79,7 @@ def _interrupted(plan: OperationPlan, servers: Mapping[InstanceKey, Instance]) -
             yield shortage.master
 
 
-def _undone(
-    plan: OperationPlan, steps: Sequence[Step], servers: Mapping[InstanceKey, Instance]
-) -> list[Step]:
+def _undone(plan: Plan, steps: Sequence[Step], servers: Mapping[InstanceKey, Instance]) -> list[Step]:
     """The longest part of the plan that can be rolled back, followed by its rollback."""
     switch = plan.switch
     begun = [step for step in steps if switch is None or step.stage < switch.stage]
@@ -94,7 +93,7 @@ def _undone(
 
 
 def _releases(
-    plan: OperationPlan, masters: Sequence[InstanceKey], servers: Mapping[InstanceKey, Instance]
+    plan: Plan, masters: Sequence[InstanceKey], servers: Mapping[InstanceKey, Instance]
 ) -> Iterator[Step]:
     """A replica does not acknowledge what it received before it connected, so commits may still wait."""
     joining = [
@@ -119,13 +118,15 @@ def _releases(
         )
 
 
-def _thread_notes(plan: OperationPlan, cluster: Sequence[Instance]) -> Iterator[str]:
+def _thread_notes(plan: Plan, cluster: Sequence[Instance]) -> Iterator[str]:
     moves = {step.instance: step for step in plan.steps if step.kind in MOVING}
     for one in cluster:
-        for label, thread, state in (
-            ("IO", "receiver", one.receiver_state),
-            ("SQL", "applier", one.applier_state),
+        if (move := moves.get(one.key)) is None:
+            continue
+        for label, starts, state in (
+            ("IO", move.starts_receiver, one.receiver_state),
+            ("SQL", move.starts_applier, one.applier_state),
         ):
-            if one.key in moves and state is ThreadState.STOPPED:
-                outcome = "will be started" if moves[one.key].starts(thread) else "stays stopped"
+            if state is ThreadState.STOPPED:
+                outcome = "will be started" if starts else "stays stopped"
                 yield f"the {label} thread of {one.key} is stopped and {outcome}"

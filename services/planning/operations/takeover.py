@@ -18,19 +18,20 @@ from services.model.watched_backend import backend_warning
 from services.planning.compatibility import ReplicationPolicy, why_not_follow
 from services.planning.eligibility import PromotionPolicy, replicates_by_gtid
 from services.planning.failover.candidates import assess
-from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.operations.control_replication import threads_to_keep
 from services.planning.operations.control_subject import step
-from services.planning.plan import SemiSync, Step, StepKind, StepList
+from services.planning.plan import Plan, Refusal, SemiSync, Step, StepList
 from services.planning.ranking import rank
 from services.planning.scheduled_events import events_warning, moving_events, stopping_events
 from services.planning.semi_sync.blocking_check import first_shortage, is_acknowledging
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import SemiSyncOptions, TakeoverOptions
 from services.planning.write_gate import Claim, Condition, Verdict, write_gate
 
 __all__ = ["ACCEPT_LOSS", "END_TRANSACTIONS", "TakeoverPolicy", "plan_takeover"]
 
 END_TRANSACTIONS = "end-transactions"
-"""As the argument of a request and of CHECK_TAKEOVER: kill connections that block the switch."""
+"""As the argument of a request: kill connections that block the switch."""
 ACCEPT_LOSS = "accept-loss"
 """A parameter of forced takeovers: fail over even if transactions are lost."""
 
@@ -56,7 +57,7 @@ def plan_takeover(
     *,
     name: str = "graceful-master-takeover",
     argument: str = "",
-) -> OperationPlan | OperationRefusal:
+) -> Plan | Refusal:
     """For the best direct replica of ``master`` with which it is possible, or the reason against the best.
 
     ``instances`` are the cluster's servers and side replicas. ``argument`` is "" or END_TRANSACTIONS.
@@ -64,18 +65,18 @@ def plan_takeover(
     replicas = [one for one in instances if one.master_key == master.key and one.key != master.key]
     members = [one for one in replicas if not _is_side_replica(one, master)]
     if reason := _why_no_choice(master, members, policy, designated) or _why_not_master(master, policy):
-        return OperationRefusal(reason)
+        return Refusal.because(reason)
     promotion = replace(policy.promotion, is_takeover=True)
     ranked = rank(master, assess(master, members, promotion), promotion)
     options = [one for one in ranked if designated in (NO_KEY, one.candidate.key)]
     refusal = None
     for chosen in (one.candidate.instance for one in options if not one.bans):
-        made = _plan_for(master, chosen, instances, policy, END_TRANSACTIONS if policy.forced else argument)
-        if isinstance(made, OperationPlan):
+        made = _plan_for(master, chosen, instances, policy, policy.forced or argument == END_TRANSACTIONS)
+        if isinstance(made, Plan):
             return replace(made, name=name)
         refusal = refusal or made
     bans = "; ".join(f"{one.candidate.key} cannot be promoted: {', '.join(one.bans)}" for one in options)
-    return refusal or OperationRefusal(
+    return refusal or Refusal.because(
         bans if designated != NO_KEY else f"no replica can take the place of {master.key}: {bans}"
     )
 
@@ -118,12 +119,16 @@ def _why_not_master(master: Instance, policy: TakeoverPolicy) -> str:
 
 
 def _plan_for(
-    master: Instance, chosen: Instance, instances: Sequence[Instance], policy: TakeoverPolicy, argument: str
-) -> OperationPlan | OperationRefusal:
+    master: Instance,
+    chosen: Instance,
+    instances: Sequence[Instance],
+    policy: TakeoverPolicy,
+    kills_blockers: bool,
+) -> Plan | Refusal:
     gate = write_gate(Claim.TAKEOVER, chosen, master, instances, override=True)
     # Nothing sets a group read-only, so it would keep taking writes beside the successor.
     if group := next((one for one in gate.objections if one.condition is Condition.NO_GROUP), None):
-        return OperationRefusal(
+        return Refusal.because(
             f"{chosen.key} cannot take over: {group.text}; change the writer within the group instead"
         )
     siblings = [
@@ -133,7 +138,7 @@ def _plan_for(
     for one in siblings:
         if why := "" if one.is_downtimed else _why_not_sibling(one, chosen, policy):
             if not policy.forced and not _is_side_replica(one, master):
-                return OperationRefusal(
+                return Refusal.because(
                     f"{one.key} could not follow {chosen.key}: {why}; downtime it to leave it behind "
                     f"(`orchestray -c begin-downtime -i {one.key} -r takeover`)"
                 )
@@ -144,19 +149,19 @@ def _plan_for(
     order = _Takeover(
         master, chosen, followers, instances, old_follows=master.key not in left, forced=policy.forced
     )
-    steps = order.steps(gate, argument, moving_events(master, chosen, policy.promotion.durability))
+    steps = order.steps(gate, kills_blockers, moving_events(master, chosen, policy.promotion.durability))
     if shortage := first_shortage(steps, instances):
-        return OperationRefusal("; ".join((str(shortage), *(f"{key}: {why}" for key, why in left.items()))))
+        return Refusal.because("; ".join((str(shortage), *(f"{key}: {why}" for key, why in left.items()))))
     downtimed = (
         f"{one.key} is downtimed, and stays a replica of {master.key}" for one in siblings if one.is_downtimed
     )
     unchecked = [f"without GTID it is unknown whether {chosen.key} has errant transactions"]
-    return OperationPlan(
+    return Plan(
         name="",
         subject=master.key,
         successor=chosen.key,
         steps=steps,
-        left_out=tuple(left.items()),
+        left_out=left,
         warning="; ".join(filter(None, (gate.warning, events_warning(master, policy.promotion.durability)))),
         notes=(
             *(f"{key}: {why}" for key, why in left.items()),
@@ -199,13 +204,13 @@ class _Takeover:
         self._awaited = max(1, old.semi_sync_master_wait_count) if old.semi_sync_master_enabled else 0
         self._by_position = not replicates_by_gtid(new)
 
-    def steps(self, gate: Verdict, argument: str, last: Sequence[Step]) -> tuple[Step, ...]:
+    def steps(self, gate: Verdict, kills_blockers: bool, last: Sequence[Step]) -> tuple[Step, ...]:
         old, new, made = self._old, self._new, StepList()
         before, during, after = self._schedule()
         check = self._of_both(
             StepKind.CHECK_TAKEOVER,
             f"catch up with {old.key}, and wait for long writes there",
-            argument=argument,
+            options=TakeoverOptions(kills_blockers=kills_blockers),
         )
         made.add_stage([check])  # also first, so that no replica is moved below a lagging candidate
         for one in self._co_master_steps():
@@ -277,7 +282,13 @@ class _Takeover:
             return []
         what = f"enable replica-side semi-sync, to acknowledge for {self._new.key}"
         return [
-            step(old, StepKind.SEMI_SYNC_REPLICA, what, argument="1", undo="disable it again"),
+            step(
+                old,
+                StepKind.SEMI_SYNC_REPLICA,
+                what,
+                options=SemiSyncOptions(enabled=True),
+                undo="disable it again",
+            ),
             step(old, StepKind.RESTART_RECEIVER, "restart its IO thread"),
         ]
 

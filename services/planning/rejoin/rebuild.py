@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from services.model.commit_wait import lacks_acknowledgement
 from services.model.durability_policy import is_left_alone
@@ -18,17 +18,16 @@ from services.model.versions import Version
 from services.planning.compatibility import GtidGap, uses_gtid, why_not_follow
 from services.planning.eligibility import rule_order
 from services.planning.lost_data import left_ahead
-from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.operations.control_subject import step
-from services.planning.operations.move_checks import RefusedError, Servers
-from services.planning.plan import Step, StepKind, in_sequence
+from services.planning.operations.move_checks import MoveRefusedError, Servers
+from services.planning.plan import Plan, Refusal, Step, in_sequence
 from services.planning.rejoin.rejoin import RejoinRules, extra_transactions, joining_steps
 from services.planning.semi_sync.blocking_check import first_shortage, is_acknowledging
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import CopyOptions, DelayOptions, ReadOnlyOptions, Threads
 
 __all__ = [
     "ACCEPTS_LOSS",
-    "BY_HOOK",
-    "MUST_BE_EMPTY",
     "REBUILD",
     "RebuildRequest",
     "is_master_again",
@@ -37,10 +36,6 @@ __all__ = [
 ]
 
 REBUILD = "rebuild"
-BY_HOOK = "by-hook"
-"""Argument of CHECK_REBUILD and COPY_DATA: ``RebuildProcesses`` makes the copy."""
-MUST_BE_EMPTY = "must-be-empty"
-"""Argument of CHECK_REBUILD: the server is new to the cluster."""
 ACCEPTS_LOSS = "accept-loss"
 """Argument of CHECK_REBUILD and of the request: the operator accepts an incomplete copy."""
 
@@ -60,27 +55,25 @@ class RebuildRequest:
     accepts_loss: bool = False
 
 
-def plan_rebuild(
-    request: RebuildRequest, servers: Servers, rules: RejoinRules
-) -> OperationPlan | OperationRefusal:
+def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) -> Plan | Refusal:
     """The plan's successor is the donor."""
     try:
         target, master = servers.server(request.target), servers.server(request.master)
         is_new = _check_target(target, master, servers)
         donor = _donor(request, target, master, servers)
         after = steps_after_copy(target, master, servers, rules, target.sql_delay_seconds)
-    except RefusedError as error:
-        return OperationRefusal(str(error))
-    method = BY_HOOK if request.has_hook else ""
+    except MoveRefusedError as error:
+        return Refusal.because(str(error))
+    method = CopyOptions(by_hook=request.has_hook)
     before = [
         step(
             target,
             StepKind.CHECK_REBUILD,
             "check that the copy can be made",
             source=donor.key,
-            argument=" ".join((method, MUST_BE_EMPTY * is_new, ACCEPTS_LOSS * request.accepts_loss)),
+            options=replace(method, must_be_empty=is_new, accepts_loss=request.accepts_loss),
         ),
-        step(target, StepKind.CLOSE, "set it read-only", argument="all"),
+        step(target, StepKind.CLOSE, "set it read-only", options=ReadOnlyOptions(all_accounts=True)),
     ]
     if target.semi_sync_master_enabled:
         before.append(step(target, StepKind.SEMI_SYNC_SOURCE_OFF, "disable source-side semi-sync"))
@@ -91,10 +84,10 @@ def plan_rebuild(
         step(target, StepKind.FORGET_SOURCE, "remove its replication channel, so that no failover uses it")
     )
     if shortage := first_shortage(in_sequence(before), list(servers)):
-        return OperationRefusal(str(shortage))
-    what = f"replace all its data with that of {donor.key}, by {'RebuildProcesses' if method else 'CLONE'}"
+        return Refusal.because(str(shortage))
+    what = f"replace all its data with that of {donor.key}, by {'RebuildProcesses' if method.by_hook else 'CLONE'}"
     copy = (
-        step(target, StepKind.COPY_DATA, what, source=donor.key, argument=method),
+        step(target, StepKind.COPY_DATA, what, source=donor.key, options=method),
         step(
             target,
             StepKind.AWAIT_RESTART,
@@ -103,7 +96,7 @@ def plan_rebuild(
         ),
     )
     extra = extra_transactions(target, master)
-    return OperationPlan(
+    return Plan(
         name=REBUILD,
         subject=target.key,
         successor=donor.key,
@@ -119,7 +112,7 @@ def plan_rebuild(
 def steps_after_copy(
     target: Instance, master: Instance, servers: Servers, rules: RejoinRules, delay_seconds: int
 ) -> Sequence[Step]:
-    """Planned again after the copy, because the cluster may have another master. Raises RefusedError."""
+    """Planned again after the copy, because the cluster may have another master. Raises MoveRefusedError."""
     _check_is_leaf(target, master, servers)
     *prepare, join = joining_steps(target, master, servers, rules, may_acknowledge=not delay_seconds)
     forget = step(target, StepKind.FORGET_SOURCE, "remove the replication channel copied from the donor")
@@ -127,8 +120,8 @@ def steps_after_copy(
         target,
         StepKind.SET_DELAY,
         "restore its delay",
-        argument=str(delay_seconds),
-        threads="receiver applier",
+        options=DelayOptions(delay_seconds),
+        threads=Threads.BOTH,
     )
     events = step(
         target,
@@ -158,14 +151,14 @@ def is_master_again(master: Instance, members: Sequence[Instance]) -> bool:
 def _check_is_leaf(target: Instance, master: Instance, servers: Servers) -> None:
     key = target.key
     if key == master.key or target.is_co_master:
-        raise RefusedError(
+        raise MoveRefusedError(
             f"{key} is a master, so it is not rebuilt; for a new, empty server, name a donor with -d"
         )
     known = [
         one.key for one in servers if key in (one.master_key, *(each.master_key for each in one.channels))
     ]
     if known:
-        raise RefusedError(
+        raise MoveRefusedError(
             f"{key} has replicas ({', '.join(map(str, known))}): forget those that are gone for good, and "
             "rebuild the others first, or move them with "
             f"`orchestray -c relocate-replicas -i {key} -d {master.key}`"
@@ -173,7 +166,7 @@ def _check_is_leaf(target: Instance, master: Instance, servers: Servers) -> None
     # The dump thread of a replica that has just been moved can stay for a while.
     members = {one.server_id for one in servers}
     if any(one.server_id not in members for one in target.registered_replicas) and not _is_former(target):
-        raise RefusedError(
+        raise MoveRefusedError(
             f"{key} has replicas outside this cluster: see SHOW REPLICAS there, and relocate them"
         )
 
@@ -187,13 +180,13 @@ def _check_target(target: Instance, master: Instance, servers: Servers) -> bool:
     _check_is_leaf(target, master, servers)
     key, is_member = target.key, target.cluster_id == master.cluster_id
     if target.is_group_member or target.has_several_sources or (target.is_replica and not is_member):
-        raise RefusedError(
+        raise MoveRefusedError(
             f"{key} belongs to another cluster than {master.key}, and is never rebuilt from this one"
         )
     if reason := why_not_comparable(target, master):
-        raise RefusedError(f"a rebuild needs the same kind of GTIDs on both servers: {reason}")
+        raise MoveRefusedError(f"a rebuild needs the same kind of GTIDs on both servers: {reason}")
     if reason := why_not_follow(target, master, servers.policy, GtidGap()):
-        raise RefusedError(reason)
+        raise MoveRefusedError(reason)
     return not is_member
 
 
@@ -201,7 +194,7 @@ def _donor(request: RebuildRequest, target: Instance, master: Instance, servers:
     if not request.has_hook and (
         target.is_mariadb or Version.parse(target.version).numbers < _FIRST_WITH_CLONE
     ):
-        raise RefusedError(
+        raise MoveRefusedError(
             f"{target.key} runs {target.version}, which has no CLONE: set RebuildProcesses (see "
             "docs/rebuild.md)"
         )
@@ -213,7 +206,7 @@ def _donor(request: RebuildRequest, target: Instance, master: Instance, servers:
     able = [one for one in options if not reasons[one.key]]
     if not able:
         listed = "; ".join(f"{key} {why}" for key, why in reasons.items())
-        raise RefusedError(
+        raise MoveRefusedError(
             f"no donor for {target.key}: {listed or f'{request.donor} is not another member of its cluster'}"
         )
     # Spare the master, the link between data centres, and the best candidate for a failover.

@@ -23,13 +23,20 @@ from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.transactions import TransactionSet
 from services.planning.compatibility import uses_gtid, why_not_follow
 from services.planning.holdings import numbered_by_others
-from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.operations.control_replication import threads_to_keep
 from services.planning.operations.control_subject import step
-from services.planning.operations.move_checks import RefusedError, Servers
-from services.planning.plan import DISCARD_SURPLUS, Step, StepKind, in_sequence
+from services.planning.operations.move_checks import MoveRefusedError, Servers
+from services.planning.plan import Plan, Refusal, Step, in_sequence
 from services.planning.reused_gtids import lacks_own
 from services.planning.scheduled_events import stopping_events
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import (
+    ReadOnlyOptions,
+    RejoinOptions,
+    RepointOptions,
+    SemiSyncOptions,
+    Threads,
+)
 
 __all__ = [
     "REJOIN",
@@ -82,19 +89,17 @@ def without_relay_log(replica: Instance) -> Instance:
 
 def plan_rejoin(
     deposed: InstanceKey, successor: InstanceKey, servers: Servers, rules: RejoinRules, had: str = ""
-) -> OperationPlan | OperationRefusal:
+) -> Plan | Refusal:
     """``had``: what it had as a master."""
     try:
         old, new = servers.server(deposed), servers.server(successor)
         *prepare, join = joining_steps(old, new, servers, rules)
         if old.is_replica and old.receiver_state is not ThreadState.STOPPED:
-            return OperationRefusal(_has_source(old, new))
+            return Refusal.because(_has_source(old, new))
         _check(old, new, servers, had)
-    except (RefusedError, GtidSyntaxError) as error:
-        return OperationRefusal(str(error))
-    return OperationPlan(
-        name=REJOIN, subject=old.key, steps=in_sequence((*prepare, replace(join, gtid_set=had)))
-    )
+    except (MoveRefusedError, GtidSyntaxError) as error:
+        return Refusal.because(str(error))
+    return Plan(name=REJOIN, subject=old.key, steps=in_sequence((*prepare, replace(join, gtid_set=had))))
 
 
 def _has_source(server: Instance, master: Instance) -> str:
@@ -106,7 +111,7 @@ def _has_source(server: Instance, master: Instance) -> str:
 
 def plan_return(
     lost: InstanceKey, master: InstanceKey, servers: Servers, rules: RejoinRules, expendable: str = ""
-) -> OperationPlan | OperationRefusal:
+) -> Plan | Refusal:
     """Its IO thread is stopped before the comparison: it may be fetching from the deposed master.
 
     ``expendable`` transactions were never acknowledged, and are discarded from its relay log.
@@ -114,10 +119,10 @@ def plan_return(
     try:
         replica, new = servers.server(lost), servers.server(master)
         if not uses_gtid(replica):
-            return OperationRefusal(f"{lost} does not replicate by GTID: {rebuild_advice(replica)}")
+            return Refusal.because(f"{lost} does not replicate by GTID: {rebuild_advice(replica)}")
         _check(without_relay_log(replica) if expendable else replica, new, servers, "")
-    except (RefusedError, GtidSyntaxError) as error:
-        return OperationRefusal(str(error))
+    except (MoveRefusedError, GtidSyntaxError) as error:
+        return Refusal.because(str(error))
     threads, what = threads_to_keep(replica), f"check that {master} has all its transactions"
     steps = (
         step(replica, StepKind.STOP_RECEIVER, "stop its IO thread", undo="start it again"),
@@ -129,22 +134,29 @@ def plan_return(
             f"replicate from {master}",
             source=master,
             source_name=new.unresolved_hostname,
-            threads=threads if threads == "receiver" else "",
-            argument=DISCARD_SURPLUS if expendable else "",
+            threads=threads if threads is Threads.RECEIVER else Threads.DEFAULT,
+            options=RepointOptions(discards_surplus=bool(expendable)),
             gtid_set=expendable,
         ),
     )
-    return OperationPlan(name=REJOIN, subject=lost, steps=in_sequence(steps))
+    return Plan(name=REJOIN, subject=lost, steps=in_sequence(steps))
 
 
 def joining_steps(
     server: Instance, master: Instance, servers: Servers, rules: RejoinRules, *, may_acknowledge: bool = True
 ) -> list[Step]:
-    """For a server without a source. The last step creates its channel. Raises RefusedError."""
+    """For a server without a source. The last step creates its channel. Raises MoveRefusedError."""
     model = _model(server, master, servers, queries_account=rules.queries_account)
     like = f", as {model.key} does" if model != master else ""
     may_acknowledge = may_acknowledge and server.semi_sync_available and not rules.is_managed
-    steps = [step(server, StepKind.CLOSE, "set it read-only, for privileged accounts too", argument="all")]
+    steps = [
+        step(
+            server,
+            StepKind.CLOSE,
+            "set it read-only, for privileged accounts too",
+            options=ReadOnlyOptions(all_accounts=True),
+        )
+    ]
     if server.semi_sync_master_enabled:
         steps.append(step(server, StepKind.SEMI_SYNC_SOURCE_OFF, "disable source-side semi-sync"))
     join = step(
@@ -154,7 +166,7 @@ def joining_steps(
         source=master.key,
         source_name=master.unresolved_hostname,
         semi_sync_replica=may_acknowledge and _acknowledges(model, master),
-        argument=str(model.key),
+        options=RejoinOptions(model.key),
         undo=f"forget {master.key} as its source",
     )
     events = stopping_events(server, required=False) if server.scheduled_events else ()
@@ -162,7 +174,12 @@ def joining_steps(
 
 
 def _without_semi_sync(server: Instance, rules: RejoinRules) -> list[Step]:
-    off = step(server, StepKind.SEMI_SYNC_REPLICA, "disable semi-sync until it has caught up", argument="0")
+    off = step(
+        server,
+        StepKind.SEMI_SYNC_REPLICA,
+        "disable semi-sync until it has caught up",
+        options=SemiSyncOptions(enabled=False),
+    )
     return [off] if rules.is_managed and server.semi_sync_replica_enabled else []
 
 
@@ -175,11 +192,13 @@ def _model(old: Instance, new: Instance, servers: Servers, *, queries_account: b
     replicas = [one for one in servers.replicas_of(new.key) if one.key != old.key and one.is_last_check_valid]
     by_gtid = [one for one in replicas if uses_gtid(one)]
     if replicas and not by_gtid:
-        raise RefusedError(f"the replicas of {new.key} do not replicate by GTID: make {old.key} one by hand")
+        raise MoveRefusedError(
+            f"the replicas of {new.key} do not replicate by GTID: make {old.key} one by hand"
+        )
     if not queries_account and (old.is_mariadb or not by_gtid):
         why = "MariaDB keeps it in no table" if old.is_mariadb else f"{new.key} has no reachable replica"
         other_way = "" if old.is_mariadb else "attach another replica first, or "
-        raise RefusedError(
+        raise MoveRefusedError(
             f"the account by which {old.key} would replicate is not known, because {why}: {other_way}set "
             "ReplicationCredentialsQuery"
         )
@@ -188,19 +207,19 @@ def _model(old: Instance, new: Instance, servers: Servers, *, queries_account: b
 
 def _check(old: Instance, new: Instance, servers: Servers, had: str) -> None:
     if old.downtime_reason == REBUILDING:
-        raise RefusedError(way_back(old, new))
+        raise MoveRefusedError(way_back(old, new))
     if (new.read_only and not awaits_reopening(new)) or (new.is_replica and not new.is_co_master):
-        raise RefusedError(f"{new.key} is not a master that takes writes")
+        raise MoveRefusedError(f"{new.key} is not a master that takes writes")
     reason = why_not_comparable(old, new)
     if reason:
-        raise RefusedError(reason)
+        raise MoveRefusedError(reason)
     if extra_transactions(old, new):
-        raise RefusedError(way_back(old, new))
+        raise MoveRefusedError(way_back(old, new))
     before, ours, theirs = (
         parse_gtids(text, mariadb=old.is_mariadb) for text in (had, old.executed, new.executed)
     )
     reason = forgotten(before, ours, theirs) or lacks_own(old, new)
     if reason:
-        raise RefusedError(f"{old.key}: {reason}; correct its GTID state, or {rebuild_advice(old)}")
+        raise MoveRefusedError(f"{old.key}: {reason}; correct its GTID state, or {rebuild_advice(old)}")
     if reason := why_not_follow(old, new, servers.policy):
-        raise RefusedError(f"{reason}; fix that, or {rebuild_advice(old)}")
+        raise MoveRefusedError(f"{reason}; fix that, or {rebuild_advice(old)}")

@@ -11,8 +11,10 @@ from dataclasses import dataclass
 
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
-from services.planning.plan import FOLLOWING, MOVING, Step, StepKind, stages_of
+from services.planning.plan import Step, stages_of
 from services.planning.semi_sync.commit_holders import clients_of
+from services.planning.step_kinds import FOLLOWING, MOVING, StepKind
+from services.planning.step_options import SemiSyncOptions
 
 __all__ = ["Shortage", "first_shortage", "is_acknowledging", "shortages_after"]
 
@@ -125,13 +127,13 @@ class _Model:
         before = self._before[step.instance]
         if step.kind in _POINTING:
             server.source, server.is_enabled = step.source, server.is_enabled or step.semi_sync_replica
-            server.acknowledges = server.is_enabled and step.starts("receiver")
+            server.acknowledges = server.is_enabled and step.starts_receiver
         elif step.kind in _DISCONNECTING:
             server.acknowledges = False
             if step.kind is StepKind.FORGET_SOURCE:
                 server.source = NO_KEY
         elif step.kind is StepKind.SEMI_SYNC_REPLICA:
-            server.is_enabled = step.argument == "1"
+            server.is_enabled = step.options_as(SemiSyncOptions).enabled
         elif step.kind in (StepKind.START_REPLICATION, StepKind.RESTART_RECEIVER):
             server.acknowledges = server.is_enabled
         elif step.kind in (StepKind.RESTORE_THREADS, StepKind.RESTORE_SEMI_SYNC_REPLICA):

@@ -29,10 +29,9 @@ from services.model.records.durability_record import HELD, NO_RECORD, Durability
 from services.model.topology.merging import has_lossless_settings
 from services.planning.failover.frozen_cluster import acknowledges
 from services.planning.lost_data import lost_data
-from services.planning.operation import OperationPlan
 from services.planning.operations.control_replication import semi_sync_replica_off, semi_sync_replica_on
 from services.planning.operations.control_subject import Subject, step
-from services.planning.plan import COMMITS_WAIT, ENDING_SESSIONS, Step, StepKind, in_sequence
+from services.planning.plan import Plan, Step, in_sequence
 from services.planning.scheduled_events import restarting_events
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
@@ -43,9 +42,11 @@ from services.planning.semi_sync.replica_selection import (
     suitable,
     with_count,
 )
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import AwaitOptions, BlockedOptions, ReadOnlyOptions
 from services.planning.write_gate import Claim, write_gate
 
-__all__ = ["DURABILITY_OPERATIONS", "Transition", "due_plans"]
+__all__ = ["Transition", "due_plans"]
 
 
 class Transition(str, Enum):
@@ -64,13 +65,12 @@ class Transition(str, Enum):
     REOPEN = "reopen-master"
 
 
-DURABILITY_OPERATIONS = frozenset(one.value for one in Transition)
 _RETRY_SECONDS = 60
 
 
 def due_plans(
     master: Instance, cluster: Sequence[Instance], policy: DurabilityPolicy, *, is_needed: bool = False
-) -> Iterator[OperationPlan]:
+) -> Iterator[Plan]:
     """The most urgent first. Each is safe alone; after one has run, the others must be planned again.
 
     ``is_needed``: a server must copy or read the master to become its replica.
@@ -108,8 +108,8 @@ def _has_other_writer(master: Instance, cluster: Sequence[Instance]) -> bool:
     )
 
 
-def _plan(transition: Transition, master: Instance, *steps: Step) -> OperationPlan:
-    return OperationPlan(name=transition.value, subject=master.key, steps=in_sequence(steps))
+def _plan(transition: Transition, master: Instance, *steps: Step) -> Plan:
+    return Plan(name=transition.value, subject=master.key, steps=in_sequence(steps))
 
 
 class _Planner:
@@ -188,7 +188,7 @@ class _Planner:
     def _lags(self, replica: Instance) -> bool:
         return (replica.replication_lag_seconds or 0) > self._policy.lag_seconds
 
-    def plans(self) -> Iterator[OperationPlan]:
+    def plans(self) -> Iterator[Plan]:
         if self._record == NO_RECORD and not self._direct:
             return
         if (observed := self._observed()) != self._record:
@@ -209,7 +209,7 @@ class _Planner:
             yield from self._forget()
         yield from self._give_up_on_replicas() if self._is_booted else ()
 
-    def restoring_plans(self) -> Iterator[OperationPlan]:
+    def restoring_plans(self) -> Iterator[Plan]:
         """Plan only what a pause allows: restoring the semi-sync settings that a restart has reset."""
         master, record = self._master, self._record
         if record == NO_RECORD:
@@ -224,7 +224,7 @@ class _Planner:
             proof = self._caught_up(self._reliable, count)
             yield self._plan(Transition.PROTECT, proof, *self._waiting_for(count))
 
-    def _record_plan(self, observed: DurabilityRecord) -> OperationPlan:
+    def _record_plan(self, observed: DurabilityRecord) -> Plan:
         is_lapse = self._record.is_protected and not observed.is_protected
         return self._plan(Transition.SUSPEND if is_lapse else Transition.RECORD, self._recording(observed))
 
@@ -247,14 +247,14 @@ class _Planner:
             record = with_count(record, self._count, full)
         return _including(record, *(one for one in self._direct if acknowledges(one)))
 
-    def _unblock_replicas(self) -> Iterator[OperationPlan]:
+    def _unblock_replicas(self) -> Iterator[Plan]:
         for one in self._changeable:
             # On a writable server, that could confirm waiting commits to clients.
             if one.semi_sync_master_enabled and one.read_only:
                 what = "disable source-side semi-sync, for which its SQL thread would wait"
                 yield self._plan(Transition.UNBLOCK_APPLIER, step(one, StepKind.SEMI_SYNC_SOURCE_OFF, what))
 
-    def _reconnect(self) -> Iterator[OperationPlan]:
+    def _reconnect(self) -> Iterator[Plan]:
         """By default, a replica tries to reach a restarted master only once a minute."""
         for one in self._changeable:
             is_retrying = one.receiver_state is ThreadState.OTHER
@@ -262,7 +262,7 @@ class _Planner:
                 what = "restart its IO thread instead of waiting for its next attempt"
                 yield self._plan(Transition.RECONNECT, step(one, StepKind.RESTART_RECEIVER, what))
 
-    def _join(self) -> Iterator[OperationPlan]:
+    def _join(self) -> Iterator[Plan]:
         for one in self._wanted:
             if (one.semi_sync_replica_enabled and one.semi_sync_replica_status) or not self._may_join(one):
                 continue
@@ -281,7 +281,7 @@ class _Planner:
                 )
             yield self._plan(Transition.JOIN, *steps)
 
-    def _leave(self) -> Iterator[OperationPlan]:
+    def _leave(self) -> Iterator[Plan]:
         master, wanted = self._master, {one.key for one in self._wanted}
         for one in self._changeable:
             is_direct, is_receiving = one.master_key == master.key, one.receiver_state is ThreadState.RUNNING
@@ -298,7 +298,7 @@ class _Planner:
             elif len(self._reliable) >= self._count and not self._is_blocked:
                 yield self._plan(Transition.LEAVE, self._caught_up(self._reliable, self._count), *steps)
 
-    def _forget(self) -> Iterator[OperationPlan]:
+    def _forget(self) -> Iterator[Plan]:
         """An unreachable replica stays recorded, because it acknowledges again after a partition.
 
         It stops blocking failovers once `services.planning.semi_sync.commit_holders` has released it.
@@ -313,7 +313,7 @@ class _Planner:
                 self._recording(smaller),
             )
 
-    def _degrade(self) -> Iterator[OperationPlan]:
+    def _degrade(self) -> Iterator[Plan]:
         if _has_other_writer(self._master, self._cluster):
             return
         if self._available:
@@ -323,7 +323,7 @@ class _Planner:
         elif self._policy.may_continue:
             yield self._suspend()
 
-    def hold(self) -> Iterator[OperationPlan]:
+    def hold(self) -> Iterator[Plan]:
         """Waiting commits block CLONE and backups, and on MariaDB even reading the master's position."""
         master, record = self._master, self._record
         if not self._is_blocked or self._available or self._wanted or self._policy.may_continue:
@@ -334,11 +334,11 @@ class _Planner:
                 Transition.HOLD,
                 self._confirm_blocked(),
                 self._recording(replace(record, protection=Protection.SUSPENDED, started_at=HELD)),
-                step(master, StepKind.CLOSE, what, argument=ENDING_SESSIONS),
+                step(master, StepKind.CLOSE, what, options=ReadOnlyOptions(fences=True)),
                 step(master, StepKind.SEMI_SYNC_SOURCE_ON, "keep it read-only until a replica acknowledges"),
             )
 
-    def _give_up_on_replicas(self) -> Iterator[OperationPlan]:
+    def _give_up_on_replicas(self) -> Iterator[Plan]:
         is_needed = self._record.is_protected or self._master.semi_sync_master_enabled
         is_allowed = (
             self._policy.may_continue
@@ -347,7 +347,7 @@ class _Planner:
         if is_needed and is_allowed and not self._reliable:
             yield self._suspend()
 
-    def _suspend(self) -> OperationPlan:
+    def _suspend(self) -> Plan:
         return self._plan(
             Transition.SUSPEND,
             self._confirm_blocked(),
@@ -357,7 +357,7 @@ class _Planner:
             ),
         )
 
-    def _protect(self) -> Iterator[OperationPlan]:
+    def _protect(self) -> Iterator[Plan]:
         master, record, full = self._master, self._record, full_count(self._master)
         is_lossless = has_lossless_settings(master)
         ready = [one for one in self._reliable if record.is_protected or not self._lags(one)]
@@ -379,7 +379,7 @@ class _Planner:
             )
             yield self._plan(transition, *change, proof, self._recording(wanted))
 
-    def _reopen(self) -> Iterator[OperationPlan]:
+    def _reopen(self) -> Iterator[Plan]:
         master, record = self._master, self._record
         count = min(full_count(master), len(self._reliable))
         needs_replicas = (
@@ -405,20 +405,23 @@ class _Planner:
         )
 
     def _caught_up(self, replicas: Sequence[Instance], count: int) -> Step:
-        keys = [str(one.key) for one in replicas]
-        what = f"check that its binary log has reached {count} of: {', '.join(keys)}"
-        return step(self._master, StepKind.AWAIT_REPLICAS, what, argument=" ".join((str(count), *keys)))
+        keys = tuple(replica.key for replica in replicas)
+        what = f"check that its binary log has reached {count} of: {', '.join(map(str, keys))}"
+        return step(self._master, StepKind.AWAIT_REPLICAS, what, options=AwaitOptions(count, keys))
 
     def _confirm_blocked(self) -> Step:
         what = "check that no commit has been acknowledged for a second"
         return step(
-            self._master, StepKind.CONFIRM_BLOCKED, what, argument=COMMITS_WAIT if self._is_stuck else ""
+            self._master,
+            StepKind.CONFIRM_BLOCKED,
+            what,
+            options=BlockedOptions(needs_waiting_commits=self._is_stuck),
         )
 
     def _recording(self, record: DurabilityRecord) -> Step:
         return recording(self._master, record)
 
-    def _plan(self, transition: Transition, *steps: Step) -> OperationPlan:
+    def _plan(self, transition: Transition, *steps: Step) -> Plan:
         return _plan(transition, self._master, *steps)
 
 

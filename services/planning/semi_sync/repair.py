@@ -12,19 +12,17 @@ from dataclasses import replace
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.planning.failover.orphans import NO_ROUNDS, Rounds
-from services.planning.operation import OperationPlan
 from services.planning.operations.control_replication import semi_sync_replica_off, semi_sync_replica_on
 from services.planning.operations.control_subject import Subject, step
 from services.planning.operations.move_checks import Servers
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Plan, Step
 from services.planning.semi_sync.replica_selection import by_preference
+from services.planning.step_kinds import StepKind
 
 __all__ = ["plan_semi_sync"]
 
 
-def plan_semi_sync(
-    master: InstanceKey, servers: Servers, before: Rounds = NO_ROUNDS, *, exact: bool
-) -> OperationPlan:
+def plan_semi_sync(master: InstanceKey, servers: Servers, before: Rounds = NO_ROUNDS, *, exact: bool) -> Plan:
     """``exact``: switch it off on all others too. The successor is the master itself."""
     known = servers.known(master)
     able = [
@@ -45,12 +43,12 @@ def plan_semi_sync(
         on, off = [one for one in ordered if not one.semi_sync_replica_enabled][:missing], []
     waiting = [one for one in ordered if one.semi_sync_master_enabled] if on or off else []
     steps = tuple(_in_stages(waiting, on, off, known))
-    return OperationPlan(
+    return Plan(
         name="recover",
         subject=master,
         steps=steps,
         successor=master,
-        left_out=() if steps else ((master, _why_nothing(known, ordered)),),
+        left_out={} if steps else {master: _why_nothing(known, ordered)},
     )
 
 

@@ -11,7 +11,9 @@ from services.model.records.durability_record import DurabilityRecord, Protectio
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import rule_order
 from services.planning.operations.control_subject import step
-from services.planning.plan import SemiSync, Step, StepKind
+from services.planning.plan import SemiSync, Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import DurabilityOptions
 
 __all__ = ["by_preference", "full_count", "lossless", "recording", "suitable", "with_count"]
 
@@ -52,4 +54,4 @@ def lossless(like: Instance, count: int) -> SemiSync:
 def recording(master: Instance, record: DurabilityRecord) -> Step:
     names = ", ".join(map(str, record.replicas)) or "none"
     what = _RECORDED[record.protection].format(count=record.wait_count, replicas=names)
-    return step(master, StepKind.RECORD_DURABILITY, what, argument=record.to_json())
+    return step(master, StepKind.RECORD_DURABILITY, what, options=DurabilityOptions(record))

@@ -14,7 +14,7 @@ from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
 from services.changes.failover.dead_master import DeadMasterRecovery
-from services.changes.results import RecoveryResult
+from services.changes.results import ChangeResult
 from services.host.times import seconds_until, utc_now
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -139,7 +139,7 @@ class Failover(RecoveryChange):
         return _conclusion(self._shared, run, result, view)
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
-        return replace(_conclusion(self._shared, run, RecoveryResult(errors=(why,))), for_hooks=None)
+        return replace(_conclusion(self._shared, run, ChangeResult(errors=(why,))), for_hooks=None)
 
 
 def _out_of_service_seconds(master: Instance) -> float:
@@ -161,18 +161,18 @@ async def resume_failover(
 
 def _promotion(context: FailoverContext, run: ChangeRun) -> DeadMasterRecovery:
     cluster_id = run.recovery.analysis_entry.cluster_id
-    env = replace(run.env, forced=partial(context.forced.get, cluster_id))
-    return DeadMasterRecovery(env, cluster_id, run.subject, partial(context.recovery.runner.announce, run))
+    announce, forced = partial(context.recovery.runner.announce, run), partial(context.forced.get, cluster_id)
+    return DeadMasterRecovery(run.env, cluster_id, run.subject, announce, forced)
 
 
 def _conclusion(
-    context: FailoverContext, run: ChangeRun, result: RecoveryResult, view: ClusterView | None = None
+    context: FailoverContext, run: ChangeRun, result: ChangeResult, view: ClusterView | None = None
 ) -> Conclusion:
     cluster_id, errors = run.recovery.analysis_entry.cluster_id, "; ".join(result.errors)
     preconditions, runner = context.recovery.preconditions, context.recovery.runner
 
     async def afterwards() -> None:
-        if not result.succeeded:
+        if not result.has_successor:
             preconditions.failed(cluster_id, errors)
             if result.refusal is not None and view is not None:
                 preconditions.refused(view)
@@ -180,7 +180,7 @@ def _conclusion(
         preconditions.succeeded(cluster_id)
         context.silent.replaced(cluster_id)
         # If the successor died too, downtimes on its replicas would block the next failover.
-        lost = [key for key in result.lost if result.verified and (view is None or view.instance(key))]
+        lost = [key for key in result.failures if result.verified and (view is None or view.instance(key))]
         if run.settings.RejoinPolicy in ("auto", "rebuild"):  # an operator's downtime must keep pausing it
             downtimes = await runner.store.registrations.downtimes(utc_now())
             kept = {one.key for one in downtimes if one.reason != LOST_IN_RECOVERY}
@@ -194,18 +194,20 @@ def _conclusion(
         )
 
     return Conclusion(
-        outcome=outcome_of(result, is_successful=result.succeeded and result.verified and not result.warning),
+        outcome=outcome_of(
+            result, is_successful=result.has_successor and result.verified and not result.warning
+        ),
         summary=_summary_of(result, run.subject, run.seconds),
-        refusal="" if result.succeeded else errors or "no replica was promoted",
+        refusal="" if result.has_successor else errors or "no replica was promoted",
         for_hooks=result,
         afterwards=afterwards,
         blocks=result.verified,  # a successor that was not seen to be writable may be dead too
     )
 
 
-def _summary_of(result: RecoveryResult, key: InstanceKey, took: float) -> str:
+def _summary_of(result: ChangeResult, key: InstanceKey, took: float) -> str:
     """The result in one line, for the audit and the events."""
-    if not result.succeeded:
+    if not result.has_successor:
         return f"nobody was promoted in place of {key}: {'; '.join(result.errors)}"
     message = f"promoted {result.successor} in place of {key} in {took:.3f} s"
     message += "" if result.opened else ", and left it read-only"
@@ -213,7 +215,7 @@ def _summary_of(result: RecoveryResult, key: InstanceKey, took: float) -> str:
         message += f"; {result.warning}"
     if result.abandoned:
         message += f"; transactions lost: {result.abandoned}"
-    if result.lost:
-        lost = ", ".join(f"{lost} ({why})" for lost, why in sorted(result.lost.items()))
+    if result.failures:
+        lost = ", ".join(f"{lost} ({why})" for lost, why in sorted(result.failures.items()))
         message += f"; lost: {lost}"
     return message

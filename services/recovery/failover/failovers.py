@@ -5,7 +5,7 @@ from __future__ import annotations
 from services.analysis import ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError, TryAgainError
-from services.changes.reasons import WhyNot, only_observed
+from services.changes.reasons import NoRecoveryReason, only_observed
 from services.changes.runner import ActiveChange
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
@@ -34,7 +34,9 @@ class Failovers:
         """None is ever under way in a cluster without an id."""
         return not view.cluster.id or self._runner.locks.is_free(view.cluster.id, Failover.state)
 
-    def consider(self, view: ClusterView, finding: ReplicationAnalysis, mandate: Mandate) -> WhyNot | None:
+    def consider(
+        self, view: ClusterView, finding: ReplicationAnalysis, mandate: Mandate
+    ) -> NoRecoveryReason | None:
         """Start the failover, or return the reason why not. None also while one is running."""
         context, locks, key = self._context, self._runner.locks, finding.analyzed_instance_key
         preconditions = context.recovery.preconditions
@@ -54,7 +56,7 @@ class Failovers:
             Failover(context, view, finding, RecoveryRequest(automatic=True), mandate).start(mandate)
         return why
 
-    def _observed(self, view: ClusterView, key: InstanceKey) -> WhyNot | None:
+    def _observed(self, view: ClusterView, key: InstanceKey) -> NoRecoveryReason | None:
         if not self._runner.observes_only:
             return None
         master, policy = (
@@ -67,7 +69,7 @@ class Failovers:
         return only_observed(
             f"refuse the failover: {decided}"
             if isinstance(decided, Refusal)
-            else f"promote {decided.candidate}"
+            else f"promote {decided.successor}"
         )
 
     async def request(

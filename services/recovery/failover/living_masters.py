@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
-from services.changes.reasons import WhyNot
+from services.changes.reasons import NoRecoveryReason
 from services.config import Settings
 from services.planning.failover.loss import loss_of
 
@@ -15,20 +15,20 @@ _KEY = "ReplaceLivingMasterAfterSeconds"
 
 def why_not_replace(
     view: ClusterView, finding: ReplicationAnalysis, settings: Settings, *, lasted: float, was_tried: bool
-) -> WhyNot | None:
+) -> NoRecoveryReason | None:
     """``lasted``: seconds. An attempt interrupts all clients, so one that failed is not repeated."""
     key, code = finding.analyzed_instance_key, finding.analysis
     seconds = settings.ReplaceLivingMasterAfterSeconds.get(code.value)
     if seconds is None:
-        return WhyNot(
+        return NoRecoveryReason(
             "switch",
             "the master is up, and this failure is only reported",
             f'to have it set read-only and replaced, add "{code}" to {_KEY} and reload the configuration',
         )
     if lasted < seconds:
-        return WhyNot("hold-down", f"the failure has not lasted {seconds} s yet ({_KEY})")
+        return NoRecoveryReason("hold-down", f"the failure has not lasted {seconds} s yet ({_KEY})")
     if was_tried:
-        return WhyNot(
+        return NoRecoveryReason(
             "tried",
             "it was already set read-only once for this failure, and had to be made writable again",
             f"repeat it with `orchestray -c recover -i {key}`",
@@ -39,7 +39,7 @@ def why_not_replace(
     loss = loss_of(master, view.replicas_of(key))
     if not loss.at_least:
         return None
-    return WhyNot(
+    return NoRecoveryReason(
         "ahead",
         "it has transactions that no replica has, which another master would lack",
         "restore the network between them",

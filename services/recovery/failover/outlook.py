@@ -11,7 +11,7 @@ from enum import Enum
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.analysis.supposed_death import finding_if_dead
-from services.changes.reasons import OBSERVING, WhyNot, blocked_by, switched_off
+from services.changes.reasons import OBSERVING, NoRecoveryReason, blocked_by, switched_off
 from services.config import Settings, hold_down_milliseconds, settings_for
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
@@ -22,7 +22,7 @@ from services.planning.cluster_record_updates import strays_of
 from services.planning.failover.ahead_replicas import seen_ahead
 from services.planning.failover.rehearsal import Rehearsal, rehearse
 from services.planning.failover.survival import Outcome, Survival, survivals
-from services.planning.plan import Plan
+from services.planning.plan import FailoverPlan
 from services.policies.analysis import analysis_policy
 from services.policies.recovery import promotion_policy
 from services.recovery.exclusions import exclusions
@@ -52,7 +52,7 @@ class Hindrance:
     """``until``: when it ends by itself, "" if it does not."""
 
     effect: Effect
-    why: WhyNot
+    why: NoRecoveryReason
     until: str = ""
 
 
@@ -98,10 +98,10 @@ class Outlook:
         """NO_KEY if no replica could be promoted."""
         rehearsal = self.supposed.rehearsal
         decided = rehearsal.decided if rehearsal is not None else None
-        return decided.candidate if isinstance(decided, Plan) else NO_KEY
+        return decided.successor if isinstance(decided, FailoverPlan) else NO_KEY
 
     @property
-    def prevented_by(self) -> tuple[WhyNot, ...]:
+    def prevented_by(self) -> tuple[NoRecoveryReason, ...]:
         return tuple(one.why for one in self.hindrances if one.effect is Effect.PREVENTS)
 
     @property
@@ -127,7 +127,7 @@ def suppose_death(cluster: Cluster, topology: Topology, settings: Settings) -> S
     settings = settings_for(settings, cluster.name, cluster.alias)
     master = topology.instances.get(cluster.master_key)
     if master is None:
-        why = WhyNot("unknown", f"{cluster.master_key} is known only as the source of its replicas")
+        why = NoRecoveryReason("unknown", f"{cluster.master_key} is known only as the source of its replicas")
         nothing = (Hindrance(Effect.PREVENTS, why),)
         return Supposed(cluster=cluster, master=None, finding=None, rehearsal=None, lasting=nothing)
     replicas = topology.replicas_of(master.key)
@@ -155,7 +155,7 @@ def hindrances(supposed: Supposed, settings: Settings, holding: Holding) -> Outl
     found = [*_of_the_node(holding), *_of_the_cluster(supposed, settings, holding), *supposed.lasting]
     for reason in holding.not_acted_upon.get(supposed.cluster.master_key, ()):
         if not any(reason.startswith(one.why.text) for one in found):
-            found.append(Hindrance(Effect.DELAYS, WhyNot("now", reason)))
+            found.append(Hindrance(Effect.DELAYS, NoRecoveryReason("now", reason)))
     order, master = list(Effect), supposed.master
     is_off = holding.enabled is False or any(
         one.cluster_id in ("", supposed.cluster.id) for one in holding.off
@@ -172,10 +172,10 @@ def hindrances(supposed: Supposed, settings: Settings, holding: Holding) -> Outl
 def _of_the_node(holding: Holding) -> Iterator[Hindrance]:
     if not holding.acting:
         fix = "see `Error` and `Warnings` of /api/health on each node"
-        yield Hindrance(Effect.PREVENTS, WhyNot("no-acting-node", "there is no leader", fix))
+        yield Hindrance(Effect.PREVENTS, NoRecoveryReason("no-acting-node", "there is no leader", fix))
     if holding.store_error:
         text = f"the store cannot be read, and a recovery is registered there first: {holding.store_error}"
-        yield Hindrance(Effect.PREVENTS, WhyNot("store", text))
+        yield Hindrance(Effect.PREVENTS, NoRecoveryReason("store", text))
 
 
 def _of_the_cluster(supposed: Supposed, settings: Settings, holding: Holding) -> Iterator[Hindrance]:
@@ -192,7 +192,7 @@ def _of_the_cluster(supposed: Supposed, settings: Settings, holding: Holding) ->
         if recovery.is_running and is_of_cluster:
             what = recovery.type if recovery.recovery_type == OPERATION else "a recovery"
             text = f"{what} of the cluster runs since {recovery.recovery_start_timestamp}"
-            yield Hindrance(Effect.DELAYS, WhyNot("busy", text))
+            yield Hindrance(Effect.DELAYS, NoRecoveryReason("busy", text))
         elif recovery.recovery_type == NOT_MASTER_RECOVERY:
             continue  # its block is no master's
         elif not recovery.is_running and (is_of_cluster or recovery.successor_key == cluster.master_key):
@@ -207,22 +207,22 @@ def _lasting(
     settings: Settings,
 ) -> Iterator[Hindrance]:
     if not replicas:
-        yield Hindrance(Effect.PREVENTS, WhyNot("replicas", f"{master.key} has no replicas"))
+        yield Hindrance(Effect.PREVENTS, NoRecoveryReason("replicas", f"{master.key} has no replicas"))
         return
     if finding is None:
         text = f"the death of {master.key} would not be noticed: RecoveryIgnoreHostnameFilters matches it"
-        yield Hindrance(Effect.PREVENTS, WhyNot("ignored", text, "remove the entry and reload"))
+        yield Hindrance(Effect.PREVENTS, NoRecoveryReason("ignored", text, "remove the entry and reload"))
     elif finding.analysis not in RECOVERED_CODES and finding.recovery is not RecoveryKind.DEAD_CO_MASTER:
         text = f"{finding.analysis.value} is reported, not recovered"
-        yield Hindrance(Effect.PREVENTS, WhyNot("kind", text))
+        yield Hindrance(Effect.PREVENTS, NoRecoveryReason("kind", text))
     else:
         for reason in () if cluster.is_fragment else finding.obstacles:
-            yield Hindrance(Effect.PREVENTS, WhyNot("evidence", reason))
+            yield Hindrance(Effect.PREVENTS, NoRecoveryReason("evidence", reason))
     yield from _delays(cluster, master, replicas, settings)
     for server in replicas:
         if server.lacking_privileges:
             text = f"failover may fail on {server.key}: the account lacks {server.lacking_privileges}"
-            yield Hindrance(Effect.ENDANGERS, WhyNot("privileges", text))
+            yield Hindrance(Effect.ENDANGERS, NoRecoveryReason("privileges", text))
 
 
 def _delays(
@@ -236,9 +236,11 @@ def _delays(
     )
     if milliseconds:
         text = f"the failure has to last {milliseconds} ms (FailureHoldDownMilliseconds)"
-        yield Hindrance(Effect.DELAYS, WhyNot("hold-down", text))
+        yield Hindrance(Effect.DELAYS, NoRecoveryReason("hold-down", text))
     seconds = settings.AheadReplicaWaitSeconds
     if seconds and (ahead := seen_ahead(master, replicas)):
         names = ", ".join(f"{one.key} ({one.what})" for one in ahead)
         text = f"up to {seconds} s for replicas that are unreachable and have more than all others: {names}"
-        yield Hindrance(Effect.DELAYS, WhyNot("ahead", text, "start them, or set AheadReplicaWaitSeconds"))
+        yield Hindrance(
+            Effect.DELAYS, NoRecoveryReason("ahead", text, "start them, or set AheadReplicaWaitSeconds")
+        )

@@ -17,6 +17,7 @@ from services.changes.cluster_view import ClusterView
 from services.changes.sessions import Sessions
 from services.config import Settings, settings_for
 from services.host import round_trips
+from services.host.tasks import TaskSet
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.mysql.session import Mandate
@@ -44,7 +45,7 @@ class ReadySessions:
         self._settings = settings
         self._ready: dict[str, _Ready] = {}
         self._done: set[InstanceKey] = set()
-        self._closing: set[asyncio.Task[None]] = set()
+        self._closing = TaskSet()
         self._standby = StandbyConnections()
 
     async def stand_by(self, keys: Collection[InstanceKey]) -> None:
@@ -98,9 +99,7 @@ class ReadySessions:
 
     def _close(self, ready: _Ready) -> None:
         ready.opening.cancel()
-        task = asyncio.ensure_future(ready.sessions.close())
-        self._closing.add(task)
-        task.add_done_callback(self._closing.discard)
+        self._closing.start(ready.sessions.close())
 
     async def stop(self) -> None:
         self._standby.close()

@@ -13,14 +13,14 @@ from services.changes.cluster_view import ClusterView
 from services.changes.environment import Environment
 from services.changes.errors import ChangeRefusedError
 from services.changes.operation_run import OperationRun
-from services.changes.reasons import WhyNot
-from services.changes.results import RecoveryResult
+from services.changes.reasons import NoRecoveryReason
+from services.changes.results import ChangeResult
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, JournalEntry
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.planning.failover.orphans import Rounds
-from services.planning.operation import OperationPlan
-from services.planning.plan import StepKind
+from services.planning.plan import Plan
+from services.planning.step_kinds import StepKind
 from services.recovery.detections import entry_of
 from services.recovery.downtimes import begin_downtime
 from services.recovery.preconditions import repair_name
@@ -30,7 +30,7 @@ from services.recovery.start_queue import Urgency
 
 __all__ = ["MASTER_FIRST", "RepairChange", "left_behind", "master_has_failed", "resume_repair", "run_rounds"]
 
-MASTER_FIRST = WhyNot("master", "the recovery of the cluster's master goes first", is_news=False)
+MASTER_FIRST = NoRecoveryReason("master", "the recovery of the cluster's master goes first", is_news=False)
 _ROUNDS_MAX = 20
 
 
@@ -70,12 +70,12 @@ class RepairChange(RecoveryChange):
         result = await run_rounds(
             run.env, self._repair, plan, self.view, poll=self._poll, stop_reason=run.lock.stop_reason
         )
-        self.left, conclusion = left_behind(result.lost.items()), _conclusion(self.context, run, result)
+        self.left, conclusion = left_behind(result.failures.items()), _conclusion(self.context, run, result)
         is_preempted = result.errors and run.lock.stop_reason()  # it begins again after the failover
         return replace(conclusion, for_hooks=None) if is_preempted else conclusion
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
-        return replace(_conclusion(self.context, run, RecoveryResult(errors=(why,))), for_hooks=None)
+        return replace(_conclusion(self.context, run, ChangeResult(errors=(why,))), for_hooks=None)
 
     async def _poll(self) -> ClusterView:
         self.view = await self.context.runner.observer.fresh_view_of(self.subject, self._members)
@@ -88,11 +88,11 @@ async def resume_repair(
     """Complete the round that was begun. What is left after that is a failure of its own."""
     resumed = OperationRun(run.env)
     outcome = await resumed.resume(entries)
-    result = RecoveryResult(
+    result = ChangeResult(
         successor=resumed.plan.successor if resumed.plan is not None and not outcome.error else NO_KEY,
-        lost=dict(outcome.failures),
+        failures=outcome.failures,
         participants=resumed.plan.servers if resumed.plan is not None else (),
-        errors=(outcome.error,) if outcome.error else (),
+        errors=outcome.errors,
     )
     return _conclusion(context, run, result)
 
@@ -109,7 +109,7 @@ class _Progress:
     left: dict[InstanceKey, str] = field(default_factory=dict)
     error: str = ""
 
-    def add(self, plan: OperationPlan, failures: dict[InstanceKey, str], *, regroups: bool) -> None:
+    def add(self, plan: Plan, failures: dict[InstanceKey, str], *, regroups: bool) -> None:
         for step in plan.steps:
             if step.instance in failures:
                 source = step.source if step.source != NO_KEY else plan.subject
@@ -121,18 +121,18 @@ class _Progress:
             if regroups and plan.successor in self.done:
                 self.first = plan.successor
 
-    def result(self, repair: Repair) -> RecoveryResult:
+    def result(self, repair: Repair) -> ChangeResult:
         errors: tuple[str, ...] = (self.error,) if self.error else ()
         if not repair.moves_replicas:
             errors += tuple(f"{key}: {why}" for (key, _), why in self.failed.items())
             errors += tuple(f"{key}: {why}" for key, why in self.left.items())
             done = not errors
-            return RecoveryResult(
+            return ChangeResult(
                 successor=self.successor if done else NO_KEY, participants=tuple(self.done), errors=errors
             )
-        return RecoveryResult(
+        return ChangeResult(
             successor=self.successor if self.done else NO_KEY,
-            lost=self.left,
+            failures=self.left,
             participants=tuple(self.done),
             errors=errors + tuple(f"{key}: {why}" for key, why in self.left.items()),
         )
@@ -141,12 +141,12 @@ class _Progress:
 async def run_rounds(
     env: Environment,
     repair: Repair,
-    plan_of: Callable[[ClusterView, Rounds], OperationPlan],
+    plan_of: Callable[[ClusterView, Rounds], Plan],
     view: ClusterView,
     *,
     poll: Callable[[], Awaitable[ClusterView]],
     stop_reason: Callable[[], str],
-) -> RecoveryResult:
+) -> ChangeResult:
     """Until a plan has no steps. What fails in one round is done otherwise in the next, if it can be."""
     progress, number = _Progress(), 0
     for _ in range(_ROUNDS_MAX):
@@ -162,36 +162,36 @@ async def run_rounds(
         if outcome.error:
             progress.error = outcome.error
             break
-        progress.add(plan, dict(outcome.failures), regroups=repair.moves_replicas)
+        progress.add(plan, outcome.failures, regroups=repair.moves_replicas)
         if not repair.moves_replicas and not outcome.failures:
             break
         view = await poll()
     return progress.result(repair)
 
 
-def _conclusion(context: RecoveryContext, run: ChangeRun, result: RecoveryResult) -> Conclusion:
+def _conclusion(context: RecoveryContext, run: ChangeRun, result: ChangeResult) -> Conclusion:
     repair, errors = REPAIR_TYPES[run.recovery.type], "; ".join(result.errors)
     name = repair_name(run.recovery.analysis_entry.cluster_id, run.subject)
 
     async def afterwards() -> None:
         runner = context.runner
-        if result.succeeded and repair is REPAIRS[RecoveryKind.DEAD_CO_MASTER]:
+        if result.has_successor and repair is REPAIRS[RecoveryKind.DEAD_CO_MASTER]:
             minutes = run.settings.MasterFailoverLostInstancesDowntimeMinutes
             await begin_downtime(
                 runner.store.registrations, run.subject, runner.hostname, LOST_IN_RECOVERY, minutes
             )
-        if result.succeeded and repair.blocks:
+        if result.has_successor and repair.blocks:
             context.preconditions.succeeded(name)
         else:
             context.preconditions.failed(name, errors or "it may take effect in a moment")
 
     return Conclusion(
-        outcome=outcome_of(result, is_successful=result.succeeded),
+        outcome=outcome_of(result, is_successful=result.has_successor),
         summary=_summary_of(repair, result, run.subject, run.seconds),
-        refusal="" if result.succeeded else errors or "nothing could be done",
+        refusal="" if result.has_successor else errors or "nothing could be done",
         for_hooks=result,
         afterwards=afterwards,
-        blocks=repair.blocks and not result.lost,  # what was left behind is moved as soon as it can be
+        blocks=repair.blocks and not result.failures,  # what was left behind is moved as soon as it can be
     )
 
 
@@ -200,15 +200,15 @@ def left_behind(left: Iterable[tuple[InstanceKey, str]]) -> str:
     return "; ".join(f"{key} is lost: {why}" for key, why in sorted(left))
 
 
-def _summary_of(repair: Repair, result: RecoveryResult, key: InstanceKey, took: float) -> str:
+def _summary_of(repair: Repair, result: ChangeResult, key: InstanceKey, took: float) -> str:
     """The result in one line, for the audit and the events."""
-    if not result.succeeded:
+    if not result.has_successor:
         return f"the recovery of {key} failed: {'; '.join(result.errors) or 'nothing could be done'}"
     if not repair.moves_replicas:
         return f"{repair.done} {key} in {took:.3f} s"
     moved = ", ".join(map(str, result.participants))
     message = f"replicas of {key} replicate again after {took:.3f} s, most from {result.successor}: {moved}"
-    return f"{message}; {left_behind(result.lost.items())}" if result.lost else message
+    return f"{message}; {left_behind(result.failures.items())}" if result.failures else message
 
 
 def master_has_failed(view: ClusterView) -> bool:

@@ -18,15 +18,15 @@ from services.planning.failover.orphans import (
     plan_for_intermediate,
 )
 from services.planning.failover.read_only_master import plan_opening
-from services.planning.operation import OperationPlan
 from services.planning.operations.move_checks import Servers
 from services.planning.operations.review import reviewed
+from services.planning.plan import Plan
 from services.planning.semi_sync.repair import plan_semi_sync
 from services.policies.operations import operation_policy
 
 __all__ = ["REPAIRS", "REPAIR_TYPES", "Repair", "plan_repair", "replaces_master"]
 
-Planner = Callable[[InstanceKey, Servers, Rounds], OperationPlan]
+Planner = Callable[[InstanceKey, Servers, Rounds], Plan]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,7 +85,7 @@ def plan_repair(
     deposed: frozenset[InstanceKey],
     view: ClusterView,
     before: Rounds = NO_ROUNDS,
-) -> OperationPlan:
+) -> Plan:
     """The next round."""
     key, servers = finding.analyzed_instance_key, operation_policy(settings, "").servers(view.with_strays)
     plan = REPAIRS[finding.recovery].planner(settings)(key, servers, before)
@@ -93,11 +93,7 @@ def plan_repair(
     checked = reviewed(
         plan, view.instances, deposed, may_block=finding.recovery is RecoveryKind.SET_WRITEABLE
     )
-    return (
-        checked
-        if isinstance(checked, OperationPlan)
-        else replace(plan, steps=(), left_out=((key, checked.reason),))
-    )
+    return checked if isinstance(checked, Plan) else replace(plan, steps=(), left_out={key: checked.reason})
 
 
 def replaces_master(view: ClusterView, finding: ReplicationAnalysis) -> bool:

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
-from services.changes.reasons import WhyNot, only_observed
+from services.changes.reasons import NoRecoveryReason, only_observed
 from services.changes.runner import ActiveChange
 from services.config import EffectiveSettings
 from services.model.durability_policy import awaits_reopening
@@ -25,9 +25,9 @@ from services.recovery.repairs.kinds import plan_repair
 
 __all__ = ["Repairs"]
 
-_NO_ID = WhyNot("identity", "the cluster has no identity yet", is_news=False)
+_NO_ID = NoRecoveryReason("identity", "the cluster has no identity yet", is_news=False)
 _PRIORITIES_SECONDS = 2.0
-_PRIORITIES = WhyNot(
+_PRIORITIES = NoRecoveryReason(
     "priorities", "waiting for what DetectSemiSyncEnforcedQuery returns on each replica", is_news=False
 )
 """A server is classified a moment after its first poll. Nobody waits because too many acknowledge."""
@@ -41,7 +41,9 @@ class Repairs:
         self._left: dict[InstanceKey, str] = {}
         """What the last attempt could not do, and why: it is not tried again before that changes."""
 
-    def consider(self, view: ClusterView, finding: ReplicationAnalysis, mandate: Mandate) -> WhyNot | None:
+    def consider(
+        self, view: ClusterView, finding: ReplicationAnalysis, mandate: Mandate
+    ) -> NoRecoveryReason | None:
         """Begin what is due, or return the reason why not. None also while one runs."""
         if self._running(view, finding) is not None:
             return None
@@ -50,7 +52,7 @@ class Repairs:
             self._start(view, finding, RecoveryRequest(automatic=True), mandate)
         return why
 
-    def _why_not(self, view: ClusterView, finding: ReplicationAnalysis) -> WhyNot | None:
+    def _why_not(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         if not view.cluster.id:
             return _NO_ID
         if master_has_failed(view):
@@ -65,26 +67,26 @@ class Repairs:
         if why is not None:
             return why
         if lock := self._runner.locks.yielding(view.cluster.id):
-            return WhyNot("held", str(lock), is_news=False)
+            return NoRecoveryReason("held", str(lock), is_news=False)
         if not self._runner.locks.is_free(view.cluster.id, RepairChange.state):
             return MASTER_FIRST
         return self._nothing_new(view, finding)
 
-    def _awaits_priorities(self, finding: ReplicationAnalysis) -> WhyNot | None:
+    def _awaits_priorities(self, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         lasted = self._preconditions.lasted_for(finding.analyzed_instance_key)
         is_early = finding.recovery is RecoveryKind.EXACT_SEMI_SYNC and lasted < _PRIORITIES_SECONDS
         return _PRIORITIES if is_early else None
 
-    def _nothing_new(self, view: ClusterView, finding: ReplicationAnalysis) -> WhyNot | None:
+    def _nothing_new(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         """There is nothing to do, or nothing that the last attempt could not do either."""
         key = finding.analyzed_instance_key
         plan = plan_repair(finding, self._runner.settings_of(view), frozenset(), view)
         if plan.steps:
             return only_observed(plan.summary) if self._runner.observes_only else None
         if not plan.left_out or self._runner.observes_only:
-            return WhyNot("done", "no replica is left to be moved", is_news=False)
-        left = left_behind(plan.left_out)
-        return WhyNot("left", left) if self._left.get(key) == left else None
+            return NoRecoveryReason("done", "no replica is left to be moved", is_news=False)
+        left = left_behind(plan.left_out.items())
+        return NoRecoveryReason("left", left) if self._left.get(key) == left else None
 
     def _running(self, view: ClusterView, finding: ReplicationAnalysis) -> ActiveChange | None:
         active = self._runner.active(view.cluster.id)
@@ -128,7 +130,7 @@ class Repairs:
 
 def _left_to_policy(
     view: ClusterView, finding: ReplicationAnalysis, settings: EffectiveSettings
-) -> WhyNot | None:
+) -> NoRecoveryReason | None:
     """A managed policy includes these repairs, and enables semi-sync before it makes a master writable."""
     master = view.instance(finding.analyzed_instance_key)
     is_included = finding.recovery in (RecoveryKind.LOCKED_SEMI_SYNC, RecoveryKind.EXACT_SEMI_SYNC) or (
@@ -137,14 +139,14 @@ def _left_to_policy(
     if settings.DurabilityPolicy == "unmanaged" or not is_included:
         return None
     text = f"DurabilityPolicy handles it, with OnLastReplicaLost {settings.OnLastReplicaLost}"
-    return WhyNot("policy", text, is_news=False)
+    return NoRecoveryReason("policy", text, is_news=False)
 
 
-def _switched_off(finding: ReplicationAnalysis, settings: EffectiveSettings) -> WhyNot | None:
+def _switched_off(finding: ReplicationAnalysis, settings: EffectiveSettings) -> NoRecoveryReason | None:
     """The other kinds have filters, or are found only if they are switched on."""
     is_on = settings.RecoverLockedSemiSyncMaster or settings.EnforceExactSemiSyncReplicas
     if finding.recovery is not RecoveryKind.LOCKED_SEMI_SYNC or is_on:
         return None
-    return WhyNot(
+    return NoRecoveryReason(
         "switch", "RecoverLockedSemiSyncMaster is false", "set it to true and reload the configuration"
     )

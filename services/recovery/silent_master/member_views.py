@@ -18,9 +18,10 @@ import structlog
 
 from services.analysis import Agreement, AnalysisCode, MemberView, RecoveryKind, ReplicationAnalysis, judge
 from services.changes.cluster_view import ClusterView
-from services.changes.reasons import WhyNot
+from services.changes.reasons import NoRecoveryReason
 from services.config import Settings
 from services.host import round_trips
+from services.host.tasks import TaskSet
 from services.model.keys import InstanceKey
 from services.policies.polling import login
 from services.recovery.silent_master.own_view import REPLICAS_MAX, question_about, view_from, view_of
@@ -37,7 +38,7 @@ witness, which takes longer."""
 _AGAIN_SECONDS = (1.0, 60.0)
 _PROMOTES = frozenset({RecoveryKind.DEAD_MASTER, RecoveryKind.DEAD_CO_MASTER})
 _DISPUTED = AnalysisCode.DISPUTED_MASTER
-_DISPUTED_BEFORE = WhyNot(
+_DISPUTED_BEFORE = NoRecoveryReason(
     "disputed", "a majority of the raft members did not see it dead a moment ago", is_news=False
 )
 _log = structlog.get_logger(__name__)
@@ -79,7 +80,7 @@ class MemberViews:
         self._doubted: set[InstanceKey] = set()
         self._disputes: dict[InstanceKey, _Dispute] = {}
         self._reconsidered: set[InstanceKey] = set()
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks = TaskSet()
 
     @classmethod
     def of_one(cls, settings: Callable[[], Settings]) -> MemberViews:
@@ -117,7 +118,7 @@ class MemberViews:
         """The findings without the failures that the members have yet to agree on."""
         return tuple(one for one in findings if not (one.actionable and self.decide_on(one)))
 
-    def why_not(self, finding: ReplicationAnalysis) -> WhyNot | None:
+    def why_not(self, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         """Why the members are not asked about this failure now, None if they may be."""
         key = finding.analyzed_instance_key
         dispute = self._disputes.get(key)
@@ -142,9 +143,7 @@ class MemberViews:
             self._disputed(key, ())
         elif self._is_due(key) and key not in self._reconsidered:
             self._reconsidered.add(key)
-            task = asyncio.ensure_future(self._settle(view, key))
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+            self._tasks.start(self._settle(view, key))
 
     async def _settle(self, view: ClusterView, key: InstanceKey) -> None:
         try:
@@ -183,10 +182,8 @@ class MemberViews:
 
     def _ask(self, view: ClusterView, key: InstanceKey) -> asyncio.Task[Agreement]:
         near = sorted(view.replicas_of(key), key=lambda one: (not one.is_last_check_valid, one.key))
-        task = asyncio.ensure_future(self._ask_all(key, [one.key for one in near[:REPLICAS_MAX]]))
+        task = self._tasks.start(self._ask_all(key, [one.key for one in near[:REPLICAS_MAX]]))
         self._questions[key] = _Question(time.monotonic(), task)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
         return task
 
     async def _ask_all(self, master: InstanceKey, replicas: Sequence[InstanceKey]) -> Agreement:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from services.analysis import MemberView
+from services.host.tasks import TaskSet
 from services.host.times import utc_now
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
@@ -23,7 +24,7 @@ __all__ = ["REPLICAS_MAX", "answer_with", "question_about", "view_from", "view_o
 REPLICAS_MAX = 5
 _CONNECT_SECONDS = 0.3
 _ERROR_CHARACTERS = 120
-_logins: set[asyncio.Task[Any]] = set()
+_logins = TaskSet()
 
 
 async def view_of(master: InstanceKey, replicas: Sequence[InstanceKey], login: Login) -> MemberView:
@@ -49,9 +50,7 @@ async def view_of(master: InstanceKey, replicas: Sequence[InstanceKey], login: L
 async def _is_reachable(key: InstanceKey, login: Login) -> bool:
     """Known at the greeting. The login goes on: aborted handshakes count towards ``max_connect_errors``."""
     known = asyncio.Event()
-    task = asyncio.ensure_future(_dial(key, login, known.set))
-    _logins.add(task)
-    task.add_done_callback(_logins.discard)
+    task = _logins.start(_dial(key, login, known.set))
     task.add_done_callback(lambda _: known.set())
     await known.wait()
     return not task.done() or task.result()[0].is_answer

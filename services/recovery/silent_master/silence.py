@@ -23,6 +23,7 @@ from services.changes.cluster_view import ClusterView
 from services.changes.failover.witness_receiver import Found, Report, stop_seconds
 from services.config import Settings, settings_for
 from services.host import round_trips
+from services.host.tasks import TaskSet
 from services.host.times import utc_now
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
@@ -89,7 +90,7 @@ class Silence:
         self._connects: list[float] = []  # when the unanswered ones began
         self._must_resume = False
         self._reported = ""
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = TaskSet()
         self._read: set[InstanceKey] = set()
 
     def update(self, view: ClusterView, *, may_test: bool) -> None:
@@ -134,8 +135,7 @@ class Silence:
                 await self._resume_witnesses()
         finally:
             self.is_over = True
-            for task in self._tasks:
-                task.cancel()
+            self._tasks.cancel()
 
     async def _step(self) -> None:
         context, cluster_id = self._context, self._view.cluster.id
@@ -275,6 +275,4 @@ class Silence:
             await self._context.store.audit.add(entry)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.ensure_future(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.start(work)

@@ -8,8 +8,9 @@ from dataclasses import replace
 
 from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView
-from services.changes.reasons import WhyNot
+from services.changes.reasons import NoRecoveryReason
 from services.config import settings_for
+from services.host.tasks import TaskSet
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.recovery.silent_master.silence import Silence, SilenceContext
@@ -23,7 +24,7 @@ class SilentMasters:
     def __init__(self, context: SilenceContext) -> None:
         self._context = context
         self._silences: dict[str, Silence] = {}  # by cluster id
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = TaskSet()
 
     def consider(self, view: ClusterView, *, may_test: bool) -> None:
         """Start or stop watching the cluster's master. Returns at once."""
@@ -42,16 +43,14 @@ class SilentMasters:
             self._silences.pop(cluster.id).is_over = True
         if may_test and _is_in_doubt(view, master):
             silence = self._silences[cluster.id] = Silence(self._context, view, master)
-            task = asyncio.ensure_future(silence.run())
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+            self._tasks.start(silence.run())
 
     def replaced(self, cluster_id: str) -> None:
         """The cluster has a new master. Topology may never report the old one again."""
         if cluster_id in self._silences:
             self._silences.pop(cluster_id).is_over = True
 
-    def why_not(self, view: ClusterView, key: InstanceKey) -> WhyNot | None:
+    def why_not(self, view: ClusterView, key: InstanceKey) -> NoRecoveryReason | None:
         """Why this master may not be fenced or replaced yet."""
         master, silence = view.instance(key), self._silences.get(view.cluster.id)
         if master is None or not _is_in_doubt(view, master) or (silence is not None and silence.has_lasted):
@@ -60,7 +59,7 @@ class SilentMasters:
         text = (
             f"it has not been silent for {settings.UnresponsiveMasterSeconds} s (UnresponsiveMasterSeconds)"
         )
-        return WhyNot("silent", text, is_news=False)
+        return NoRecoveryReason("silent", text, is_news=False)
 
     def is_connect_unanswered(self, key: InstanceKey) -> bool:
         return any(one.master.key == key and one.is_connect_unanswered for one in self._silences.values())
@@ -81,8 +80,7 @@ class SilentMasters:
         )
 
     async def stop(self) -> None:
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=2.0)
 

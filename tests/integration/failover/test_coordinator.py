@@ -23,7 +23,7 @@ from services.model.instance import CheckOutcome
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import FailureDetection, JournalEntry, JournalPhase, Recovery
 from services.mysql.connection import Connection
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 from services.recovery.coordinator import Coordinator
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec

@@ -21,7 +21,7 @@ from services.model.records.recoveries import JournalPhase
 from services.model.records.registrations import Downtime
 from services.model.topology.merging import merge
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 from services.recovery.coordinator import Coordinator
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec

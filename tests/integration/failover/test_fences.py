@@ -21,7 +21,7 @@ from services.mysql.connection import Login, Row
 from services.mysql.errors import LostError, StatementError
 from services.mysql.literals import quoted_host
 from services.mysql.session import ActingSession, MandateOverError, NewerTermError
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from tests.conftest import MakeTopology
 from tests.support.changes.paused_leader import STATEMENT
@@ -432,7 +432,7 @@ async def test_a_candidate_that_hangs_at_its_opening_and_wakes_gets_no_rival_and
     assert world.replicas[1].variable("read_only") == "1", "it may wake up open: there is no second one"
     chosen.resume()
     outcome = await world.resume(FakeMandate(term=9))
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert world.writable() == []
     assert world.state() == before
     world.journal.entries.clear()
@@ -486,7 +486,7 @@ async def test_a_candidate_that_dies_at_its_opening_counts_as_gone(
     with pytest.raises(RecoveryInterruptedError):
         await world.recover()
     outcome = await world.resume(FakeMandate(term=8))
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert any("refuses connections now" in line for line in world.journal.said)
     assert world.writable() == []
 

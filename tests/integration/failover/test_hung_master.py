@@ -14,7 +14,7 @@ import pytest
 
 from services.model.instance import CheckOutcome
 from services.model.records.recoveries import JournalPhase
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
@@ -134,7 +134,7 @@ async def test_an_aborted_recovery_has_all_receivers_running_again(world: World)
 
     world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, wake_up_with_more)
     outcome = await world.recover()
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert "it is reachable again and has 1 extra transaction" in outcome.errors[0]
     assert world.state(*world.replicas) == before
     assert world.writable() == [world.master]
@@ -202,7 +202,7 @@ async def test_rule_12_a_commit_that_waits_on_one_that_wakes_is_told_nothing_and
 
     world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, wake_up)
     outcome = await world.recover()
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert "Lost connection" in client.end()
     assert world.writable() == [world.master]
     assert world.master.variable("rpl_semi_sync_source_enabled") == "1"
@@ -223,7 +223,7 @@ async def test_one_that_wakes_after_the_opening_acknowledges_nothing(world: Worl
 
     world.journal.at(StepKind.DEPOSE, JournalPhase.INTENT, wake_up)
     outcome = await world.recover()
-    assert outcome.succeeded
+    assert outcome.has_successor
     promoted = world.server(outcome.successor)
     assert clients[0].waits
     for server in world.replicas:
@@ -251,6 +251,6 @@ async def test_what_a_dead_leader_left_while_stops_were_under_way_is_put_back(wo
     with pytest.raises(DiedError):
         await world.recover()
     outcome = await world.resume(FakeMandate(term=8))
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert world.state(*world.replicas) == before
     assert outcome.errors == ("it was interrupted before a server was promoted",)

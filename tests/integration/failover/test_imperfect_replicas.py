@@ -16,7 +16,8 @@ from services.model.records.recoveries import JournalPhase
 from services.mysql.poll import PolledServer
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 from tests.support.changes.recovery_world import follows, login_of
 from tests.support.mysql.replica_setup import (
     channel,
@@ -73,7 +74,7 @@ async def test_a_stopped_sql_thread_stays_stopped(world):
     await_received(world, stopped, other)
     await kill_master(world)
     outcome = await world.recover()
-    assert (outcome.successor, outcome.lost, outcome.warning) == (other.key, {}, "")
+    assert (outcome.successor, outcome.failures, outcome.warning) == (other.key, {}, "")
     other.execute("CREATE TABLE app.later (id INT)")
     assert (channel(stopped)["Source_Port"], channel(stopped)["Replica_SQL_Running"]) == (other.port, "No")
     assert world.has_table(stopped)
@@ -119,7 +120,7 @@ async def test_an_unacknowledged_surplus_of_a_delayed_replica_is_discarded(world
     await_received(world, late)
     await kill_master(world)
     outcome = await world.recover()
-    assert (outcome.successor, outcome.lost, outcome.abandoned) == (other.key, {}, "")
+    assert (outcome.successor, outcome.failures, outcome.abandoned) == (other.key, {}, "")
     assert (channel(late)["SQL_Delay"], world.rows(late)) == (3600, set())
     reconfigure(late, dialect(late).change_options({"DELAY": "0"}))
     world.assert_sound(outcome, rows=(1,))
@@ -133,7 +134,7 @@ async def test_an_acknowledged_surplus_is_given_up_only_by_force(world):
     await kill_master(world)
     assert "--accept-loss" in (await world.recover()).refusal.way
     outcome = await world.recover(FORCED)
-    assert (outcome.successor, set(outcome.lost)) == (other.key, {late.key})
+    assert (outcome.successor, set(outcome.failures)) == (other.key, {late.key})
     assert outcome.abandoned
     other.execute("INSERT INTO app.t VALUES (2)", timeout_seconds=3)
 
@@ -186,10 +187,10 @@ async def test_a_relay_log_that_the_new_master_has_purged_is_kept(world, is_seen
     await_received(world, slow, fresh)
     if is_seen:
         await world.look()
-        assert "error 1236" in rehearsal(world).decided.lost[slow.key]
+        assert "error 1236" in rehearsal(world).decided.left_out[slow.key]
     world.master.kill()
     outcome = await world.recover()
-    assert "has purged" in outcome.lost[slow.key]
+    assert "has purged" in outcome.failures[slow.key]
     assert "will hang" in outcome.warning
     slow.execute("START REPLICA SQL_THREAD")
     wait_until(lambda: world.rows(slow) == {1, 2, 3})

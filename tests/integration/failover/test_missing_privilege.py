@@ -27,7 +27,7 @@ async def test_the_audit_names_the_missing_privilege_and_the_mend(make_topology:
     assert lacks.startswith("SYSTEM_VARIABLES_ADMIN: GRANT SYSTEM_VARIABLES_ADMIN ON *.* TO ")
     topology.master.kill()
     outcome = await world.recover()
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     audit = "\n".join([*world.journal.said, *(entry.detail for entry in world.journal.entries), str(outcome)])
     assert f"{replica.key}" in audit
     assert "GRANT SYSTEM_VARIABLES_ADMIN ON *.* TO the account of MySQLTopologyUser" in audit
@@ -49,6 +49,6 @@ async def test_with_what_managed_services_give_replicas_are_watched_and_not_touc
     before = world.state(*topology.replicas)
     topology.master.kill()
     outcome = await world.recover()
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert "REPLICATION_SLAVE_ADMIN" in "\n".join([*world.journal.said, str(outcome)])
     assert world.state(*topology.replicas) == before

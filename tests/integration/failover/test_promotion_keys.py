@@ -11,7 +11,7 @@ import pytest
 from services.changes.errors import ChangeRefusedError
 from services.config import settings_for_demo
 from services.config.cluster_settings import BY_CLUSTER
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 from services.recovery.failover.outlook import suppose_death
 from tests.support.changes.operated import operating
 from tests.support.mysql.replica_setup import dialect, reconfigure, replicate

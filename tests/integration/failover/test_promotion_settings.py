@@ -6,19 +6,21 @@ import asyncio
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from services.changes.failover.dead_master import DeadMasterRecovery
-from services.changes.results import RecoveryResult
+from services.changes.results import ChangeResult
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalPhase
 from services.planning.eligibility import PromotionPolicy
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
+from tests.support.changes.memory_cluster import MemoryCluster
 from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows, side_by_side, state_of
 from tests.support.mysql.servers import connect, wait_until
 
@@ -41,7 +43,7 @@ def world(shared: Shared) -> World:
     return world
 
 
-async def recover(world: World, policy: PromotionPolicy | None = None, **changes: Any) -> RecoveryResult:
+async def recover(world: World, policy: PromotionPolicy | None = None, **changes: Any) -> ChangeResult:
     """``World.recover`` in an environment with changes."""
     env = replace(world.environment(), **changes)
     failed = world.seen[world.master.key]
@@ -132,7 +134,7 @@ async def test_a_promotion_that_is_not_applied_leaves_the_opening_to_others(worl
     await world.look()
     world.master.kill()
     outcome = await recover(world, NOT_APPLIED)
-    assert outcome.succeeded
+    assert outcome.has_successor
     assert (outcome.opened, outcome.verified) == (False, True)
     promoted = world.server(outcome.successor)
     assert world.writable() == []
@@ -172,9 +174,9 @@ async def test_rule_9_a_promotion_that_is_not_applied_turns_at_the_deposal(
         raise _LeaderDiedError
 
     with pytest.raises(_LeaderDiedError):
-        await recover(world, NOT_APPLIED, depose=die)
+        await recover(world, NOT_APPLIED, cluster=SimpleNamespace(depose=die))
     outcome = await _resumed(world)
-    assert outcome.succeeded is deposed
+    assert outcome.has_successor is deposed
     if deposed:
         assert not outcome.opened
         promoted = world.server(outcome.successor)
@@ -184,11 +186,10 @@ async def test_rule_9_a_promotion_that_is_not_applied_turns_at_the_deposal(
     assert world.writable() == []
 
 
-async def _resumed(world: World) -> RecoveryResult:
-    async def is_master(key: InstanceKey) -> bool:
-        return any(promoted == key for _, promoted in world.deposed)
-
-    env = replace(world.environment(FakeMandate(term=8)), is_master=is_master)
+async def _resumed(world: World) -> ChangeResult:
+    env = replace(
+        world.environment(FakeMandate(term=8)), cluster=MemoryCluster(world.deposed, knows_master=True)
+    )
     try:
         work = DeadMasterRecovery(env, "c", world.master.key)
         return await asyncio.wait_for(work.resume(list(world.journal.entries)), 60)
@@ -219,7 +220,7 @@ async def test_lost_replicas_are_detached_as_far_as_they_can_be_reached(world: W
     world.journal.at(StepKind.OPEN, JournalPhase.INTENT, partial(_lose, lost))
     outcome = await recover(world, detach_lost=True)
     assert outcome.successor == promoted.key
-    assert set(outcome.lost) == {lost.key}
+    assert set(outcome.failures) == {lost.key}
     detached = channel(lost)
     assert (detached["Source_Host"], detached["Auto_Position"]) == (f"//{world.master.host}", 1)
     assert detached["Replica_SQL_Running"] == "Yes"
@@ -261,7 +262,7 @@ async def test_one_that_has_another_name_for_the_master_is_detached_also_by_a_la
             outcome = await asyncio.wait_for(running, 60)
         finally:
             await env.sessions.close()
-        assert (outcome.successor, set(outcome.lost)) == (chosen.key, {lost.key}), outcome
+        assert (outcome.successor, set(outcome.failures)) == (chosen.key, {lost.key}), outcome
 
     await run(FakeMandate(term=7), resumed=False)
     assert channel(lost)["Source_Host"] == "//localhost"
@@ -282,7 +283,7 @@ async def test_a_lost_replica_that_cannot_be_reached_is_said_not_to_be_detached(
     world.master.kill()
     lost.kill()
     outcome = await recover(world, detach_lost=True)
-    assert set(outcome.lost) == {lost.key}
+    assert set(outcome.failures) == {lost.key}
     assert any(f"{lost.key} is lost and could not be detached: " in line for line in world.journal.said)
     assert not any("is detached" in line for line in world.journal.said)
     side_by_side(lambda server: server.start(), [lost])

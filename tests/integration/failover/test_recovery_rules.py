@@ -18,7 +18,8 @@ from services.model.gtid import GtidSet
 from services.model.records.recoveries import JournalPhase
 from services.mysql.session import ActingSession, MandateOverError
 from services.planning.eligibility import PromotionPolicy
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
@@ -122,11 +123,11 @@ async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_
     await world.look()
     world.master.kill()
     outcome = await world.recover()
-    assert outcome.succeeded
+    assert outcome.has_successor
     promoted = world.server(outcome.successor)
     assert promoted is not stuck
     assert world.rows(promoted) == {5, 6}
-    assert "error 1062" in outcome.lost[stuck.key]
+    assert "error 1062" in outcome.failures[stuck.key]
     assert world.writable() == [promoted]
 
 
@@ -257,7 +258,7 @@ async def test_rule_3_without_lossless_semi_sync_it_is_lost_and_said_to_be(world
     others = [server for server in world.replicas if server is not gone]
     promoted = world.server(outcome.successor)
     assert promoted in others
-    assert set(outcome.lost) == {gone.key}
+    assert set(outcome.failures) == {gone.key}
     assert any(str(gone.key) in line and "is lost" in line for line in world.journal.said)
     (follower,) = (server for server in others if server is not promoted)
     wait_until(lambda: follows(follower, promoted))
@@ -301,7 +302,7 @@ async def test_rule_6_a_newer_term_cancels_before_the_opening(world: World) -> N
     for session in taken:
         await session.close()
     outcome = await world.resume(FakeMandate(term=8))
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert world.writable() == []
 
 
@@ -319,7 +320,7 @@ async def test_rule_6_the_end_of_the_mandate_stops_everything_where_it_is(world:
     assert world.writable() == []
     assert StepKind.OPEN.value not in world.journal.kinds()
     outcome = await world.resume(FakeMandate(term=8))
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert world.state() == before, "the next term puts back what this one left"
 
 
@@ -377,7 +378,7 @@ async def test_rule_8_the_old_master_is_made_read_only_before_anything_is_asked_
 
     world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back)
     outcome = await world.recover()
-    assert outcome.succeeded, outcome
+    assert outcome.has_successor, outcome
     texts = [entry.text for entry in general_log(world.master)]
     closing = next(place for place, text in enumerate(texts) if "SET GLOBAL super_read_only = 1" in text)
     asking = next(place for place, text in enumerate(texts) if "gtid_executed" in text)
@@ -423,7 +424,7 @@ async def test_rule_9_an_abort_undoes_what_was_done(world: World) -> None:
 
     _comes_back_with(world, 9)
     outcome = await world.recover()
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert StepKind.COVER.value in world.journal.kinds()
     assert StepKind.SEMI_SYNC_SOURCE.value in world.journal.kinds()
     assert "has 1 extra transaction" in " ".join(outcome.errors)
@@ -496,7 +497,7 @@ async def test_rule_11_when_no_candidate_can_run_semi_sync_all_is_put_back(world
     world.master.kill()
     before = world.state()
     outcome = await world.recover()
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert world.state() == before
     assert world.writable() == []
     assert "--accept-loss" in " ".join(outcome.errors)
@@ -555,7 +556,7 @@ async def test_rule_12_an_old_master_that_is_back_with_more_is_left_the_master(w
 
     _comes_back_with(world, 2)
     outcome = await world.recover()
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert "the master is not dead" in " ".join(outcome.errors)
     assert world.state(*world.replicas) == before
     assert world.writable() == [world.master]
@@ -581,7 +582,7 @@ async def test_rule_12_a_commit_that_waits_for_an_acknowledgement_leaves_it_the_
     world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back_and_hang)
     outcome = await world.recover()
     await asyncio.wait_for(hanging[0], 10)
-    assert not outcome.succeeded, "what hung is in its binary log: it has more than the candidate"
+    assert not outcome.has_successor, "what hung is in its binary log: it has more than the candidate"
     assert "it is reachable again and has 1 extra transaction" in " ".join(outcome.errors)
     assert world.state(*world.replicas) == before
     assert world.writable() == [world.master]
@@ -619,7 +620,7 @@ async def test_rule_12_an_old_master_that_answers_with_an_error_is_alive(world: 
         outcome = await world.recover()
     finally:
         world.master.execute("SET SESSION sql_log_bin = 0", f"ALTER USER '{user}'@'%' ACCOUNT UNLOCK")
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert "the master is not dead" in " ".join(outcome.errors)
     assert world.state(*world.replicas) == before
     assert world.writable() == [world.master]
@@ -634,7 +635,7 @@ async def test_rule_12_a_fenced_old_master_is_opened_again_when_nobody_can_be_pr
 
     _comes_back(world)
     outcome = await world.recover()
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert any("it is now read-only" in line for line in world.journal.said), "it was fenced"
     assert world.writable() == [world.master]
 
@@ -653,7 +654,7 @@ async def test_rule_12_a_later_term_opens_a_fenced_old_master_too(world: World) 
         await world.recover()
     assert world.writable() == []
     outcome = await world.resume(FakeMandate(term=8))
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert world.writable() == [world.master]
 
 

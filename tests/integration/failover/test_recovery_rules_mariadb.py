@@ -23,7 +23,8 @@ from services.model.records.recoveries import JournalPhase
 from services.mysql.dialect import modern_columns
 from services.mysql.session import ActingSession, MandateOverError, NewerTermError
 from services.planning.eligibility import PromotionPolicy
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 from services.sandbox.server import MySQLServer
 from tests.conftest import MakeTopology
 from tests.support.changes.recovery_world import FakeMandate, World, follows, login_of, state_of
@@ -138,7 +139,7 @@ async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_
     world.register(stuck, promotion_rule="must")
     world.master.kill()
     outcome = await world.recover()
-    assert outcome.succeeded, outcome
+    assert outcome.has_successor, outcome
     promoted = world.server(outcome.successor)
     assert promoted is not stuck
     assert world.rows(promoted) == {5, 6}
@@ -363,7 +364,7 @@ async def test_rule_6_a_newer_term_cancels_before_the_opening(world: World) -> N
     for session in taken:
         await session.close()
     outcome = await world.resume(FakeMandate(term=8))
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert world.writable() == []
 
 
@@ -457,7 +458,7 @@ async def test_rule_8_what_cannot_be_listed_is_said_to_be_so(world: World) -> No
     world.master.kill()
     _comes_back(world)
     outcome = await world.recover()
-    assert outcome.succeeded, outcome
+    assert outcome.has_successor, outcome
     assert any("grant SELECT ON mysql.*" in line for line in world.journal.said)
 
 
@@ -479,7 +480,7 @@ async def test_rule_9_an_abort_undoes_what_was_done(world: World) -> None:
     before = world.state()
     _comes_back(world, _ALONE, "INSERT INTO app.t VALUES (9)")
     outcome = await world.recover()
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert StepKind.COVER.value in world.journal.kinds()
     assert StepKind.SEMI_SYNC_SOURCE.value in world.journal.kinds()
     assert "has 1 extra transaction" in " ".join(outcome.errors)
@@ -543,7 +544,7 @@ async def test_rule_12_an_old_master_that_is_back_with_more_is_left_the_master(w
     before = world.state()
     _comes_back(world, _ALONE, "INSERT INTO app.t VALUES (2)")
     outcome = await world.recover()
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert "the master is not dead" in " ".join(outcome.errors)
     assert world.state(*world.replicas) == before
     assert world.writable() == [world.master]
@@ -566,7 +567,7 @@ async def test_rule_12_a_commit_that_waits_for_an_acknowledgement_leaves_it_the_
     world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back_and_hang)
     outcome = await world.recover()
     await asyncio.wait_for(hanging[0], 10)
-    assert not outcome.succeeded, "what hung is in its binary log: it has more than the candidate"
+    assert not outcome.has_successor, "what hung is in its binary log: it has more than the candidate"
     assert world.state(*world.replicas) == before
     assert world.writable() == [world.master]
     wait_until(lambda: all(3 in world.rows(server) for server in world.topology.servers), 15)

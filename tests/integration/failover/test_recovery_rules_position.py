@@ -10,9 +10,10 @@ from dataclasses import replace
 import pytest
 
 from services.changes.executor import Executor
-from services.changes.journal.plans import steps_from_json
+from services.changes.journal.plans import decode_steps
 from services.model.records.recoveries import JournalPhase
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.flavours import MYSQL
 from services.sandbox.server import MySQLServer
@@ -91,14 +92,14 @@ async def test_rule_2_the_most_advanced_is_promoted_its_equals_follow_and_the_ot
     outcome = await world.recover()
     promoted = world.assert_sound(outcome, rows=(1, 2, 3), lost=[behind])
     assert promoted in (ahead, equal)
-    assert "without GTID its exact place there is unknown" in outcome.lost[behind.key]
+    assert "without GTID its exact place there is unknown" in outcome.failures[behind.key]
     assert any(f"{behind.key} is lost" in line for line in world.journal.said)
     assert world.rows(behind) == {1}
     assert state_of(behind)["receives"] is False, "it does not go on with the deposed master"
 
     # Whoever takes the recovery up again repeats its steps: nothing is executed twice.
     entries = [entry for entry in world.journal.entries if entry.kind == "plan"]
-    steps = steps_from_json(json.dumps(json.loads(entries[-1].detail)["steps"]))
+    steps = decode_steps(json.loads(entries[-1].detail)["steps"])
     env = world.environment()
     failures = await Executor(env).run([step for step in steps if step.kind is StepKind.REPOINT])
     await env.sessions.close()
@@ -159,7 +160,7 @@ async def test_rule_12_an_old_master_that_is_back_is_left_the_master(world: Worl
 
     world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back)
     outcome = await world.recover()
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert "the master is not dead" in " ".join(outcome.errors)
     assert world.state(*world.replicas) == before
     assert world.writable() == [world.master]
@@ -181,7 +182,7 @@ async def test_a_candidate_on_which_somebody_writes_meanwhile_is_not_opened(worl
 
     world.journal.at(StepKind.SEMI_SYNC_SOURCE, JournalPhase.INTENT, write)
     outcome = await world.recover()
-    assert outcome.succeeded, outcome
+    assert outcome.has_successor, outcome
     assert outcome.successor != chosen.key
     assert any("another program writes there" in line for line in world.journal.said)
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from services.changes.journal.explanation import record_from, replay
-from services.changes.journal.plans import PLAN_KIND, steps_from_json
+from services.changes.journal.plans import PLAN_KIND, decode_steps
 from services.host.times import utc_now
 from services.model.records.registrations import RecoveriesOff
 from services.planning.plan import Step
@@ -41,7 +41,7 @@ async def planned(node: LiveNode) -> tuple[Step, ...]:
 
 
 def _steps_of(plan: str) -> tuple[Step, ...]:
-    return steps_from_json(json.dumps(json.loads(plan)["steps"]))
+    return decode_steps(json.loads(plan)["steps"])
 
 
 @pytest.mark.parametrize("make", ["make_topology", "make_mariadb_topology"])

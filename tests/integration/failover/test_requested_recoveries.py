@@ -19,7 +19,7 @@ from services.model.records.departure import Departure, Position
 from services.model.records.recoveries import MASTER_RECOVERY, AnalysisEntry, JournalPhase, Recovery
 from services.operations.forced_failover import is_failover, replace_dead_master
 from services.planning.operations.request import OperationRequest
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from services.store.clusters import ClusterRecord

@@ -9,7 +9,8 @@ import pytest
 
 from services.changes.executor import Executor
 from services.model.keys import InstanceKey
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
@@ -71,7 +72,7 @@ async def test_an_abort_gives_back_the_name_that_was_there(world: World) -> None
     step = Step(number=1, stage=1, kind=StepKind.COVER, instance=replica.key, source=other.key)
     env = world.environment()
     try:
-        env.before[before.key] = before
+        env.state.before[before.key] = before
         assert await Executor(env).roll_back([step]) == {}
     finally:
         await env.sessions.close()

@@ -16,11 +16,11 @@ import pytest
 
 from services.analysis import facts
 from services.changes.failover.dead_master import DeadMasterRecovery
-from services.changes.results import RecoveryResult
+from services.changes.results import ChangeResult
 from services.model.commit_wait import WaitCause
 from services.model.records.recoveries import JournalPhase
 from services.planning.eligibility import PromotionPolicy
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
@@ -130,7 +130,7 @@ async def test_mariadb_numbers_what_it_could_not_write_and_stays_the_master(
 # The closing
 
 
-async def _replace(world: World) -> RecoveryResult:
+async def _replace(world: World) -> ChangeResult:
     """The master, which works, as if one of its failures were to be acted upon."""
     env, key = world.environment(), world.master.key
     replicas = [one for one in world.seen.values() if one.master_key == key]
@@ -159,7 +159,7 @@ async def test_a_busy_master_loses_nothing_that_it_acknowledged(topology: MySQLT
     outcome = await _replace(world)
     client.join(10)
     assert not client.is_alive()
-    assert outcome.succeeded, outcome
+    assert outcome.has_successor, outcome
     promoted = world.server(outcome.successor)
     assert world.writable() == [promoted]
     assert written <= world.rows(promoted)
@@ -182,7 +182,7 @@ async def test_a_leader_that_dies_after_the_closing_leaves_nobody_closed(topolog
         await _replace(world)
     assert world.writable() == []
     outcome = await world.resume(FakeMandate(term=8))
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert world.writable() == [world.master]
     assert all(follows(server, world.master) for server in world.replicas)
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from services.changes.operation_run import OperationRun
-from services.changes.results import OperationOutcome
+from services.changes.results import ChangeResult
 from services.model.gtid import GtidSet
 from services.model.records.recoveries import JournalPhase
 from services.mysql.connection import Row
@@ -53,10 +53,12 @@ def _dies_before(monkeypatch: pytest.MonkeyPatch, pattern: str) -> None:
     monkeypatch.setattr(ActingSession, "act", acting)
 
 
-async def _next_term(world: World) -> OperationOutcome:
+async def _next_term(world: World) -> ChangeResult:
     env = world.environment(FakeMandate(term=world.mandate.term + 1))
     try:
-        return await OperationRun(replace(env, decided={})).resume(world.journal.entries)
+        return await OperationRun(replace(env, state=replace(env.state, decided={}))).resume(
+            world.journal.entries
+        )
     finally:
         await env.sessions.close()
 
@@ -77,7 +79,7 @@ async def test_a_wipe_without_its_gtids_is_completed(world: World, monkeypatch: 
             await carry_out(world, "gtid-errant-reset-master", replica)
     assert not _executed(replica), "it would begin with the first transaction of its source"
     outcome = await _next_term(world)
-    assert (outcome.error, outcome.failures) == ("", ())
+    assert (outcome.error, outcome.failures) == ("", {})
     assert _executed(replica) == _executed(world.master)
     world.write(1)
     wait_until(lambda: follows(replica, world.master) and world.rows(replica) == {1})

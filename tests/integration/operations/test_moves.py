@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.plan import Plan, Refusal
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.changes.moving import Moves, ready_servers, without_gtid
@@ -85,7 +85,7 @@ async def test_every_move_by_file_and_position(by_position: Moves) -> None:
     other.execute("SET GLOBAL read_only = 0", "INSERT INTO app.t VALUES (4711)", "SET GLOBAL read_only = 1")
     wait_until(lambda: 4711 in moves.world.rows(moves.servers["a"]), describe="by way of the master")
     refusal = await moves.plan("relocate b a")
-    assert isinstance(refusal, OperationRefusal)
+    assert isinstance(refusal, Refusal)
     assert "does not replicate by GTID" in refusal.reason
 
 
@@ -96,14 +96,14 @@ async def test_a_replica_moves_into_another_cluster(moves: Moves) -> None:
     moves._forget_source(apart)
     apart.execute("SET GLOBAL read_only = 0", "INSERT INTO app.t VALUES (4711)")
     plan = await moves.plan("relocate c b")
-    assert isinstance(plan, OperationPlan), plan
+    assert isinstance(plan, Plan), plan
     assert (await moves.run(plan)).error == ""
     assert moves.tree() == "a>m c>b d>m"
     wait_until(lambda: moves.world.rows(moves.servers["c"]) == {4711})
     moves.world.write(4712)
     wait_until(lambda: 4712 in moves.world.rows(moves.servers["d"]))
     refusal = await moves.plan("relocate d b")
-    assert isinstance(refusal, OperationRefusal), refusal
+    assert isinstance(refusal, Refusal), refusal
     assert f"{moves.servers['d'].key} has transactions that {apart.key} lacks" in refusal.reason
 
 
@@ -118,7 +118,7 @@ async def test_one_that_missed_the_failover_is_brought_back(moves: Moves) -> Non
     new.execute("SET GLOBAL read_only = 0", "INSERT INTO app.t VALUES (4711)")
     late.start()
     plan = await moves.plan("relocate d a")
-    assert isinstance(plan, OperationPlan), plan
+    assert isinstance(plan, Plan), plan
     assert (await moves.run(plan)).error == ""
     wait_until(lambda: moves.replicates("d"))
     wait_until(lambda: 4711 in moves.world.rows(late))
@@ -134,10 +134,10 @@ async def test_replicas_of_a_dead_server_are_regrouped(moves: Moves) -> None:
     wait_until(lambda: 4711 in moves.world.rows(ahead))
     moves.servers["a"].kill()
     plan = await moves.plan("regroup-replicas a")
-    assert isinstance(plan, OperationPlan), plan
+    assert isinstance(plan, Plan), plan
     assert plan.successor == ahead.key
     outcome = await moves.run(plan)
-    assert (outcome.error, outcome.failures) == ("", ())
+    assert (outcome.error, outcome.failures) == ("", {})
     assert moves.tree() == "b>c c>a d>c"
     for name in "bd":
         wait_until(lambda name=name: 4711 in moves.world.rows(moves.servers[name]))
@@ -159,15 +159,15 @@ async def test_replicas_of_a_dead_server_are_regrouped_by_position(by_position: 
     moves.servers["a"].kill()
     plan = await moves.plan("regroup-replicas a")
     if moves.mariadb:  # what its replicas have is compared by GTID only
-        assert isinstance(plan, OperationRefusal)
+        assert isinstance(plan, Refusal)
         assert "does not replicate by GTID" in plan.reason
         return
-    assert isinstance(plan, OperationPlan), plan
-    ((left, reason),) = plan.left_out
+    assert isinstance(plan, Plan), plan
+    ((left, reason),) = plan.left_out.items()
     assert left == late.key
     assert "is unreachable, and of its binary log" in reason
     outcome = await moves.run(plan)
-    assert (outcome.error, outcome.failures) == ("", ())
+    assert (outcome.error, outcome.failures) == ("", {})
     chosen, follower = ("c", "d") if plan.successor == moves.servers["c"].key else ("d", "c")
     assert f"{follower}>{chosen}" in moves.tree()
     wait_until(lambda: moves.replicates(follower))
@@ -183,7 +183,7 @@ async def test_a_replica_that_cannot_follow_goes_on_as_before(moves: Moves) -> N
     _lock_replication_account(moves, "b")
     for words in ("relocate c b", "relocate-replicas a b"):
         plan = await moves.plan(words)
-        assert isinstance(plan, OperationPlan), plan
+        assert isinstance(plan, Plan), plan
         outcome = await moves.run(plan)
         assert "does not receive from" in outcome.error + str(outcome.failures)
         moves.assert_sound("a>m b>m c>m d>a")
@@ -196,7 +196,7 @@ async def test_by_position_too(by_position: Moves) -> None:
     for words, refusing in (("relocate c b", "b"), ("move-up d", "m")):
         _lock_replication_account(moves, refusing)
         plan = await moves.plan(words)
-        assert isinstance(plan, OperationPlan), plan
+        assert isinstance(plan, Plan), plan
         outcome = await moves.run(plan)
         assert "does not receive from" in outcome.error
         moves.assert_sound("a>m b>m c>m d>a")
@@ -225,7 +225,7 @@ async def test_what_was_purged_is_noticed_by_the_servers(moves: Moves) -> None:
     late = moves.servers["c"]
     moves.stop_receiver(late)
     plan = await moves.plan("relocate c b")
-    assert isinstance(plan, OperationPlan), plan
+    assert isinstance(plan, Plan), plan
     moves.world.write(4711)
     source = moves.servers["b"]
     wait_until(lambda: 4711 in moves.world.rows(source))

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from services.planning.operation import OperationPlan
+from services.planning.plan import Plan
 from services.sandbox import topology as sandbox
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
@@ -27,12 +27,12 @@ async def test_thirty_replicas_of_mariadb_are_relocated_within_three_seconds(
         moves.world.create_table()
         for words in ("take-siblings a", "relocate-replicas a m"):
             plan = await moves.plan(words)
-            assert isinstance(plan, OperationPlan), plan
+            assert isinstance(plan, Plan), plan
             assert len(plan.steps) == _REPLICAS
             before, began = moves.tree(), time.monotonic()
             outcome = await moves.run(plan)
             took = time.monotonic() - began
-            assert (outcome.error, outcome.failures) == ("", ())
+            assert (outcome.error, outcome.failures) == ("", {})
             moves.assert_sound(moves.planned(before, plan))
             print(f"{words}: {took:.2f} s")
             check_speed(took, 3.0)

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from services.planning.operation import OperationPlan
 from services.planning.operations.moves import MOVES
+from services.planning.plan import Plan
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.changes.moving import Moves, ready_servers, without_gtid
 from tests.support.mysql.servers import wait_until
@@ -41,13 +41,13 @@ async def _sequence(topology: MySQLTopology, seed: int, count: int) -> None:
             servers = chance.sample(sorted(moves.servers), 1 if words in _WITHOUT_OTHER else 2)
             words = " ".join([words, *servers])
             plan = await moves.plan(words)
-            if not isinstance(plan, OperationPlan) or not plan.steps:
+            if not isinstance(plan, Plan) or not plan.steps:
                 continue
             done.append(words)
             story = f"seed {seed}: {', '.join(done)}"
             before = moves.tree()
             outcome = await moves.run(plan)
-            assert (outcome.error, outcome.failures) == ("", ()), story
+            assert (outcome.error, outcome.failures) == ("", {}), story
             assert moves.tree() == moves.planned(before, plan), story
             moves.assert_sound()
     for server in topology.servers:

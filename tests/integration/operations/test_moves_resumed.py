@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from services.changes.operation_run import OperationRun
-from services.changes.results import OperationOutcome
+from services.changes.results import ChangeResult
 from services.model.records.recoveries import JournalEntry
 from services.mysql.session import ActingSession
-from services.planning.operation import OperationPlan
+from services.planning.plan import Plan
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.changes.moving import Moves, ready_servers, without_gtid
 from tests.support.changes.recovery_world import FakeMandate, MemoryJournal
@@ -60,7 +60,7 @@ def topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
         yield topology
 
 
-async def _resumed(moves: Moves) -> OperationOutcome:
+async def _resumed(moves: Moves) -> ChangeResult:
     moves.world.mandate = FakeMandate(moves.world.mandate.term + 1)
     env = moves.environment()
     try:
@@ -75,7 +75,7 @@ async def _every_interruption(moves: Moves, there: str, back: str, *, after: boo
     while whole != {there, back}:
         request, ends_at, before = (there, back)[count % 2], count // 2 + 1, moves.tree()
         plan = await moves.plan(request)
-        assert isinstance(plan, OperationPlan), plan
+        assert isinstance(plan, Plan), plan
         moves.world.journal = MemoryJournal()
         moves.world.mandate = FakeMandate(moves.world.mandate.term + 1)
         with pytest.MonkeyPatch.context() as patch, suppress(_LeaderDiedError):
@@ -84,7 +84,7 @@ async def _every_interruption(moves: Moves, there: str, back: str, *, after: boo
         story = f"{request}, interrupted {'after' if after else 'before'} message {ends_at}"
         if life.is_over:
             outcome = await _resumed(moves)
-            assert (outcome.error, outcome.failures) == ("", ()), story
+            assert (outcome.error, outcome.failures) == ("", {}), story
         else:
             whole.add(request)
         assert moves.tree() == moves.planned(before, plan), story

@@ -15,8 +15,8 @@ from services.model.records.recoveries import JournalPhase
 from services.mysql.dialect import dialect_for, modern_columns
 from services.mysql.session import ActingSession
 from services.planning.eligibility import PromotionPolicy
-from services.planning.operation import OperationPlan
-from services.planning.plan import StepKind
+from services.planning.plan import Plan
+from services.planning.step_kinds import StepKind
 from services.sandbox.topology import MySQLTopology
 from tests.conftest import MakeTopology
 from tests.support.changes.moving import Moves
@@ -128,8 +128,8 @@ async def test_it_is_put_under_the_new_master_and_goes_on_with_the_other(both: B
     world.register(both.replica, promotion_rule="must")
     world.master.kill()
     outcome = await world.recover()
-    assert outcome.succeeded, (outcome, world.journal.said)
-    assert not outcome.lost
+    assert outcome.has_successor, (outcome, world.journal.said)
+    assert not outcome.failures
     assert outcome.successor not in {one.key for one in both.several}, "not one to which others write"
     promoted = world.server(outcome.successor)
     wait_until(lambda: both.runs(both.main), 10, both.channels)
@@ -146,9 +146,9 @@ async def test_it_is_moved_on_the_channel_of_its_cluster(both: Both) -> None:
     start_general_log(both.replica)
     before = both.threads()
     plan = await moves.plan("relocate d a")
-    assert isinstance(plan, OperationPlan), plan
+    assert isinstance(plan, Plan), plan
     outcome = await moves.run(plan)
-    assert (outcome.error, outcome.failures) == ("", ())
+    assert (outcome.error, outcome.failures) == ("", {})
     assert both.runs(both.main)
     assert both.channels()[both.main]["Source_Port"] == moves.servers["a"].port
     _assert_untouched(both, before)
@@ -185,7 +185,7 @@ async def test_a_later_term_puts_it_back(both: Both) -> None:
     start_general_log(both.replica)
     world.mandate.term += 1
     outcome = await world.resume(world.mandate)
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert both.channels()[both.main]["Replica_IO_Running"] in ("Connecting", "Preparing")
     _assert_untouched(both, threads)
 
@@ -202,7 +202,7 @@ async def test_one_that_somebody_removed_meanwhile_is_left_so(both: Both) -> Non
     world.mandate.term += 1
     said = len(world.journal.said)
     outcome = await world.resume(world.mandate)
-    assert not outcome.succeeded
+    assert not outcome.has_successor
     assert world.journal.said[said:] == ["it was interrupted before a server was promoted"]
     assert list(both.channels()) == [ASIDE]
     assert both.runs(ASIDE)
@@ -251,7 +251,7 @@ async def test_what_is_requested_for_it_concerns_the_managed_channel_only(both: 
         ("delay-replication", "0"), ("detach-replica", ""), ("reattach-replica", ""),
     ):  # fmt: skip
         outcome = await carry_out(world, name, replica, argument)
-        assert (outcome.error, outcome.failures) == ("", ()), name
+        assert (outcome.error, outcome.failures) == ("", {}), name
     wait_until(lambda: both.runs(both.main), 10, both.channels)
     world.write(2)
     wait_until(lambda: world.rows(replica) == {1, 2}, 10)

@@ -15,7 +15,7 @@ from services.changes.step_errors import ExecutionError
 from services.model.records.recoveries import JournalPhase
 from services.mysql.session import MandateOverError
 from services.planning.operations.takeover import END_TRANSACTIONS
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
@@ -68,7 +68,7 @@ def assert_whole(world: World, client: WritingClient, master: MySQLServer) -> No
 async def test_another_server_takes_the_masters_place(world: World, client: WritingClient) -> None:
     old, new = world.master, world.replicas[0]
     outcome = await take_over(world, new.key)
-    assert (outcome.error, outcome.successor, outcome.failures) == ("", new.key, ())
+    assert (outcome.error, outcome.successor, outcome.failures) == ("", new.key, {})
     assert_whole(world, client, new)
     assert old.variable("super_read_only") == "1"
     check_speed(client.longest_gap, 0.5)
@@ -192,7 +192,7 @@ async def test_a_leader_that_dies_once_the_new_master_is_open(world: World, clie
     with pytest.raises(MandateOverError):
         pytest.fail(str(await take_over(world, new.key)))
     outcome = await resume(world, FakeMandate(term=8))
-    assert (outcome.error, outcome.successor, outcome.failures) == ("", new.key, ())
+    assert (outcome.error, outcome.successor, outcome.failures) == ("", new.key, {})
     assert_whole(world, client, new)
     check_speed(client.longest_gap, 0.5)  # it takes writes before anybody resumes
 
@@ -239,6 +239,6 @@ async def test_co_masters_change_roles_and_stay_a_pair(world: World, client: Wri
     first, second = world.master, world.replicas[0]
     replicate(world.topology, first, second)
     outcome = await take_over(world, second.key)
-    assert (outcome.successor, outcome.failures) == (second.key, ())
+    assert (outcome.successor, outcome.failures) == (second.key, {})
     assert follows(second, first)
     assert_whole(world, client, second)

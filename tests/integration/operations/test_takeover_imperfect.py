@@ -10,7 +10,7 @@ import pytest
 from services.changes.errors import ChangeRefusedError
 from services.model.records.recoveries import JournalPhase
 from services.planning.operations.takeover import END_TRANSACTIONS
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 from tests.support.changes.operated import operating
 from tests.support.changes.recovery_world import follows
 from tests.support.changes.taking_over import take_over
@@ -71,7 +71,7 @@ async def test_a_replica_that_does_not_acknowledge_takes_over(make_cluster):
     with clients_of(world) as client:
         assert_commits(client, world.master)
         outcome = await take_over(world, new.key)
-        assert (outcome.error, outcome.failures) == ("", ())
+        assert (outcome.error, outcome.failures) == ("", {})
         assert_commits(client, new)
     assert follows(other, new) and follows(world.master, new)
 

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from services.changes.results import OperationOutcome
+from services.changes.results import ChangeResult
 from services.model.keys import InstanceKey
 from services.sandbox.accounts import Account
 from services.sandbox.binaries import Mysqld
@@ -30,7 +30,7 @@ def world(mariadbd: Mysqld) -> Iterator[World]:
 
 async def _take_over(
     world: World, master: MySQLServer, new: InstanceKey, account: Account
-) -> tuple[OperationOutcome, WritingClient]:
+) -> tuple[ChangeResult, WritingClient]:
     servers = [master, *(server for server in world.topology.servers if server is not master)]
     master.execute("DROP TABLE IF EXISTS app.acknowledged")
     with writing(servers, account) as client:
@@ -40,8 +40,8 @@ async def _take_over(
     return outcome, client
 
 
-def _assert_sound(world: World, outcome: OperationOutcome, client: WritingClient, new: MySQLServer) -> None:
-    assert (outcome.error, outcome.successor, outcome.failures) == ("", new.key, ())
+def _assert_sound(world: World, outcome: ChangeResult, client: WritingClient, new: MySQLServer) -> None:
+    assert (outcome.error, outcome.successor, outcome.failures) == ("", new.key, {})
     assert world.writable() == [new]
     for server in world.topology.servers:
         if server is not new:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from services.model.records.recoveries import JournalPhase
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 from services.sandbox.topology import TopologySpec
 from tests.support.changes.moving import without_gtid
 from tests.support.changes.recovery_world import World, follows
@@ -41,7 +41,7 @@ async def test_one_that_fails_and_one_that_succeeds(world: World) -> None:
         wait_until(lambda: follows(third, old), describe="the other replica is back where it was")
         outcome = await take_over(world, new.key)
         wait_until(lambda: len(client.acknowledged[new.port]) > 50)
-    assert (outcome.error, outcome.successor, outcome.failures) == ("", new.key, ())
+    assert (outcome.error, outcome.successor, outcome.failures) == ("", new.key, {})
     assert world.writable() == [new]
     for server in (old, third):
         wait_until(lambda server=server: follows(server, new), describe=f"{server} follows")

@@ -14,8 +14,9 @@ from services.changes import cluster_states
 from services.changes.failover import dead_master
 from services.planning.failover import candidates
 from services.planning.failover import dead_master as master_recovery
-from services.planning.plan import Cause, Plan, RefusalCode, StepKind
+from services.planning.plan import Cause, FailoverPlan, RefusalCode
 from services.planning.semi_sync import commit_holders
+from services.planning.step_kinds import StepKind
 from services.recovery import preconditions
 from tests.simulation.checker import BrokenPromiseError
 
@@ -27,7 +28,7 @@ _Patch = tuple[Any, str, Any]
 def _plans_without(kind: StepKind) -> _Patch:
     def plan(*given: Any, **more: Any) -> Any:
         made = master_recovery.plan_promotion(*given, **more)
-        if isinstance(made, Plan):
+        if isinstance(made, FailoverPlan):
             made = replace(made, steps=tuple(step for step in made.steps if step.kind is not kind))
         return made
 

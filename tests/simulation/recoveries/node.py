@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
+from types import SimpleNamespace
 from typing import Any, cast
 
 from services.analysis import AnalysisPolicy, RecoveryKind, ReplicationAnalysis, analyze
@@ -18,7 +19,7 @@ from services.changes.cluster_view import ClusterView
 from services.changes.environment import Environment
 from services.changes.failover.dead_master import DeadMasterRecovery
 from services.changes.operation_run import OperationRun
-from services.changes.results import RecoveryResult
+from services.changes.results import ChangeResult
 from services.changes.sessions import Sessions
 from services.changes.step_errors import ExecutionError
 from services.config import Settings
@@ -35,7 +36,7 @@ from services.mysql.connection import Login
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import indirect_replicas
 from services.planning.failover.orphans import Rounds
-from services.planning.operation import OperationPlan
+from services.planning.plan import Plan
 from services.planning.semi_sync.commit_holders import after_promotion
 from services.policies.recovery import promotion_policy
 from services.recovery.preconditions import Preconditions, repair_name
@@ -45,6 +46,7 @@ from tests.simulation.recoveries import polls
 from tests.simulation.recoveries.checker import Checker
 from tests.simulation.recoveries.servers import Server, Servers
 from tests.simulation.recoveries.steps import Steps
+from tests.support.changes.memory_cluster import MemoryCluster
 
 __all__ = ["Journal", "Mandate", "Node"]
 
@@ -121,7 +123,7 @@ class Node:
         *,
         all_repairs: bool,
     ) -> None:
-        self.results: list[RecoveryResult] = []
+        self.results: list[ChangeResult] = []
         self.advice = ""
         """What an operator was last told about the master."""
         self._settings = _ALL_REPAIRS if all_repairs else _DEFAULTS
@@ -298,7 +300,7 @@ class Node:
         journal = Journal(key, self._say, lambda: self._open.append(journal), is_repair=True)
         name = repair_name(view.cluster.id, key)
 
-        def plan(now: ClusterView, before: Rounds) -> OperationPlan:
+        def plan(now: ClusterView, before: Rounds) -> Plan:
             return plan_repair(finding, self._settings, self._identity.deposed, now, before)
 
         async def view_again() -> ClusterView:
@@ -322,8 +324,8 @@ class Node:
         self._say(
             f"  {', '.join(map(str, result.participants)) or 'none'} changed; {'; '.join(result.errors)}"
         )
-        self._checker.repairs += result.succeeded
-        if result.succeeded:
+        self._checker.repairs += result.has_successor
+        if result.has_successor:
             self._preconditions.succeeded(name)
         else:
             self._preconditions.failed(name)
@@ -340,7 +342,9 @@ class Node:
         hold.move_to(State.PREPARING)
         journal = Journal(key, self._say, lambda: self._changes(hold, journal))
         failed, replicas = view.instance(key) or Instance(key=key), view.replicas_of(key)
-        work = DeadMasterRecovery(self._environment(journal), view.cluster.id, key)
+        work = DeadMasterRecovery(
+            self._environment(journal), view.cluster.id, key, forced=lambda: self._forced
+        )
         try:
             result = await work.run(failed, replicas, policy, below=indirect_replicas(failed, view.instances))
             self.results.append(result)
@@ -349,7 +353,7 @@ class Node:
             if result.refusal is not None:
                 self._checker.refusals += 1
                 self._preconditions.refused(view)
-            self._resolve(key, succeeded=result.succeeded)
+            self._resolve(key, succeeded=result.has_successor)
         except ExecutionError as error:
             self._say(f"interrupted: {error}")
         finally:
@@ -380,7 +384,7 @@ class Node:
         self._checker.begins(journal.failed, self._steps.now(), is_resumed=True)
         self._checker.resumptions += 1
         env = self._environment(journal)
-        work = DeadMasterRecovery(env, _CLUSTER, journal.failed)
+        work = DeadMasterRecovery(env, _CLUSTER, journal.failed, forced=lambda: self._forced)
         try:
             if journal.is_repair:
                 await OperationRun(env).resume(journal.entries)
@@ -388,7 +392,7 @@ class Node:
                 return
             result = await work.resume(list(journal.entries))
             self._open.remove(journal)
-            self._resolve(journal.failed, succeeded=result.succeeded)
+            self._resolve(journal.failed, succeeded=result.has_successor)
         except ExecutionError as error:
             self._say(f"interrupted again: {error}")
             self.advice = str(error)
@@ -411,8 +415,10 @@ class Node:
             login=Login("", ""),
             journal=journal,
             utc_now=lambda: _UTC,
-            depose=depose,
-            hand_over=depose,
-            is_master=is_master,
-            forced=lambda: self._forced,
+            cluster=SimpleNamespace(
+                depose=depose,
+                hand_over=depose,
+                is_master=is_master,
+                why_not_reopen=MemoryCluster([]).why_not_reopen,
+            ),
         )

@@ -10,12 +10,14 @@ from typing import Any
 
 from services.changes.environment import Environment
 from services.changes.step_errors import MasterAnswersError, NoProgressError, StepFailedError
-from services.changes.steps.promotion import Action
+from services.changes.steps.actions import Action
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
 from services.mysql.errors import ConnectError
-from services.planning.plan import DISCARD_SURPLUS, START_APPLIER, SemiSync, Step, StepKind
+from services.planning.plan import SemiSync, Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import ApplierOptions, RepointOptions, Threads
 from tests.simulation.recoveries import polls
 from tests.simulation.recoveries.checker import Checker
 from tests.simulation.recoveries.servers import Server, Servers, lossless
@@ -115,9 +117,11 @@ class Steps:
 
     async def _stop_receiver(self, step: Step, _env: Environment) -> None:
         server = await self.reach(step.instance)
-        if server.is_mariadb and step.argument == START_APPLIER and not server.is_trapped:
+        if server.is_mariadb and step.options.starts_applier and not server.is_trapped:
             server.start_applier()
-        is_spared = server.is_mariadb and server.applier is ThreadState.STOPPED and not step.argument
+        is_spared = (
+            server.is_mariadb and server.applier is ThreadState.STOPPED and step.options == ApplierOptions()
+        )
         if not is_spared:
             server.stop_receiver()
 
@@ -128,7 +132,7 @@ class Steps:
     async def _drain(self, step: Step, env: Environment) -> None:
         wanted = self.servers.gtids.parse(step.gtid_set)
         server = await self.reach(step.instance)
-        if step.argument == START_APPLIER:
+        if step.options.starts_applier:
             server.is_delayed = False
         elif server.is_trapped:
             server.retrieved = 0
@@ -142,7 +146,7 @@ class Steps:
                 raise StepFailedError(step, f"it cannot read from {step.source}")
             if is_late or server.is_broken:
                 raise NoProgressError(step, "its SQL thread made no progress")
-            await env.reconsider(step, self.now() - began)
+            await env.supervisor.reconsider(step, self.now() - began)
             await asyncio.sleep(_PAUSE_SECONDS)
             await self.reach(step.instance)
 
@@ -167,7 +171,7 @@ class Steps:
         is_unrelated = kept and not kept & server.executed
         if (ahead := server.executed & ~kept) and not is_unrelated:
             text = self.servers.gtids.text(ahead)
-            surplus = text if env.before[server.key].read_only else ""
+            surplus = text if env.state.before[server.key].read_only else ""
             raise MasterAnswersError(step, f"it is reachable again and has more: {text}", surplus=surplus)
 
     async def _semi_sync_source(self, step: Step, _env: Environment) -> None:
@@ -177,7 +181,7 @@ class Steps:
         (await self.reach(step.instance)).semi_sync = None
 
     async def _semi_sync_replica(self, step: Step, _env: Environment) -> None:
-        (await self.reach(step.instance)).acknowledges = step.argument == "1"
+        (await self.reach(step.instance)).acknowledges = step.options.enabled
 
     async def _restart_receiver(self, step: Step, _env: Environment) -> None:
         server = await self.reach(step.instance)
@@ -189,7 +193,7 @@ class Steps:
         await self.reach(step.instance)
 
     async def _depose(self, step: Step, env: Environment) -> None:
-        await env.depose(step.instance, step.source)
+        await env.cluster.depose(step.instance, step.source)
 
     async def _open(self, step: Step, _env: Environment) -> None:
         try:
@@ -206,7 +210,7 @@ class Steps:
     async def _repoint(self, step: Step, env: Environment) -> None:
         """What it retrieved is executed by it or by the new source."""
         server, source = await self.reach(step.instance), self.servers.by_key[step.source]
-        if step.argument == DISCARD_SURPLUS:
+        if step.options == RepointOptions(discards_surplus=True):
             await self._abort_applier(step, env)
             surplus = self.servers.gtids.parse(step.gtid_set) & ~source.executed
             if surplus & server.executed:
@@ -216,7 +220,7 @@ class Steps:
             raise StepFailedError(step, f"its relay log holds what {step.source} does not have")
         server.acknowledges = server.acknowledges or step.semi_sync_replica
         before = server.source
-        server.point_to(source, applier=step.threads != "receiver")
+        server.point_to(source, applier=step.threads is not Threads.RECEIVER)
         since = self.now()
         while server.receiver is not ThreadState.RUNNING:
             if self.now() - since > _CONNECTED_SECONDS:
@@ -231,22 +235,24 @@ class Steps:
             raise StepFailedError(step, "it is read-only")
 
     async def _restore_semi_sync_source(self, step: Step, env: Environment) -> None:
-        server, before = await self.reach(step.instance), env.before[step.instance]
+        server, before = await self.reach(step.instance), env.state.before[step.instance]
         settings = replace(SemiSync.of(before), wait_count=max(1, before.semi_sync_master_wait_count))
         server.semi_sync = settings if before.semi_sync_master_enabled else None
 
     async def _restore_writes(self, step: Step, env: Environment) -> None:
         await self._restore_semi_sync_source(step, env)
-        if not env.before[step.instance].read_only:
+        if not env.state.before[step.instance].read_only:
             server = self.servers.by_key[step.instance]
             self._checker.opens(server, self.now())
             server.read_only = False
 
     async def _restore_source(self, step: Step, env: Environment) -> None:
-        (await self.reach(step.instance)).point_to(self.servers.by_key[env.before[step.instance].master_key])
+        (await self.reach(step.instance)).point_to(
+            self.servers.by_key[env.state.before[step.instance].master_key]
+        )
 
     async def _restore_threads(self, step: Step, env: Environment) -> None:
-        server, before = await self.reach(step.instance), env.before[step.instance]
+        server, before = await self.reach(step.instance), env.state.before[step.instance]
         if server.is_trapped and server.retrieved & ~server.executed:
             raise StepFailedError(step, "a start would discard its relay log")
         if server.source is not None and before.receiver_state is not ThreadState.STOPPED:

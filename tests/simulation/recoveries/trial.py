@@ -165,7 +165,7 @@ class Trial(ImperfectCluster):
                     raise BrokenPromiseError(f"the simulation does not know the command {command}")
 
     def _judge_replicas(self) -> None:
-        new, lost = self.master, {key for result in self.node.results for key in result.lost}
+        new, lost = self.master, {key for result in self.node.results for key in result.failures}
         victim = self.named.get(self.scenario.victim)
         for one in self.having(Condition.SQL_STOPPED):
             if one.applier is ThreadState.RUNNING and one not in (new, victim):

@@ -7,8 +7,8 @@ from collections.abc import Coroutine
 from typing import Any
 from unittest.mock import patch
 
+from services.changes.executor import ALL_ACTIONS
 from services.changes.failover import replica_reads
-from services.changes.steps.actions import ALL_ACTIONS
 from services.recovery import preconditions
 from tests.simulation.recoveries.checker import Checker
 from tests.simulation.recoveries.clock import BEGAN, VirtualLoop, run

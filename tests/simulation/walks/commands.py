@@ -173,5 +173,5 @@ class Commands:
         for replica in replicas:
             if replica is not new:
                 replica.point_to(new)
-        await env.depose(old.key, new.key)
+        await env.cluster.depose(old.key, new.key)
         return ""

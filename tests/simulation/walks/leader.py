@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any, cast
 
 from services.analysis import ReplicationAnalysis
@@ -15,7 +16,7 @@ from services.changes.cluster_view import ClusterView
 from services.changes.environment import Environment
 from services.changes.failover.dead_master import DeadMasterRecovery
 from services.changes.operation_run import OperationRun
-from services.changes.results import RecoveryResult
+from services.changes.results import ChangeResult
 from services.changes.sessions import Sessions
 from services.changes.step_errors import ExecutionError
 from services.config import Settings
@@ -29,7 +30,7 @@ from services.monitoring.lost_server_downtimes import LOST_SECONDS
 from services.mysql.connection import Login
 from services.planning.failover.frozen_cluster import indirect_replicas
 from services.planning.failover.orphans import Rounds
-from services.planning.operation import OperationPlan
+from services.planning.plan import Plan
 from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.write_gate import Claim, write_gate
 from services.policies.analysis import durability_policy
@@ -173,7 +174,7 @@ class Leader:
         failed, env = view.instance(key), self.environment(change)
         policy = replace(promotion_policy(self.settings), designated=designated, forced=forced)
         below = indirect_replicas(failed, view.instances)
-        work = DeadMasterRecovery(env, change.cluster_id, key)
+        work = DeadMasterRecovery(env, change.cluster_id, key, forced=lambda: self.forced)
         result = await self._run(
             change, work.run(failed, view.replicas_of(key), policy, below=below, strays=view.strays)
         )
@@ -182,17 +183,17 @@ class Leader:
             self._conclude(change, result)
             if result.refusal is not None:
                 self._preconditions.refused(view)
-        return result is not None and result.succeeded
+        return result is not None and result.has_successor
 
-    def _conclude(self, change: Change, result: RecoveryResult) -> None:
+    def _conclude(self, change: Change, result: ChangeResult) -> None:
         self.last_errors = "; ".join((*result.errors, result.warning))
-        if not result.succeeded:
+        if not result.has_successor:
             self._preconditions.failed(change.cluster_id, self.last_errors)
             return
         self._preconditions.succeeded(change.cluster_id)
-        change.lost, downtimes = tuple(result.lost), self.store.downtimes
+        change.lost, downtimes = tuple(result.failures), self.store.downtimes
         keeps_pauses = self.settings.RejoinPolicy != "none"
-        lost = [key for key in result.lost if result.verified and not (keeps_pauses and key in downtimes)]
+        lost = [key for key in result.failures if result.verified and not (keeps_pauses and key in downtimes)]
         downtimes.pop(result.successor, None)
         for key in (change.subject, *lost):
             self.begin_downtime(key, LOST_IN_RECOVERY)
@@ -203,7 +204,7 @@ class Leader:
         if not change.is_failover:
             await self._run(change, OperationRun(env).resume(entries))
             return
-        work = DeadMasterRecovery(env, change.cluster_id, change.subject)
+        work = DeadMasterRecovery(env, change.cluster_id, change.subject, forced=lambda: self.forced)
         if (result := await self._run(change, work.resume(entries))) is not None:
             self._conclude(change, result)
 
@@ -211,7 +212,7 @@ class Leader:
         key = finding.analyzed_instance_key
         self.say(f"{finding.analysis} of {key}: repairing")
 
-        def plan(now: ClusterView, before: Rounds) -> OperationPlan:
+        def plan(now: ClusterView, before: Rounds) -> Plan:
             return plan_repair(finding, self.settings, self.monitor.identities.deposed_keys, now, before)
 
         async def poll() -> ClusterView:
@@ -220,12 +221,12 @@ class Leader:
         change, repair = self.register(view.cluster.id, key), REPAIRS[finding.recovery]
         work = run_rounds(self.environment(change), repair, plan, view, poll=poll, stop_reason=lambda: "")
         result, name = await self._run(change, work), repair_name(view.cluster.id, key)
-        if result is not None and result.succeeded:
+        if result is not None and result.has_successor:
             self._preconditions.succeeded(name)
         else:
             self._preconditions.failed(name)
 
-    async def operate(self, view: ClusterView, plan: OperationPlan) -> str:
+    async def operate(self, view: ClusterView, plan: Plan) -> str:
         """Run a plan, and return its error."""
         self.say(f"{plan.name} of {', '.join(one.hostname for one in plan.servers)}")
         change = self.register(view.cluster.id, plan.subject)
@@ -234,7 +235,7 @@ class Leader:
             self.say(f"  failed: {error}")
         return error
 
-    def _next_plan(self, view: ClusterView, *, is_needed: bool = False) -> OperationPlan | None:
+    def _next_plan(self, view: ClusterView, *, is_needed: bool = False) -> Plan | None:
         cluster, master = view.cluster, view.instance(view.cluster.master_key)
         if master is None or cluster.is_fragment or not cluster.id:
             return None
@@ -287,10 +288,11 @@ class Leader:
             login=Login("", ""),
             journal=change.journal,
             utc_now=lambda: utc_at(self.now()),
-            depose=depose,
-            hand_over=depose,
-            is_master=is_master,
-            why_not_reopen=why_not_reopen,
-            store_durability=store_durability,
-            forced=lambda: self.forced,
+            cluster=SimpleNamespace(
+                depose=depose,
+                hand_over=depose,
+                is_master=is_master,
+                why_not_reopen=why_not_reopen,
+                store_durability=store_durability,
+            ),
         )

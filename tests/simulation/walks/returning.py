@@ -21,7 +21,7 @@ from services.model.rejoin_state import needs_purged_logs, purged_advice
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.transactions import TransactionSet
 from services.planning.lost_data import is_recorded_server
-from services.planning.operation import OperationPlan
+from services.planning.plan import Plan
 from services.planning.rejoin import delete_evidence as evidence
 from services.planning.rejoin.delete_gate import DeleteFacts, Promotion, Writes, delete_gate
 from services.planning.rejoin.rebuild import REBUILD, RebuildRequest, plan_rebuild
@@ -194,7 +194,7 @@ class Returning:
             plan = plan_return(key, loss.master, servers, rules, expendable)
         else:
             plan = plan_rejoin(key, loss.master, servers, rules, loss.had)
-        if not isinstance(plan, OperationPlan):
+        if not isinstance(plan, Plan):
             return plan.reason
         if not (error := await self._leader.operate(view, plan)):
             self._judge.counts["rejoins"] += 1
@@ -344,7 +344,7 @@ class Returning:
         policy = operation_policy(leader.settings, REBUILD)
         request = RebuildRequest(target=key, master=loss.master, donor=donor, has_hook=host.is_mariadb)
         servers, rules = policy.servers(tuple(known.values())), replace(policy.rejoin, queries_account=True)
-        if not isinstance(plan := plan_rebuild(request, servers, rules), OperationPlan):
+        if not isinstance(plan := plan_rebuild(request, servers, rules), Plan):
             return plan.reason
         is_foreign = server.cluster_id != loss.cluster_id and host.rows
         return f"{key} is not in this cluster and not empty" if is_foreign else ""

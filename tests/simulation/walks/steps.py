@@ -9,9 +9,9 @@ from services.changes.environment import Environment
 from services.changes.step_errors import MasterAnswersError, StepFailedError
 from services.changes.steps.durability_checks import record_durability
 from services.model.instance import ThreadState
-from services.model.keys import InstanceKey
 from services.mysql.errors import ConnectError
-from services.planning.plan import COMMITS_WAIT, EVEN_IF_WRITABLE, HAS_LOST_DATA, Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 from tests.simulation.recoveries.servers import lossless
 from tests.simulation.recoveries.steps import Steps
 from tests.simulation.recoveries.world import TICK_SECONDS
@@ -43,7 +43,7 @@ class WalkSteps(Steps):
         return self.servers.facts(server)
 
     async def _dial(self, step: Step, env: Environment) -> None:
-        if step.argument == HAS_LOST_DATA:
+        if step.options.has_lost_data:
             try:
                 server = await self.reach(step.instance)
             except ConnectError:
@@ -54,28 +54,28 @@ class WalkSteps(Steps):
         try:
             await super()._dial(step, env)
         except MasterAnswersError:
-            if step.argument != EVEN_IF_WRITABLE:
+            if not step.options.even_if_writable:
                 raise
 
     async def _restore_writes(self, step: Step, env: Environment) -> None:
-        before, server = env.before[step.instance], await self.reach(step.instance)
+        before, server = env.state.before[step.instance], await self.reach(step.instance)
         if before.semi_sync_master_enabled:
             await self._restore_semi_sync_source(step, env)
         if not before.read_only and server.read_only:
-            if why := await env.why_not_reopen(step.instance):
+            if why := await env.cluster.why_not_reopen(step.instance):
                 raise StepFailedError(step, f"it stays read-only: {why}")
             await self._open(step, env)
 
     async def _await_replicas(self, step: Step, _env: Environment) -> None:
-        count, *names = step.argument.split()
+        count = step.options.count
         master, began = await self.reach(step.instance), self.now()
-        end, replicas = master.logged, [self.servers.by_key[InstanceKey.parse(name)] for name in names]
+        end, replicas = master.logged, [self.servers.by_key[key] for key in step.options.replicas]
 
         def has_reached_end(replica: Host) -> bool:
             is_connected = replica.works and replica in self.servers.connected_to(master)
             return is_connected and not end & ~self.servers.gtids.named_like(replica.holds)
 
-        while sum(map(has_reached_end, replicas)) < int(count):
+        while sum(map(has_reached_end, replicas)) < count:
             if self.now() - began > _CATCH_UP_SECONDS:
                 raise StepFailedError(step, "too few replicas have received its binary log")
             await asyncio.sleep(TICK_SECONDS)
@@ -83,10 +83,12 @@ class WalkSteps(Steps):
     async def _confirm_blocked(self, step: Step, _env: Environment) -> None:
         master = await self.reach(step.instance)
         before = master.confirmed
-        await asyncio.sleep(0.3 if step.argument == COMMITS_WAIT else 1.0)
+        await asyncio.sleep(0.3 if step.options.needs_waiting_commits else 1.0)
         await self.reach(step.instance)
         is_acknowledged = master.confirmed != before or self.servers.can_commit(master)
-        if (master.semi_sync and is_acknowledged) or (step.argument == COMMITS_WAIT and not master.waiting):
+        if (master.semi_sync and is_acknowledged) or (
+            step.options.needs_waiting_commits and not master.waiting
+        ):
             raise StepFailedError(step, "its commits are being acknowledged")
 
     async def _semi_sync_source_on(self, step: Step, _env: Environment) -> None:
@@ -114,6 +116,6 @@ class WalkSteps(Steps):
 
     async def _restore_semi_sync_replica(self, step: Step, env: Environment) -> None:
         server = await self.reach(step.instance)
-        server.acknowledges = env.before[step.instance].semi_sync_replica_enabled
+        server.acknowledges = env.state.before[step.instance].semi_sync_replica_enabled
         if server.receiver is ThreadState.RUNNING:
             server.receiver = ThreadState.OTHER

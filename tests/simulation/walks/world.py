@@ -10,8 +10,8 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
+from services.changes.executor import ALL_ACTIONS
 from services.changes.failover import replica_reads
-from services.changes.steps.actions import ALL_ACTIONS
 from services.host.times import seconds_between
 from services.monitoring import cluster_identities, current_registrations
 from services.recovery import preconditions

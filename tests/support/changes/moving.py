@@ -10,7 +10,6 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from functools import partial
 from itertools import count
 from string import ascii_lowercase
 
@@ -18,17 +17,16 @@ import pymysql
 
 from services.changes.environment import Environment
 from services.changes.operation_run import OperationRun
-from services.changes.results import OperationOutcome
-from services.changes.steps.replication_account import read_account
+from services.changes.results import ChangeResult
 from services.model.instance import CheckOutcome, Instance, Observation
 from services.model.keys import NO_KEY
 from services.model.topology.merging import merge
 from services.model.topology.tree import TreePolicy, derive
 from services.mysql.dialect import modern_columns
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.operations.moves import MoveRequest, plan_move
-from services.planning.plan import StepKind
+from services.planning.plan import Plan, Refusal
+from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.flavours import MARIADB, MYSQL
 from services.sandbox.server import MySQLServer
@@ -108,7 +106,7 @@ class Moves:
 
     # what is requested
 
-    async def plan(self, words: str, pattern: str = "") -> OperationPlan | OperationRefusal:
+    async def plan(self, words: str, pattern: str = "") -> Plan | Refusal:
         """``"relocate c a"``, for the servers as they are now."""
         name, server, *other = words.split()
         await self.look()
@@ -130,10 +128,9 @@ class Moves:
     def environment(self, mandate: FakeMandate | None = None) -> Environment:
         account = self.world.topology.accounts.replication
         query = f"SELECT '{account.user}' AS user, '{account.password}' AS password" if self.mariadb else ""
-        reading = partial(read_account, query=query)
-        return replace(self.world.environment(mandate), replication_account=reading)
+        return replace(self.world.environment(mandate), credentials_query=query)
 
-    async def run(self, plan: OperationPlan) -> OperationOutcome:
+    async def run(self, plan: Plan) -> ChangeResult:
         env = self.environment()
         env.sessions.know(self.instances())
         try:
@@ -141,17 +138,17 @@ class Moves:
         finally:
             await env.sessions.close()
 
-    async def __call__(self, words: str, pattern: str = "") -> OperationPlan:
+    async def __call__(self, words: str, pattern: str = "") -> Plan:
         """Do it, and see that all is as planned."""
         plan = await self.plan(words, pattern)
-        assert isinstance(plan, OperationPlan), f"{words}: {plan}"
+        assert isinstance(plan, Plan), f"{words}: {plan}"
         before = self.tree()
         outcome = await self.run(plan)
-        assert (outcome.error, outcome.failures) == ("", ()), words
+        assert (outcome.error, outcome.failures) == ("", {}), words
         self.assert_sound(self.planned(before, plan))
         return plan
 
-    def planned(self, before: str, plan: OperationPlan) -> str:
+    def planned(self, before: str, plan: Plan) -> str:
         """The tree once ``plan`` is carried out."""
         sources = dict(link.split(">") for link in before.split())
         for step in plan.steps:

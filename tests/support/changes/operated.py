@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import time
 from contextlib import asynccontextmanager
-from dataclasses import replace
 from functools import partial
 
 from services.changes.cluster_view import ClusterView
 from services.changes.operation_run import OperationRun
-from services.changes.results import OperationOutcome
-from services.changes.steps.replication_account import read_account
+from services.changes.results import ChangeResult
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.tree import TreePolicy, derive
 from services.operations.service import OperationService
-from services.planning.operation import OperationPlan, OperationResult
-from services.planning.operations.request import OperationPolicy, OperationRequest, plan_operation
+from services.planning.operations.kinds import plan_operation
+from services.planning.operations.request import OperationPolicy, OperationRequest
+from services.planning.operations.result import OperationResult
+from services.planning.plan import Plan
 from services.sandbox.server import MySQLServer
 from tests.support.changes.recovery_world import World
 from tests.support.nodes.live_node import LiveNode, live_node
@@ -23,14 +23,14 @@ from tests.support.nodes.live_node import LiveNode, live_node
 __all__ = ["Operated", "carry_out", "operating"]
 
 
-async def carry_out(world: World, name: str, server: MySQLServer, argument: str = "") -> OperationOutcome:
+async def carry_out(world: World, name: str, server: MySQLServer, argument: str = "") -> ChangeResult:
     """Plan an operation for the servers of a world, and do it; the journal is the world's."""
     await world.look()
     seen = tuple(derive(world.seen.values(), [], TreePolicy(), 100.0).instances.values())
     request = OperationRequest(name=name, key=server.key, argument=argument)
     plan = plan_operation(request, seen, OperationPolicy())
-    assert isinstance(plan, OperationPlan), str(plan)
-    env = replace(world.environment(), replication_account=read_account)
+    assert isinstance(plan, Plan), str(plan)
+    env = world.environment()
     env.sessions.know(seen)
     try:
         return await OperationRun(env).run(plan, seen)

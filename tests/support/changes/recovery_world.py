@@ -16,7 +16,7 @@ import pymysql
 
 from services.changes.environment import Environment
 from services.changes.failover.dead_master import DeadMasterRecovery
-from services.changes.results import RecoveryResult
+from services.changes.results import ChangeResult
 from services.changes.sessions import Sessions
 from services.model.gtid import GtidSet
 from services.model.instance import CheckOutcome, Instance, Observation
@@ -28,11 +28,12 @@ from services.mysql.dialect import modern_columns
 from services.mysql.poll import PolledServer
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import indirect_replicas
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 from services.planning.timing import Timing
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.support.changes.memory_cluster import MemoryCluster
 from tests.support.mysql.servers import server_directory, wait_until
 
 __all__ = ["FakeMandate", "MemoryJournal", "Shared", "World", "login_of", "side_by_side"]
@@ -281,9 +282,6 @@ class World:
         mandate = mandate or self.mandate
         login = login_of(self.topology)
 
-        async def depose(failed: InstanceKey, promoted: InstanceKey) -> None:
-            self.deposed.append((failed, promoted))
-
         return Environment(
             recovery_uid="1:test",
             mandate=mandate,
@@ -291,15 +289,14 @@ class World:
             login=login,
             journal=self.journal,
             utc_now=lambda: "2026-11-23T08:00:00Z",
-            depose=depose,
-            hand_over=depose,
+            cluster=MemoryCluster(self.deposed),
             timing=self.timing,
             detach_lost=self.detach_lost,
         )
 
     async def recover(
         self, policy: PromotionPolicy | None = None, *, patience_seconds: float = 60
-    ) -> RecoveryResult:
+    ) -> ChangeResult:
         """Recover the master as it was last seen, with the replicas as they were last seen."""
         failed = self.seen[self.master.key]
         replicas = [one for one in self.seen.values() if one.master_key == self.master.key]
@@ -312,7 +309,7 @@ class World:
         finally:
             await env.sessions.close()
 
-    async def resume(self, mandate: FakeMandate) -> RecoveryResult:
+    async def resume(self, mandate: FakeMandate) -> ChangeResult:
         """Take up what the journal tells, as a later term does."""
         env = self.environment(mandate)
         try:
@@ -337,7 +334,7 @@ class World:
 
     def assert_sound(
         self,
-        outcome: RecoveryResult,
+        outcome: ChangeResult,
         *,
         rows: Iterable[int] = (),
         lost: Iterable[MySQLServer] = (),
@@ -346,8 +343,8 @@ class World:
     ) -> MySQLServer:
         """One server is writable, all others that are not lost replicate from it, nothing is missing."""
         lost_keys = {server.key for server in lost}
-        assert set(outcome.lost) == lost_keys, outcome
-        assert outcome.succeeded, "; ".join(outcome.errors)
+        assert set(outcome.failures) == lost_keys, outcome
+        assert outcome.has_successor, "; ".join(outcome.errors)
         promoted = self.server(outcome.successor)
         assert self.writable() == [promoted]
         assert promoted.query("SHOW REPLICA STATUS") == []

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
-from functools import partial
 
 from services.changes.environment import Environment
 from services.changes.operation_run import OperationRun
-from services.changes.results import OperationOutcome
-from services.changes.steps.replication_account import read_account
+from services.changes.results import ChangeResult
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.tree import TreePolicy, derive
-from services.planning.operation import OperationPlan
 from services.planning.operations.takeover import TakeoverPolicy, plan_takeover
+from services.planning.plan import Plan
 from tests.support.changes.recovery_world import FakeMandate, World
 
 __all__ = ["resume", "take_over"]
@@ -22,14 +20,14 @@ __all__ = ["resume", "take_over"]
 
 async def take_over(
     world: World, designated: InstanceKey = NO_KEY, *, master: InstanceKey = NO_KEY, argument: str = ""
-) -> OperationOutcome:
+) -> ChangeResult:
     """Have a replica take the place of ``master``, or of the one that was set up as master."""
     await world.look()
     seen = _derived(world)
     policy = TakeoverPolicy(may_choose=True)
     key = world.master.key if master == NO_KEY else master
     plan = plan_takeover(seen[key], list(seen.values()), policy, designated, argument=argument)
-    assert isinstance(plan, OperationPlan), plan
+    assert isinstance(plan, Plan), plan
     env = _environment(world)
     try:
         await env.sessions.prepare(seen.values())
@@ -38,7 +36,7 @@ async def take_over(
         await env.sessions.close()
 
 
-async def resume(world: World, mandate: FakeMandate) -> OperationOutcome:
+async def resume(world: World, mandate: FakeMandate) -> ChangeResult:
     """Take up what the journal has, as a later term does."""
     env = _environment(world, mandate)
     try:
@@ -52,5 +50,4 @@ def _derived(world: World) -> dict[InstanceKey, Instance]:
 
 
 def _environment(world: World, mandate: FakeMandate | None = None) -> Environment:
-    account = partial(read_account, query=world.topology.flavour.account_query)
-    return replace(world.environment(mandate), replication_account=account)
+    return replace(world.environment(mandate), credentials_query=world.topology.flavour.account_query)

@@ -20,8 +20,10 @@ from services.monitoring.measuring.past import Past
 from services.monitoring.measuring.samples import Samples
 from services.node.events import EventLog
 from services.node.status import ActingNode, NodeIdentity, NodeStatus
-from services.planning.operation import OperationRefusal, OperationResult
-from services.planning.operations.request import OperationRequest, plan_operation
+from services.planning.operations.kinds import plan_operation
+from services.planning.operations.request import OperationRequest
+from services.planning.operations.result import OperationResult
+from services.planning.plan import Refusal
 from services.policies.operations import operation_policy
 from services.registrations import Request, RequestContext
 from services.registrations.callers import AuditRequest
@@ -205,7 +207,7 @@ class MemoryNode:
         self._note("operate", request, dry_run)
         instances = tuple(self.topology.instances.values())
         plan = plan_operation(request, instances, operation_policy(self.settings, request.name))
-        if isinstance(plan, OperationRefusal):
+        if isinstance(plan, Refusal):
             raise RefusedError(plan.reason)
         return OperationResult(plan=plan, instances=() if dry_run else instances)
 

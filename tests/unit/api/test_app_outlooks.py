@@ -20,7 +20,7 @@ from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
 from services.planning.failover.frozen_cluster import Frozen
-from services.planning.plan import Plan
+from services.planning.plan import FailoverPlan
 from tests.unit.api.memory_node import ALONE, R1, M, MemoryNode, fleet, settings
 
 UUID = "00000001-0000-0000-0000-000000000000"
@@ -147,7 +147,7 @@ async def test_a_recovery_is_explained_and_replayed(able: MemoryNode, http: http
     frozen = Frozen(cluster_id="c-orders", failed=failed, reachable=reachable, unreachable=())
     policy, record = PromotionPolicy(), RecoveryRecord()
     plan = plan_promotion(frozen, policy)
-    assert isinstance(plan, Plan)
+    assert isinstance(plan, FailoverPlan)
     record.decisions.append(Decision(frozen=frozen, policy=policy, first_step=100, decided=plan))
     with record.running(plan.steps[0]):
         remark("unreachable: refused")

@@ -102,6 +102,7 @@ NOT_ON_THE_WIRE = {
     "sync_binlog",
     "downtimed_at",
     "lacking_privileges",
+    "missing_grant",
     "last_check_errno",
     "refused_connections",
     "is_refusing_connections",

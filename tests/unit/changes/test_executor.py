@@ -18,9 +18,11 @@ from services.model.records.recoveries import JournalEntry
 from services.mysql.connection import Login
 from services.mysql.errors import LostError
 from services.mysql.session import MandateOverError
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 from services.planning.timing import Timing
 from services.store.errors import StaleTermError
+from tests.support.changes.memory_cluster import MemoryCluster
 from tests.support.changes.recovery_world import FakeMandate
 
 A, B = InstanceKey("a", 3306), InstanceKey("b", 3306)
@@ -57,9 +59,6 @@ class Stage:
         pass
 
     def _environment(self) -> Environment:
-        async def depose(_old: InstanceKey, _new: InstanceKey) -> None:
-            pass
-
         login = Login("u", "p")
         return Environment(
             recovery_uid="1:x",
@@ -68,8 +67,7 @@ class Stage:
             login=login,
             journal=self,
             utc_now=lambda: "2026-11-23T08:00:00Z",
-            depose=depose,
-            hand_over=depose,
+            cluster=MemoryCluster([]),
         )
 
 

@@ -18,7 +18,8 @@ from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
 from services.planning.failover.frozen_cluster import Frozen
-from services.planning.plan import StepKind
+from services.planning.plan import RefusalCode
+from services.planning.step_kinds import StepKind
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, plan_of, replica
 
 UNFIT = PromotionPolicy(
@@ -88,8 +89,8 @@ def test_the_same_is_decided_on_what_was_recorded(
     again, difference = replay(decision)
     assert difference == ""
     assert decision.ranking == again.ranking
-    spoilt = replace(decision, frozen=replace(frozen, reachable=()))
-    assert (replay(spoilt)[1] == "") is False
+    others = replace(frozen, reachable=(replica("z"),), unreachable=(), seen=())
+    assert replay(replace(decision, frozen=others))[1] != ""
 
 
 def test_steps_have_their_times_and_what_they_saw() -> None:
@@ -119,3 +120,12 @@ def test_a_record_that_is_too_long_for_the_journal_keeps_the_steps() -> None:
     assert len(text) < 1000
     assert json.loads(text)["format"] == 1
     assert record_from([entry(text)]).decisions == ()
+
+
+def test_replay_compares_the_code_of_a_refusal_and_not_its_wording() -> None:
+    frozen = Frozen(cluster_id="c", failed=master(), reachable=(), unreachable=())
+    (decision,) = record_from([entry(recorded(frozen, PromotionPolicy()))]).decisions
+    reworded = replace(decision, refusal="other words", cause=replace(decision.cause, text="other words"))
+    assert replay(reworded)[1] == ""
+    assert replay(replace(reworded, cause=None))[1] == "", "the oldest records have no code"
+    assert replay(replace(decision, cause=replace(decision.cause, code=RefusalCode.WRITE_GATE)))[1]

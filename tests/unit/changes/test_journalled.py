@@ -6,13 +6,14 @@ import json
 from dataclasses import replace
 
 from services.changes.environments import dry_run_environment
-from services.changes.journal.plans import plan_entry, plans_in, steps_from_json, steps_to_json
+from services.changes.journal.plans import decode_steps, encode_steps, plan_entry, plans_in
 from services.changes.journal.saved_state import state_from_json, state_to_json
 from services.config import Settings
 from services.model.channel import Channel
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.planning.plan import SemiSync, StepKind
+from services.planning.plan import SemiSync
+from services.planning.step_kinds import StepKind
 from tests.support.changes.recovery_world import FakeMandate
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, plan_of, transactions
 
@@ -23,7 +24,7 @@ def test_a_plan_comes_back_as_it_was_written() -> None:
         acknowledging("a", "m:1-5", promotion_rule="must"),
         acknowledging("b", "m:1-6", "m:5-8"),
     )
-    read = steps_from_json(steps_to_json(plan.steps))
+    read = decode_steps(encode_steps(plan.steps))
     assert read == plan.steps
     semi_sync = next(step.semi_sync for step in read if step.kind is StepKind.SEMI_SYNC_SOURCE)
     assert isinstance(semi_sync, SemiSync)
@@ -59,7 +60,7 @@ def test_the_channel_that_was_spoken_of_is_known_to_a_later_term() -> None:
 
 def test_lost_replicas_and_the_masters_last_position_survive_their_leader() -> None:
     lost = {InstanceKey("::1", 3307): "it hangs", InstanceKey("db1", 3306): "its disk is full"}
-    plan, executed = replace(plan_of(master(), acknowledging("a")), lost=lost), transactions("m:1-9")
+    plan, executed = replace(plan_of(master(), acknowledging("a")), left_out=lost), transactions("m:1-9")
     entry = plan_entry(dry_run_environment(Settings(), FakeMandate()), plan, executed=executed)
 
     (read,) = plans_in([entry], key("m"))
@@ -68,4 +69,4 @@ def test_lost_replicas_and_the_masters_last_position_survive_their_leader() -> N
     assert json.loads(entry.detail)["lost"]["db1:3306"] == "its disk is full", "release 291b2ca reads this"
     released = {"steps": [], "before": [], "lost": {"db1:3306": "its disk is full"}, "executed": ""}
     (read,) = plans_in([replace(entry, detail=json.dumps(released))])
-    assert read.plan.left_out == ((InstanceKey("db1", 3306), "its disk is full"),)
+    assert read.plan.left_out == {InstanceKey("db1", 3306): "its disk is full"}

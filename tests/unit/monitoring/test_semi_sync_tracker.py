@@ -10,7 +10,7 @@ from services.model.reported_replica import ReportedReplica
 from services.monitoring.instance_json import instance_from_json, instance_to_json
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
-from services.planning.plan import Plan
+from services.planning.plan import FailoverPlan
 from services.planning.semi_sync.commit_holders import still_connected
 from services.recovery.stale_dump_threads import threads_of
 from tests.unit.planning.stories import LOSSLESS, acknowledging, decide, key, master
@@ -52,7 +52,9 @@ class Polls:
     def fails_over(self):
         replicas = [one for one in self.inventory.instances.values() if one.master_key == key("m")]
         up = [one for one in replicas if one.last_check_outcome is CheckOutcome.OK]
-        return isinstance(decide(self.known("m"), *up, gone=[one for one in replicas if one not in up]), Plan)
+        return isinstance(
+            decide(self.known("m"), *up, gone=[one for one in replicas if one not in up]), FailoverPlan
+        )
 
 
 @pytest.fixture
@@ -205,7 +207,7 @@ def test_a_second_failover_needs_what_only_the_first_successor_had_acknowledged(
     polls.inventory.promoted(key("a"), key("m"))
     behind, current = (acknowledging("b", executed, master_key=key("a")) for executed in ("m:1-5", "m:1-6"))
     assert "the previous master" in decide(polls.known("a"), behind).reason
-    assert isinstance(decide(polls.known("a"), current), Plan)
+    assert isinstance(decide(polls.known("a"), current), FailoverPlan)
 
 
 def test_a_stored_bound_does_not_cover_what_a_replica_acknowledged_while_no_node_ran(polls):

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from services.mysql.exchange import ClosedError, Exchange, NoReplyError
-from services.mysql.text_protocol import PING, Refusal
+from services.mysql.text_protocol import PING, ErrorReply
 from tests.unit.mysql.replies import Table, refusal, reply
 
 TABLE: Table = ("a",), [("1",)]
@@ -62,7 +62,7 @@ async def test_a_reply_that_is_longer_than_what_is_read_at_once(server: Server) 
 
 async def test_after_a_refusal_the_connection_is_used_again(server: Server) -> None:
     answering = asyncio.ensure_future(server.answer(refusal(1064, "no")))
-    with pytest.raises(Refusal):
+    with pytest.raises(ErrorReply):
         await server.exchange.run(PING, timeout=5)
     await answering
     answering = asyncio.ensure_future(server.answer(reply(None)))

@@ -108,6 +108,7 @@ SERVERS_OF_FIELD: dict[str, frozenset[str] | set[str]] = {
     "replicas": EVERYWHERE,
     "registered_replicas": EVERYWHERE,
     "lacking_privileges": TOLD_OF_PRIVILEGES,
+    "missing_grant": TOLD_OF_PRIVILEGES,
 }
 KEY = InstanceKey("db7", 3306)
 

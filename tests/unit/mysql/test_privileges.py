@@ -30,7 +30,7 @@ SUPERUSER = "GRANT RELOAD, PROCESS, SUPER, REPLICATION SLAVE ON *.* TO `o`@`%`"
 
 
 def told(version: str, *texts: str) -> str:
-    return missing_privileges(version, [{"Grants for o@%": text} for text in texts])
+    return str(missing_privileges(version, [{"Grants for o@%": text} for text in texts]) or "")
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from services.mysql.text_protocol import MalformedError, Refusal, ReplyReader, Result, query_packet
+from services.mysql.text_protocol import ErrorReply, MalformedError, ReplyReader, Result, query_packet
 from tests.unit.mysql.replies import Table, refusal, reply
 
 _TEXTS = st.none() | st.text(max_size=5) | st.sampled_from(["x" * 250, "y" * 251, "z" * 70_000])
@@ -73,7 +73,7 @@ def test_a_text_of_more_than_a_packet() -> None:
 
 @pytest.mark.parametrize("after", [b"", reply(VARIABLES, None)[:-11]])
 def test_a_refusal_is_raised_with_its_number(after: bytes) -> None:
-    with pytest.raises(Refusal, match=r"^Access denied$") as refused:
+    with pytest.raises(ErrorReply, match=r"^Access denied$") as refused:
         read(refusal(1045, "Access denied", after))
     assert refused.value.errno == 1045
 
@@ -88,7 +88,7 @@ def test_noise_is_malformed_or_incomplete_and_nothing_else() -> None:
             data[noise.randrange(len(data))] = noise.randrange(256)
         try:
             ReplyReader(known if seed % 2 else ()).feed(bytes(data))
-        except (MalformedError, Refusal):
+        except (MalformedError, ErrorReply):
             continue
 
 

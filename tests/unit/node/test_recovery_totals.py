@@ -20,7 +20,8 @@ from services.model.records.recoveries import (
 )
 from services.monitoring.measuring.totals import Totals
 from services.node.recovery_totals import RecoveryTotals, stages_of
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.store import Store
 

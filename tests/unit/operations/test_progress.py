@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 
-from services.changes.journal.plans import OPERATION_KIND, steps_to_json
+from services.changes.journal.plans import OPERATION_KIND, encode_steps
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, JournalEntry, JournalPhase, Recovery
 from services.operations.progress import StepState, progress_of, request_entry
-from services.planning.operation import OperationPlan
-from services.planning.plan import Step, StepKind
+from services.planning.plan import Plan, Step
+from services.planning.step_kinds import StepKind
 from services.store.journal import OpenRecovery
 
 DB1, DB2, DB3 = (InstanceKey(f"db{number}", 3306) for number in (1, 2, 3))
@@ -18,7 +18,7 @@ STEPS = tuple(
     Step(number=number, stage=number, kind=StepKind.MOVE, instance=key, source=DB1, what=f"move {key}")
     for number, key in enumerate((DB2, DB3), 1)
 )
-PLAN = OperationPlan(name="relocate-replicas", subject=DB1, steps=STEPS)
+PLAN = Plan(name="relocate-replicas", subject=DB1, steps=STEPS)
 RECOVERY = Recovery(
     uid="1:a",
     analysis_entry=AnalysisEntry(
@@ -69,6 +69,6 @@ def test_each_step_is_as_its_last_entry() -> None:
 
 def test_the_plan_that_is_carried_out_counts_not_the_one_before_the_hooks() -> None:
     other = replace(STEPS[0], what="another way")
-    detail = json.dumps({"steps": json.loads(steps_to_json([other]))})
+    detail = json.dumps({"steps": encode_steps([other])})
     carried_out = replace(REQUEST, kind=OPERATION_KIND, detail=detail)
     assert states(REQUEST, carried_out) == [(StepState.WAITING, "another way")]

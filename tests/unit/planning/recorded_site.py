@@ -12,8 +12,9 @@ from services.monitoring.policy import InventoryPolicy
 from services.planning.cluster_record_updates import strays_of
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
-from services.planning.operations.request import OperationPolicy, OperationRequest, plan_operation
-from services.planning.plan import StepKind
+from services.planning.operations.kinds import plan_operation
+from services.planning.operations.request import OperationPolicy, OperationRequest
+from services.planning.step_kinds import StepKind
 from services.planning.write_gate import Claim
 from tests.unit.planning import stories
 from tests.unit.planning.stories import key, transactions

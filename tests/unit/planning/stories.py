@@ -17,7 +17,8 @@ from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
 from services.planning.failover.frozen_cluster import Frozen
-from services.planning.plan import Plan, Refusal, Step, StepKind
+from services.planning.plan import FailoverPlan, Refusal, Step
+from services.planning.step_kinds import StepKind
 
 UUIDS = {
     name: f"{number:08x}-0000-0000-0000-000000000000"
@@ -103,43 +104,43 @@ def decide(
     gone: Sequence[Instance] = (),
     policy: PromotionPolicy = NEVER_POLICY,
     forced: bool = False,
-) -> Plan | Refusal:
+) -> FailoverPlan | Refusal:
     frozen = Frozen(cluster_id="c", failed=failed, reachable=reachable, unreachable=tuple(gone))
     return plan_promotion(frozen, replace(policy, forced=forced))
 
 
-def plan_of(failed: Instance, *reachable: Instance, **more: Any) -> Plan:
+def plan_of(failed: Instance, *reachable: Instance, **more: Any) -> FailoverPlan:
     decided = decide(failed, *reachable, **more)
-    assert isinstance(decided, Plan), str(decided)
+    assert isinstance(decided, FailoverPlan), str(decided)
     return decided
 
 
 def refusal_of(failed: Instance, *reachable: Instance, **more: Any) -> Refusal:
     decided = decide(failed, *reachable, **more)
-    assert isinstance(decided, Refusal), f"it would promote {decided.candidate}"
+    assert isinstance(decided, Refusal), f"it would promote {decided.successor}"
     return decided
 
 
-def steps(plan: Plan, kind: StepKind) -> list[Step]:
+def steps(plan: FailoverPlan, kind: StepKind) -> list[Step]:
     return [step for step in plan.steps if step.kind is kind]
 
 
-def one(plan: Plan, kind: StepKind) -> Step:
+def one(plan: FailoverPlan, kind: StepKind) -> Step:
     (step,) = steps(plan, kind)
     return step
 
 
-def reasons(decided: Plan | Refusal, name: str) -> str:
+def reasons(decided: FailoverPlan | Refusal, name: str) -> str:
     """Why a replica stands where it stands."""
     return "; ".join(next(ranked.reasons for ranked in decided.ranking if ranked.key == key(name)))
 
 
-def promotable(decided: Plan | Refusal) -> list[str]:
+def promotable(decided: FailoverPlan | Refusal) -> list[str]:
     """Those that may be promoted, the best first."""
     return [ranked.key.hostname for ranked in decided.ranking if ranked.promotable]
 
 
-def told(plan: Plan) -> list[str]:
+def told(plan: FailoverPlan) -> list[str]:
     """The plan in short, a line for each stage: what is done side by side."""
     lines: dict[int, list[str]] = {}
     for step in plan.steps:

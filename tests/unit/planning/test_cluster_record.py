@@ -16,9 +16,10 @@ from services.planning.failover.frozen_cluster import Frozen
 from services.planning.failover.rehearsal import rehearse
 from services.planning.failover.succession import Succession
 from services.planning.manual_promotions import promoted_by_hand, why_not_follow
-from services.planning.plan import Plan, RefusalCode, StepKind
+from services.planning.plan import FailoverPlan, RefusalCode
 from services.planning.rejoin.delete_evidence import as_recorded_replica
 from services.planning.semi_sync.policy_changes import Transition, due_plans
+from services.planning.step_kinds import StepKind
 from services.planning.write_gate import Claim, Condition
 from tests.unit.planning import stories
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site, opens
@@ -122,7 +123,11 @@ def test_a_replica_that_takes_writes_while_reconnecting_stops_a_failover():
     site.kill("m")
     site.set("a", "m:1-5 a:1", read_only=False, receiver_state=ThreadState.OTHER)
     decided = site.failover()
-    assert decided.successor == key("a") if isinstance(decided, Plan) else "promoted by hand" in str(decided)
+    assert (
+        decided.successor == key("a")
+        if isinstance(decided, FailoverPlan)
+        else "promoted by hand" in str(decided)
+    )
 
 
 def test_a_promotion_in_place_is_remembered_after_a_restart():
@@ -328,4 +333,4 @@ def test_a_stranger_that_briefly_had_the_masters_address_leaves_no_replica_diver
     site.set("m", "c:1", server_uuid=UUIDS["c"], started_at=3000)
     site.set("m", "m:1-5", server_uuid=UUIDS["m"], started_at=5000)
     site.set("a", receiver_state=ThreadState.RUNNING)
-    assert site.failover().candidate == key("a")
+    assert site.failover().successor == key("a")

@@ -10,9 +10,10 @@ import pytest
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.operations.control import CONTROLS, plan_control
 from services.planning.operations.control_subject import ControlPolicy, Subject
+from services.planning.plan import Plan, Refusal
+from services.planning.step_options import DelayOptions, Threads
 from tests.unit.planning.stories import key, master, replica, transactions
 
 RUNNING: dict[str, Any] = {
@@ -41,7 +42,7 @@ def tree(**facts: Any) -> list[Instance]:
 
 def _plan(
     name: str, server: str, servers: list[Instance], argument: str, *, force: bool, deposed: str = ""
-) -> OperationPlan | OperationRefusal:
+) -> Plan | Refusal:
     instance = next(one for one in servers if one.key == key(server))
     policy = ControlPolicy(deposed=frozenset({key(deposed)} if deposed else ()))
     subject = Subject(
@@ -54,15 +55,17 @@ def done(
     name: str, server: str, servers: list[Instance] | None = None, argument: str = "", *, force: bool = False
 ) -> list[str]:
     plan = _plan(name, server, servers or tree(), argument, force=force)
-    assert isinstance(plan, OperationPlan), str(plan)
+    assert isinstance(plan, Plan), str(plan)
     assert [step.number for step in plan.steps] == list(range(1, len(plan.steps) + 1))
     assert all(step.what for step in plan.steps)
-    return [f"{step.kind.value} {step.instance.hostname} {step.argument}".strip() for step in plan.steps]
+    return [
+        f"{step.kind.value} {step.instance.hostname} {step.options.encode()}".strip() for step in plan.steps
+    ]
 
 
 def refused(name: str, server: str, servers: list[Instance] | None = None, argument: str = "") -> str:
     plan = _plan(name, server, servers or tree(), argument, force=False)
-    assert isinstance(plan, OperationRefusal), "it would be done"
+    assert isinstance(plan, Refusal), "it would be done"
     return plan.reason
 
 
@@ -84,20 +87,20 @@ def test_a_replica_is_detached_once_and_attached_again() -> None:
     detached = tree(master_key=InstanceKey("//m", 3306))
     assert refused("detach-replica-master-host", "a", detached) == "a:3306: instance already detached: a:3306"
     plan = _plan("reattach-replica", "a", detached, "", force=False)
-    assert isinstance(plan, OperationPlan)
+    assert isinstance(plan, Plan)
     assert [(step.kind.value, step.source) for step in plan.steps] == [("reattach", key("m"))]
     assert "does not seem to be detached" in refused("reattach-replica", "a")
 
 
 def test_threads_that_are_stopped_stay_so_when_a_channel_is_changed() -> None:
     plan = _plan("delay-replication", "a", tree(applier_state=ThreadState.STOPPED), "60", force=False)
-    assert isinstance(plan, OperationPlan)
-    assert [(step.argument, step.threads) for step in plan.steps] == [("60", "receiver")]
+    assert isinstance(plan, Plan)
+    assert [(step.options, step.threads) for step in plan.steps] == [(DelayOptions(60), Threads.RECEIVER)]
     assert "is not a number of seconds" in refused("delay-replication", "a", argument="-1")
 
 
 def test_a_running_receiver_is_restarted_for_semi_sync() -> None:
-    assert done("enable-semi-sync-replica", "a") == ["semi-sync-replica a 1", "restart-receiver a 1"]
+    assert done("enable-semi-sync-replica", "a") == ["semi-sync-replica a 1", "restart-receiver a"]
     stopped = tree(receiver_state=ThreadState.STOPPED)
     assert done("disable-semi-sync-replica", "a", stopped) == ["semi-sync-replica a 0"]
 
@@ -131,7 +134,7 @@ def test_numbers_of_logs_are_compared_not_their_texts() -> None:
 
 def test_a_deposed_master_is_not_opened() -> None:
     plan = _plan("set-writeable", "m", tree(), "", force=False, deposed="m")
-    assert isinstance(plan, OperationRefusal)
+    assert isinstance(plan, Refusal)
     assert "/api/end-deposal/m/3306" in plan.reason
     assert done("set-writeable", "m") == ["open m"]
 

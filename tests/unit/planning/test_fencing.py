@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from services.changes.journal.plans import steps_from_json, steps_to_json
+from services.changes.journal.plans import decode_steps, encode_steps
 from services.planning.eligibility import PromotionPolicy
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, one, plan_of, replica, told
 
 
@@ -25,7 +25,7 @@ def test_when_all_is_ready_and_before_the_opening(required: bool) -> None:
     assert (fence.required, fence.undo) == (required, "")
     # Whose failure it is decides what becomes of the plan: not the candidate's, so no other one is tried.
     assert fence.instance == key("m")
-    assert steps_from_json(steps_to_json(plan.steps)) == plan.steps
+    assert decode_steps(encode_steps(plan.steps)) == plan.steps
 
 
 def test_without_them_nothing_is_added() -> None:

@@ -34,7 +34,7 @@ CANNOT_HAND_OVER = [
 def test_a_surplus_blocks_only_if_it_may_have_been_acknowledged(facts):
     failed, other = master(**LOSSLESS), acknowledging("b")
     plan = plan_of(failed, replica("a", "m:1-5", "m:6", **facts), other)
-    assert (plan.candidate, plan.abandoned) == (key("b"), "")
+    assert (plan.successor, plan.abandoned) == (key("b"), "")
     ahead = acknowledging("a", "m:1-5", "m:6", **facts)
     assert refusal_of(failed, ahead, other).way.endswith("--accept-loss`")
     assert shown(plan_of(failed, ahead, other, forced=True).abandoned) == "m:6"
@@ -44,7 +44,7 @@ def test_a_surplus_blocks_only_if_it_may_have_been_acknowledged(facts):
 @pytest.mark.parametrize("facts", CANNOT_HAND_OVER)
 def test_without_a_guarantee_a_small_surplus_is_reported_and_a_large_one_refused(facts):
     plan = plan_of(master(), replica("a", "m:1-5", "m:6-1005", **facts), replica("b"))
-    assert (shown(plan.abandoned), set(plan.lost)) == ("m:6-1005", {key("a")})
+    assert (shown(plan.abandoned), set(plan.left_out)) == ("m:6-1005", {key("a")})
     refusal_of(master(), replica("a", "m:1-5", "m:6-1006", **facts), replica("b"))
 
 
@@ -54,16 +54,16 @@ def test_an_upgraded_replica_that_is_ahead_is_promoted_only_to_save_acknowledged
         [acknowledging(name, version="8.0.33") for name in "bc"],
     )
     plan = plan_of(failed, replica("a", "m:1-6"), *older)
-    assert (plan.candidate, set(plan.lost)) == (key("b"), {key("a")})
+    assert (plan.successor, set(plan.left_out)) == (key("b"), {key("a")})
     plan = plan_of(failed, acknowledging("a", "m:1-6"), *older)
-    assert (plan.candidate, set(plan.lost)) == (key("a"), {key("b"), key("c")})
+    assert (plan.successor, set(plan.left_out)) == (key("a"), {key("b"), key("c")})
 
 
 def test_a_downtimed_replica_is_the_last_choice():
     downtimed = replica("a", "m:1-6", is_downtimed=True, promotion_rule="prefer")
     plan = plan_of(master(), downtimed, replica("b"))
-    assert (plan.candidate, plan.abandoned) == (key("b"), "")
-    assert plan_of(master(), downtimed).candidate == key("a")
+    assert (plan.successor, plan.abandoned) == (key("b"), "")
+    assert plan_of(master(), downtimed).successor == key("a")
 
 
 def test_a_downtime_protects_the_stopped_sql_thread_of_the_only_replica():
@@ -78,7 +78,7 @@ def test_the_replicas_of_a_lost_replica_are_lost():
     frozen = Frozen(
         cluster_id="c", failed=master(), reachable=(replica("a"),), unreachable=(replica("b"),), below=below
     )
-    assert set(plan_promotion(frozen, PromotionPolicy()).lost) == set(map(key, "bcd"))
+    assert set(plan_promotion(frozen, PromotionPolicy()).left_out) == set(map(key, "bcd"))
 
 
 def test_a_slow_replica_is_waited_for_only_if_it_may_have_committed_writes():

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.operations.moves import MoveRequest, plan_move
+from services.planning.plan import Plan, Refusal
 from tests.unit.planning.stories import key, master, replica
 
 
@@ -14,8 +14,8 @@ def test_up_to_a_master_that_is_too_new_is_refused() -> None:
     """Its source, which is of its own version, would be allowed."""
     top, source, leaf = master(), replica("a"), replica("c", master_key=key("a"))
     request = MoveRequest("move-up", leaf.key)
-    assert isinstance(plan_move(request, [top, source, leaf], ReplicationPolicy()), OperationPlan)
+    assert isinstance(plan_move(request, [top, source, leaf], ReplicationPolicy()), Plan)
     refusal = plan_move(request, [replace(top, version="10.0.1"), source, leaf], ReplicationPolicy())
-    assert isinstance(refusal, OperationRefusal)
+    assert isinstance(refusal, Refusal)
     assert f"{leaf.key} cannot replicate from {top.key}. Reason: " in refusal.reason
     assert "which is lower than" in refusal.reason

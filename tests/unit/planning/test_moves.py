@@ -10,8 +10,8 @@ from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.operations.moves import MoveRequest, plan_move
+from services.planning.plan import Plan, Refusal
 from services.planning.rollback import plan_rollback
 from tests.unit.planning.stories import key, master, replica, transactions
 
@@ -41,14 +41,14 @@ def moved(
 ) -> list[str]:
     request = MoveRequest(name, key(server), key(other) if other else NO_KEY, pattern)
     made = plan_move(request, servers or tree(), ReplicationPolicy())
-    assert isinstance(made, OperationPlan), str(made)
+    assert isinstance(made, Plan), str(made)
     return [f"{step.kind.value} {step.instance.hostname} > {step.source.hostname}" for step in made.steps]
 
 
 def refused(name: str, server: str, other: str = "", servers: list[Instance] | None = None) -> str:
     request = MoveRequest(name, key(server), key(other) if other else NO_KEY)
     made = plan_move(request, servers or tree(), ReplicationPolicy())
-    assert isinstance(made, OperationRefusal), "it would be done"
+    assert isinstance(made, Refusal), "it would be done"
     return made.reason
 
 
@@ -83,7 +83,7 @@ def test_by_position_only_siblings_and_the_source_above_are_within_reach() -> No
 
 def test_by_position_a_master_follows_its_replica_from_the_end_of_its_log() -> None:
     plan = plan_move(MoveRequest("make-co-master", key("a")), tree(**POSITION), ReplicationPolicy())
-    assert isinstance(plan, OperationPlan)
+    assert isinstance(plan, Plan)
     assert [(step.kind.value, step.instance, step.by_position) for step in plan.steps] == [
         ("follow", key("m"), True)
     ]
@@ -109,7 +109,7 @@ def test_by_position_no_two_moves_are_made_side_by_side() -> None:
     servers = [master(), *(replica(name, **POSITION) for name in "abcd")]
     request = MoveRequest("take-siblings", key("a"))
     plan = plan_move(request, servers, ReplicationPolicy())
-    assert isinstance(plan, OperationPlan)
+    assert isinstance(plan, Plan)
     assert [step.stage for step in plan.steps] == [1, 2, 3]
 
 
@@ -124,9 +124,9 @@ def test_below_a_dead_source_the_fullest_replica_takes_the_others() -> None:
     assert moved("regroup-replicas-gtid", "m", servers=servers[:2]) == []
     servers[2] = replica("b", "m:1-6", "m:6-7", promotion_rule="must_not")
     plan = plan_move(MoveRequest("regroup-replicas", key("m")), servers, ReplicationPolicy())
-    assert isinstance(plan, OperationPlan)
+    assert isinstance(plan, Plan)
     assert (plan.successor, [step.instance for step in plan.steps]) == (key("c"), [key("a")])
-    ((left, reason),) = plan.left_out
+    ((left, reason),) = plan.left_out.items()
     assert left == key("b")
     assert "has transactions of m:3306, which is unreachable, that c:3306 lacks" in reason
 
@@ -138,7 +138,7 @@ def test_no_replica_gets_what_another_wrote_itself() -> None:
     )
     request = MoveRequest("relocate", key("b"), key("a"))
     plan = plan_move(request, servers, ReplicationPolicy())
-    assert isinstance(plan, OperationPlan)
+    assert isinstance(plan, Plan)
     assert "b:3306 has errant transactions" in plan.notes[0]
 
 
@@ -160,7 +160,7 @@ def test_a_move_is_undone_by_its_opposite() -> None:
     servers = tree(**POSITION)
     for name, other, back in (("c", "m", "move-below c > a"), ("a", "b", "move-up a > m")):
         plan = plan_move(MoveRequest("relocate", key(name), key(other)), servers, ReplicationPolicy())
-        assert isinstance(plan, OperationPlan)
+        assert isinstance(plan, Plan)
         (undoing,) = plan_rollback(plan.steps, {one.key: one for one in servers})
         assert f"{undoing.kind.value} {undoing.instance.hostname} > {undoing.source.hostname}" == back
 
@@ -172,7 +172,7 @@ def test_a_pattern_chooses_among_replicas() -> None:
 
 def test_a_plan_without_steps_says_so() -> None:
     made = plan_move(MoveRequest("relocate-replicas", key("b"), key("a")), tree(), ReplicationPolicy())
-    assert isinstance(made, OperationPlan)
+    assert isinstance(made, Plan)
     assert (made.steps, made.notes) == ((), ("no replica has to be moved",))
 
 

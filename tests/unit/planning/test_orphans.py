@@ -16,8 +16,8 @@ from services.planning.failover.orphans import (
     plan_for_group_member,
     plan_for_intermediate,
 )
-from services.planning.operation import OperationPlan
 from services.planning.operations.move_checks import Servers, nobody
+from services.planning.plan import Plan
 from tests.unit.planning.stories import key, master, replica
 
 RUNNING: dict[str, Any] = {"receiver_state": ThreadState.RUNNING}
@@ -41,12 +41,12 @@ def servers(*instances: Instance, ignores: Any = nobody) -> Servers:
     return Servers(instances, ReplicationPolicy(), ignores)
 
 
-def told(plan: OperationPlan) -> list[str]:
+def told(plan: Plan) -> list[str]:
     return [f"{step.kind.value} {step.instance.hostname} > {step.source.hostname}" for step in plan.steps]
 
 
-def left(plan: OperationPlan) -> dict[str, str]:
-    return {one.hostname: why for one, why in plan.left_out}
+def left(plan: Plan) -> dict[str, str]:
+    return {one.hostname: why for one, why in plan.left_out.items()}
 
 
 def test_they_go_to_a_sibling_in_the_same_data_center() -> None:
@@ -62,7 +62,7 @@ def test_they_go_to_a_sibling_in_the_same_data_center() -> None:
         ),
     )
     assert told(plan) == ["move c > b", "move d > b"]
-    assert (plan.successor, plan.left_out) == (key("b"), ())
+    assert (plan.successor, plan.left_out) == (key("b"), {})
 
 
 def test_of_several_siblings_a_promotion_candidate_goes_first() -> None:
@@ -98,7 +98,7 @@ def test_without_a_sibling_near_one_goes_up_and_the_others_follow_it() -> None:
     assert told(then) == ["move b > c", "move d > c"]
     assert then.successor == key("c")
     last = plan_for_intermediate(key("x"), servers(master(), intermediate(), moved), Rounds(first=key("c")))
-    assert (last.steps, last.left_out) == ((), ())
+    assert (last.steps, last.left_out) == ((), {})
 
 
 def test_what_cannot_be_moved_is_named_with_the_reason() -> None:
@@ -156,7 +156,7 @@ def test_without_gtid_they_go_to_its_source_where_their_place_is_known() -> None
     plan = plan_for_intermediate(key("x"), servers(quiet(), *family))
     (step,) = plan.steps
     assert told(plan) == ["repoint b > m"]
-    assert (step.place, step.argument) == (str(PLACE), str(END))
+    assert (step.place, step.options.expected_position) == (str(PLACE), str(END))
 
 
 def test_without_gtid_a_place_is_never_guessed() -> None:

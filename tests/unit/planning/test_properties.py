@@ -13,7 +13,8 @@ from services.model.keys import InstanceKey
 from services.model.transactions import TransactionSet
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Candidate, assess
-from services.planning.plan import Plan, Refusal, StepKind
+from services.planning.plan import FailoverPlan, Refusal
+from services.planning.step_kinds import StepKind
 from tests.unit.planning.stories import LOSSLESS, UUIDS, decide, key, master, replica
 
 _NAMES = ("a", "b", "c", "d")
@@ -57,11 +58,11 @@ def worlds(draw: st.DrawFn) -> tuple[Instance, tuple[Instance, ...], PromotionPo
     return failed, reachable, PromotionPolicy(undrainable=frozenset(key(name) for name in undrainable))
 
 
-def _ends_with(plan: Plan, candidates: dict[InstanceKey, Candidate]) -> TransactionSet:
+def _ends_with(plan: FailoverPlan, candidates: dict[InstanceKey, Candidate]) -> TransactionSet:
     """What the candidate has when it is opened, if each step does what it says and nothing more."""
-    has = candidates[plan.candidate].executed
+    has = candidates[plan.successor].executed
     for step in plan.steps:
-        if step.kind is StepKind.DRAIN and step.instance == plan.candidate:
+        if step.kind is StepKind.DRAIN and step.instance == plan.successor:
             has = has | GtidSet.parse(step.gtid_set)
         if step.kind is StepKind.COVER:
             holder = candidates[step.source]
@@ -87,12 +88,12 @@ def test_a_plan_ends_with_all_that_any_reachable_replica_holds_or_reports_the_re
     has = _ends_with(decided, candidates)
     for candidate in candidates.values():
         assert candidate.holds - has <= GtidSet.parse(decided.abandoned), "a loss is not reported"
-        assert candidate.holds <= has or candidate.key in decided.lost
+        assert candidate.holds <= has or candidate.key in decided.left_out
     dialled = next(step for step in decided.steps if step.kind is StepKind.DIAL_OLD_MASTER)
     assert GtidSet.parse(dialled.gtid_set) <= has, (
         "the old master's own transactions would be taken for known"
     )
-    assert not candidates[decided.candidate].bans
+    assert not candidates[decided.successor].bans
 
 
 @given(worlds())
@@ -104,9 +105,9 @@ def test_everybody_is_ranked_and_everybody_is_dealt_with(
     decided = decide(failed, *reachable, policy=policy)
     assert {ranked.key for ranked in decided.ranking} == {found.key for found in reachable}
     assert all(ranked.reasons for ranked in decided.ranking)
-    if isinstance(decided, Plan):
+    if isinstance(decided, FailoverPlan):
         repointed = {step.instance for step in decided.steps if step.kind is StepKind.REPOINT}
-        assert repointed | {decided.candidate, *decided.lost} == {found.key for found in reachable}
+        assert repointed | {decided.successor, *decided.left_out} == {found.key for found in reachable}
         assert len({step.number for step in decided.steps}) == len(decided.steps)
         assert [step.stage for step in decided.steps] == sorted(step.stage for step in decided.steps)
 
@@ -121,9 +122,9 @@ def test_the_decision_does_not_depend_on_the_order_of_the_replicas(
     random.shuffle(shuffled)  # type: ignore[attr-defined]
     one, other = decide(failed, *reachable, policy=policy), decide(failed, *shuffled, policy=policy)
     assert one.ranking == other.ranking
-    assert isinstance(one, Plan) == isinstance(other, Plan)
-    if isinstance(one, Plan) and isinstance(other, Plan):
-        assert one.candidate == other.candidate
+    assert isinstance(one, FailoverPlan) == isinstance(other, FailoverPlan)
+    if isinstance(one, FailoverPlan) and isinstance(other, FailoverPlan):
+        assert one.successor == other.successor
 
 
 @given(st.lists(st.tuples(gtid_sets("mx"), gtid_sets("mx")), min_size=1, max_size=4))
@@ -134,8 +135,8 @@ def test_sound_replicas_are_never_refused(sets: list[tuple[str, str]]) -> None:
         for name, (executed, retrieved) in zip(_NAMES, sets, strict=False)
     ]
     decided = decide(master(), *sound)
-    assert isinstance(decided, Plan)
-    assert not decided.abandoned and not decided.lost
+    assert isinstance(decided, FailoverPlan)
+    assert not decided.abandoned and not decided.left_out
 
 
 @given(worlds())
@@ -148,7 +149,7 @@ def test_under_lossless_semi_sync_nothing_that_an_acknowledging_replica_holds_is
     )
     candidates = {candidate.key: candidate for candidate in assess(failed, reachable, policy)}
     decided = decide(failed, *reachable, policy=policy)
-    if isinstance(decided, Plan):
+    if isinstance(decided, FailoverPlan):
         assert all(one.holds <= _ends_with(decided, candidates) for one in candidates.values())
     elif any(not one.bans for one in candidates.values()):
-        assert isinstance(decide(failed, *reachable, policy=policy, forced=True), Plan)
+        assert isinstance(decide(failed, *reachable, policy=policy, forced=True), FailoverPlan)

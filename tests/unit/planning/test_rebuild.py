@@ -14,13 +14,13 @@ from services.model.reported_replica import ReportedReplica
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.eligibility import PromotionPolicy, bans_of
 from services.planning.failover.frozen_cluster import Frozen
-from services.planning.operation import OperationRefusal
 from services.planning.operations.move_checks import Servers
-from services.planning.plan import StepKind
+from services.planning.plan import Refusal
 from services.planning.rejoin.copy_checks import Catalog, clone_problems
 from services.planning.rejoin.delete_evidence import may_have_lost_relay_log, why_not_blocked
 from services.planning.rejoin.rebuild import RebuildRequest, plan_rebuild
 from services.planning.rejoin.rejoin import RejoinRules
+from services.planning.step_kinds import StepKind
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, replica, transactions
 
 
@@ -46,7 +46,7 @@ def planned(*servers, target="a", **request):
 )
 def test_guards(servers, reason):
     plan = planned(master(), *servers)
-    assert isinstance(plan, OperationRefusal) == (reason is not None), plan
+    assert isinstance(plan, Refusal) == (reason is not None), plan
     assert reason is None or reason in plan.reason
 
 
@@ -56,7 +56,7 @@ def test_the_master_is_never_rebuilt():
 
 def test_the_only_semi_sync_replica_is_not_taken_away():
     needed = running("a", semi_sync_replica_enabled=True, semi_sync_replica_status=True)
-    assert isinstance(planned(master(semi_sync_master_clients=1, **LOSSLESS), needed), OperationRefusal)
+    assert isinstance(planned(master(semi_sync_master_clients=1, **LOSSLESS), needed), Refusal)
 
 
 def test_without_clone_it_needs_the_hook():

@@ -9,9 +9,10 @@ import pytest
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.operation import OperationPlan, OperationRefusal
+from services.planning.operations.kinds import plan_operation
 from services.planning.operations.move_checks import Servers
-from services.planning.operations.request import OperationPolicy, OperationRequest, plan_operation
+from services.planning.operations.request import OperationPolicy, OperationRequest
+from services.planning.plan import Plan, Refusal
 from services.planning.rejoin.rejoin import RejoinRules, plan_rejoin
 from tests.unit.planning.stories import LOSSLESS, key, master, replica, shown, transactions
 
@@ -29,9 +30,7 @@ def follower(**facts: Any) -> Instance:
     return replica("b", "m:1-5 a:1-9", **{"master_key": key("a"), **usual, **facts})
 
 
-def planned(
-    *servers: Instance, queries_account: bool = False, had: str = ""
-) -> OperationPlan | OperationRefusal:
+def planned(*servers: Instance, queries_account: bool = False, had: str = "") -> Plan | Refusal:
     there = Servers(servers, ReplicationPolicy())
     return plan_rejoin(
         key("m"), key("a"), there, RejoinRules(queries_account=queries_account), had=transactions(had)
@@ -40,14 +39,14 @@ def planned(
 
 def steps(*servers: Instance, queries_account: bool = False) -> list[str]:
     plan = planned(*servers, queries_account=queries_account)
-    assert isinstance(plan, OperationPlan), str(plan)
+    assert isinstance(plan, Plan), str(plan)
     assert [(one.number, one.stage) for one in plan.steps] == [(n, n) for n in range(1, len(plan.steps) + 1)]
-    return [f"{one.kind.value} {one.instance.hostname} {one.argument}".strip() for one in plan.steps]
+    return [f"{one.kind.value} {one.instance.hostname} {one.options.encode()}".strip() for one in plan.steps]
 
 
 def refusal(*servers: Instance, queries_account: bool = False) -> str:
     plan = planned(*servers, queries_account=queries_account)
-    assert isinstance(plan, OperationRefusal), "it would rejoin"
+    assert isinstance(plan, Refusal), "it would rejoin"
     return shown(plan.reason)
 
 
@@ -56,7 +55,7 @@ def test_it_is_closed_before_anything_else_and_acknowledges_as_the_others_do() -
     expected = ["close m all", "semi-sync-source-off m", "rejoin m b:3306"]
     assert steps(old, successor(), follower()) == expected
     plans = [planned(old, successor(), follower(semi_sync_replica_enabled=on)) for on in (True, False)]
-    assert [plan.steps[-1].semi_sync_replica for plan in plans if isinstance(plan, OperationPlan)] == [
+    assert [plan.steps[-1].semi_sync_replica for plan in plans if isinstance(plan, Plan)] == [
         True,
         False,
     ]
@@ -121,4 +120,4 @@ def test_one_that_was_reset_would_execute_everything_again() -> None:
         found = planned(master(executed), successor(), follower(), had="m:1-4")
         assert f"does not know any more that it executed {lacking};" in shown(str(found))
     assert "does not know what it has executed" in refusal(master(""), successor(), follower())
-    assert isinstance(planned(master(), successor(), follower(), had="m:1-4"), OperationPlan)
+    assert isinstance(planned(master(), successor(), follower(), had="m:1-4"), Plan)

@@ -12,12 +12,13 @@ from services.planning.compatibility import ReplicationPolicy
 from services.planning.eligibility import for_co_master
 from services.planning.failover.orphans import NO_ROUNDS
 from services.planning.failover.read_only_master import plan_opening
-from services.planning.operation import OperationPlan
 from services.planning.operations.control import plan_control
 from services.planning.operations.control_subject import ControlPolicy, Subject
 from services.planning.operations.move_checks import Servers
-from services.planning.plan import StepKind
+from services.planning.plan import Plan
 from services.planning.semi_sync.repair import plan_semi_sync
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import SemiSyncOptions
 from tests.unit.planning.stories import LOSSLESS, NEVER_POLICY, key, master, plan_of, refusal_of, replica
 
 
@@ -41,10 +42,13 @@ def waiting(count: int, clients: int) -> Instance:
     return master(**{**LOSSLESS, "semi_sync_master_wait_count": count, "semi_sync_master_clients": clients})
 
 
-def switched(plan: OperationPlan) -> str:
+def switched(plan: Plan) -> str:
     """``"+a -b"``: on at a, then off at b."""
     steps = [step for step in plan.steps if step.kind is StepKind.SEMI_SYNC_REPLICA]
-    return " ".join(f"{'+' if step.argument == '1' else '-'}{step.instance.hostname}" for step in steps)
+    return " ".join(
+        f"{'+' if step.options == SemiSyncOptions(enabled=True) else '-'}{step.instance.hostname}"
+        for step in steps
+    )
 
 
 def test_as_many_are_enabled_as_are_missing_by_priority() -> None:
@@ -85,14 +89,14 @@ def test_writes_that_wait_are_released_once_another_replica_acknowledges() -> No
 def test_exact_never_leaves_fewer_than_the_master_waits_for() -> None:
     family = (one("a", 1, on=True), one("b", 0, on=True), one("c", 0, on=True))
     plan = plan_semi_sync(key("m"), servers(waiting(2, 3), *family), exact=True)
-    ((_, why),) = plan.left_out
+    ((_, why),) = plan.left_out.items()
     assert not plan.steps
     assert "only 1 that replicate a priority above 0" in why
 
 
 def test_without_a_priority_nothing_is_done_and_the_key_is_named() -> None:
     plan = plan_semi_sync(key("m"), servers(waiting(1, 0), one("a", 0)), exact=False)
-    ((_, why),) = plan.left_out
+    ((_, why),) = plan.left_out.items()
     assert not plan.steps
     assert "DetectSemiSyncEnforcedQuery" in why
 
@@ -111,14 +115,14 @@ def test_a_master_that_is_closed_on_purpose_stays_closed() -> None:
     detached = master(read_only=True, master_key=InstanceKey("//x", 3306), membership=RECORDED)
     left = plan_opening(key("m"), servers(detached), NO_ROUNDS)
     assert not deposed.steps and not left.steps
-    assert "not the recorded master" in deposed.left_out[0][1]
-    assert "was left read-only" in left.left_out[0][1]
+    assert "not the recorded master" in str(deposed.left_out)
+    assert "was left read-only" in str(left.left_out)
 
 
 def test_replication_starts_while_the_source_is_dead() -> None:
     subject = Subject(instance=one("a", 1), cluster=(waiting(1, 0), one("a", 1)), policy=ControlPolicy())
     plan = plan_control("start-replica", subject)
-    assert isinstance(plan, OperationPlan)
+    assert isinstance(plan, Plan)
     assert {step.instance for step in plan.steps} == {key("a")}
 
 
@@ -136,7 +140,7 @@ def test_the_other_co_master_takes_the_place_of_a_dead_one() -> None:
             (other, better),
             replace(NEVER_POLICY, must_promote_co_master=must),
         )
-        assert plan_of(failed, other, better, policy=policy).candidate == key(chosen)
+        assert plan_of(failed, other, better, policy=policy).successor == key(chosen)
     policy = for_co_master(
         replace(failed, is_co_master=True), (better,), replace(NEVER_POLICY, must_promote_co_master=True)
     )

@@ -6,10 +6,11 @@ import pytest
 
 from services.model.instance import ThreadState
 from services.model.keys import NO_KEY
-from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.operations.control_subject import ControlPolicy
-from services.planning.operations.request import OperationPolicy, OperationRequest, plan_operation
-from services.planning.plan import StepKind
+from services.planning.operations.kinds import plan_operation
+from services.planning.operations.request import OperationPolicy, OperationRequest
+from services.planning.plan import Plan, Refusal
+from services.planning.step_kinds import StepKind
 from tests.unit.planning.stories import LOSSLESS, key, master
 from tests.unit.planning.test_takeover import ACKS, working
 
@@ -29,7 +30,7 @@ def planned(words, servers=ONE_ACKNOWLEDGES, deposed=(), **more):
 )
 def test_a_move_that_would_block_commits_is_refused_unless_forced(words):
     refusal = planned(words)
-    assert isinstance(refusal, OperationRefusal)
+    assert isinstance(refusal, Refusal)
     assert refusal.reason.startswith("m:3306 would have too few acknowledging replicas")
     assert planned(words, force=True).warning == refusal.reason
 
@@ -67,7 +68,7 @@ def test_a_takeover_is_possible_whichever_replicas_acknowledge():
             old = master(**LOSSLESS | {"semi_sync_master_wait_count": count}, **pair)
             replicas = (working(name, **facts) for name, facts in zip("abc", acks, strict=True))
             plan = planned("graceful-master-takeover m a", (old, *replicas))
-            assert isinstance(plan, OperationPlan) and not plan.warning, (pair, acks, count)
+            assert isinstance(plan, Plan) and not plan.warning, (pair, acks, count)
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,8 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_freeze, plan_promotion
 from services.planning.failover.frozen_cluster import Frozen
 from services.planning.failover.rehearsal import rehearse
-from services.planning.plan import Plan, Refusal, SemiSync, StepKind
+from services.planning.plan import FailoverPlan, Refusal, SemiSync
+from services.planning.step_kinds import StepKind
 from tests.unit.planning.stories import (
     LOSSLESS,
     UUIDS,
@@ -51,8 +52,8 @@ def test_the_whole_plan_as_a_story() -> None:
         "verify a",
     ]
     assert [step.number for step in plan.steps] == list(range(100, 111))
-    assert (plan.cluster_id, plan.failed, plan.candidate) == ("c", key("m"), key("a"))
-    assert dict(plan.lost) == {}
+    assert (plan.cluster_id, plan.subject, plan.successor) == ("c", key("m"), key("a"))
+    assert dict(plan.left_out) == {}
 
 
 # Rule 1: an acknowledged transaction may exist only in a relay log
@@ -72,7 +73,7 @@ def test_rule_1_nothing_is_drained_where_the_relay_log_is_empty() -> None:
 def test_rule_1_one_that_does_not_drain_makes_way_for_one_that_holds_as_much() -> None:
     policy = PromotionPolicy(undrainable=frozenset({key("a")}))
     plan = plan_of(master(), replica("a", "m:1-5", "m:6"), replica("b", "m:1-5", "m:6"), policy=policy)
-    assert plan.candidate == key("b")
+    assert plan.successor == key("b")
     assert [step.instance for step in steps(plan, StepKind.DRAIN)] == [key("b")]
     assert "did not apply its relay log in time" in reasons(plan, "a")
 
@@ -98,7 +99,7 @@ def test_rule_1_what_a_restart_threw_away_and_nobody_else_has_is_refused() -> No
     """It may have been acknowledged: it was retrieved when the replica was last seen."""
     was, now = acknowledging("a", "m:1-5", "m:1-9"), acknowledging("a", "m:1-5", "m:1-5")
 
-    def decided(*others: Instance, forced: bool = False) -> Plan | Refusal:
+    def decided(*others: Instance, forced: bool = False) -> FailoverPlan | Refusal:
         frozen = Frozen(
             cluster_id="c", failed=master(**LOSSLESS), reachable=(now, *others), unreachable=(), seen=(was,)
         )
@@ -109,7 +110,7 @@ def test_rule_1_what_a_restart_threw_away_and_nobody_else_has_is_refused() -> No
     assert refused.rule == "rule 3"
     assert "a:3306 discarded its relay log" in refused.reason
     assert isinstance(decided(acknowledging("b", "m:1-9")), Refusal), "it may have had more since its poll"
-    assert isinstance(decided(acknowledging("b", "m:1-8"), forced=True), Plan)
+    assert isinstance(decided(acknowledging("b", "m:1-8"), forced=True), FailoverPlan)
 
 
 def test_rule_1_what_was_acknowledged_and_is_on_no_replica_any_more_is_refused() -> None:
@@ -130,22 +131,22 @@ def test_rule_1_what_was_acknowledged_and_is_on_no_replica_any_more_is_refused()
 
 
 def test_rule_2_the_one_that_holds_more_is_promoted() -> None:
-    assert plan_of(master(), replica("a", "m:1-5"), replica("b", "m:1-6")).candidate == key("b")
+    assert plan_of(master(), replica("a", "m:1-5"), replica("b", "m:1-6")).successor == key("b")
 
 
 def test_rule_2_what_is_retrieved_counts_as_much_as_what_is_executed() -> None:
-    assert plan_of(master(), replica("a", "m:1-6"), replica("b", "m:1-4", "m:5-7")).candidate == key("b")
+    assert plan_of(master(), replica("a", "m:1-6"), replica("b", "m:1-4", "m:5-7")).successor == key("b")
 
 
 def test_rule_2_sets_are_compared_and_not_numbers_of_transactions() -> None:
     """b's hundred transactions of its own do not make it better than a, which has one more of m's."""
     plan = plan_of(master(), replica("a", "m:1-6"), replica("b", "m:1-5 b:1-100"))
-    assert plan.candidate == key("a")
+    assert plan.successor == key("a")
 
 
 def test_rule_2_of_two_equal_ones_that_with_errant_transactions_comes_after() -> None:
     plan = plan_of(master(), replica("a", "m:1-5 a:1-3"), replica("b", "m:1-5"))
-    assert plan.candidate == key("b")
+    assert plan.successor == key("b")
     assert promotable(plan) == ["b", "a"]
     assert "has errant transactions" in reasons(plan, "a")
     (ranked,) = (ranked for ranked in plan.ranking if ranked.key == key("a"))
@@ -159,14 +160,14 @@ def test_rule_2_errant_transactions_are_not_sought_by_others() -> None:
 def test_rule_2_what_the_master_numbered_is_never_errant() -> None:
     """It was executed by one replica alone and the master was last seen before: it is the master's own."""
     plan = plan_of(master("m:1-5"), replica("a", "m:1-5"), replica("b", "m:1-6"))
-    assert plan.candidate == key("b")
+    assert plan.successor == key("b")
     assert all(not ranked.errant for ranked in plan.ranking)
 
 
 def test_rule_2_a_master_that_was_never_seen_alive_is_known_by_its_replicas() -> None:
     never = master("", server_uuid="", seen_at=0.0)
     plan = plan_of(never, replica("a", "m:1-5"), replica("b", "m:1-7"))
-    assert plan.candidate == key("b")
+    assert plan.successor == key("b")
     assert all(not ranked.errant for ranked in plan.ranking)
 
 
@@ -178,7 +179,7 @@ def test_rule_2_what_an_earlier_master_numbered_is_not_errant() -> None:
 def test_rule_2_what_two_replicas_have_is_not_errant_of_either() -> None:
     """Whoever numbered it: both would have to lose it."""
     plan = plan_of(master(), replica("a", "m:1-5 x:1"), replica("b", "m:1-5 x:1"), replica("c", "m:1-5"))
-    assert plan.candidate == key("a")
+    assert plan.successor == key("a")
     assert all(not ranked.errant for ranked in plan.ranking)
     assert "catches up 1 transaction" in reasons(plan, "c")
 
@@ -203,7 +204,7 @@ def test_rule_2_one_that_may_not_be_promoted_and_holds_more_gives_it_first(
     facts: dict[str, object], policy: PromotionPolicy, why: str
 ) -> None:
     plan = plan_of(master(), replica("a", "m:1-5"), replica("b", "m:1-5", "m:6-8", **facts), policy=policy)
-    assert plan.candidate == key("a")
+    assert plan.successor == key("a")
     assert why in reasons(plan, "b")
     assert promotable(plan) == ["a"]
     assert told(plan)[:2] == ["drain b (m:6-8)", "cover a of b (m:1-8)"]
@@ -212,7 +213,7 @@ def test_rule_2_one_that_may_not_be_promoted_and_holds_more_gives_it_first(
 
 def test_rule_2_a_delayed_replica_is_not_promoted() -> None:
     plan = plan_of(master(), replica("a", "m:1-5"), replica("b", "m:1-5", sql_delay_seconds=3600))
-    assert plan.candidate == key("a")
+    assert plan.successor == key("a")
     assert "is delayed by 3600 s" in reasons(plan, "b")
 
 
@@ -261,7 +262,7 @@ def test_rule_2_what_was_purged_by_one_holder_may_come_from_another_first() -> N
         replica("c", "m:1-6"),
         replica("d", "m:1-8", promotion_rule="must_not", gtid_purged=transactions("m:1-6")),
     )
-    assert plan.candidate == key("a")
+    assert plan.successor == key("a")
     assert told(plan)[:2] == ["cover a of c (m:1-6)", "cover a of d (m:1-8)"]
 
 
@@ -285,7 +286,7 @@ def test_rule_2_of_incomparable_holders_the_candidate_gets_what_each_has() -> No
         replica("b", "m:1-7", "x:1"),
         replica("c", "m:1-6", "x:1-2"),
     )
-    assert plan.candidate == key("a")
+    assert plan.successor == key("a")
     covers = [(step.source.hostname, shown(step.gtid_set)) for step in steps(plan, StepKind.COVER)]
     assert covers == [("b", "m:1-7 x:1"), ("c", "m:1-6 x:1-2")]
     stages = [step.stage for step in steps(plan, StepKind.COVER)]
@@ -303,20 +304,20 @@ def test_rule_2_the_one_that_somebody_named_goes_before_rules_but_not_before_dat
     plan = plan_of(
         master(), replica("a", "m:1-5"), replica("b", "m:1-6", promotion_rule="must"), policy=policy
     )
-    assert plan.candidate == key("a")
+    assert plan.successor == key("a")
     assert one(plan, StepKind.COVER).source == key("b")
 
 
 def test_rule_2_equals_are_told_apart_by_where_they_are_and_by_who_can_follow() -> None:
     near = plan_of(master(), replica("a", data_center="there"), replica("b", data_center="here"))
-    assert near.candidate == key("b")
+    assert near.successor == key("b")
     followed = plan_of(master(), replica("a", version="9.7.0"), replica("b", version="8.4.3"))
-    assert followed.candidate == key("b"), "an older server cannot replicate from a newer one"
+    assert followed.successor == key("b"), "an older server cannot replicate from a newer one"
     readable = plan_of(
         master(), replica("a", "m:1-5", gtid_purged=transactions("m:1-5")), replica("b", "m:1-5"),
         replica("c", "m:1-4", "m:5"),
     )  # fmt: skip
-    assert readable.candidate == key("b"), "a has purged what c would ask for"
+    assert readable.successor == key("b"), "a has purged what c would ask for"
 
 
 def test_rule_2_nobody_may_be_promoted() -> None:
@@ -359,7 +360,7 @@ def test_rule_3_a_loss_that_cannot_be_told_is_not_called_none() -> None:
 def test_rule_3_with_a_wait_count_of_two_one_unreachable_is_not_enough() -> None:
     two = {**LOSSLESS, "semi_sync_master_wait_count": 2}
     assert isinstance(
-        decide(master(**two), acknowledging("a"), acknowledging("b"), gone=[acknowledging("c")]), Plan
+        decide(master(**two), acknowledging("a"), acknowledging("b"), gone=[acknowledging("c")]), FailoverPlan
     )
     refusal = refusal_of(master(**two), acknowledging("a"), gone=[acknowledging("b"), acknowledging("c")])
     assert "b:3306, c:3306" in refusal.reason
@@ -368,8 +369,8 @@ def test_rule_3_with_a_wait_count_of_two_one_unreachable_is_not_enough() -> None
 
 def test_rule_3_one_that_does_not_acknowledge_blocks_nothing() -> None:
     plan = plan_of(master(**LOSSLESS), acknowledging("a"), gone=[replica("b")])
-    assert plan.candidate == key("a")
-    assert dict(plan.lost) == {key("b"): "could not be reached"}
+    assert plan.successor == key("a")
+    assert dict(plan.left_out) == {key("b"): "could not be reached"}
 
 
 def test_rule_3_one_whose_setting_was_switched_off_while_it_acknowledged_still_does() -> None:
@@ -389,7 +390,7 @@ def test_rule_3_acknowledging_replicas_that_nobody_knows_count() -> None:
     as_read = {"seen_at": 0.0}  # what was read after the freeze carries no times
     refusal = refusal_of(master(**two), acknowledging("a", **as_read), replica("c", **as_read))
     assert "2 semi-sync replicas, 1 of them not discovered" in refusal.reason
-    assert isinstance(decide(master(**two), acknowledging("a"), acknowledging("c")), Plan)
+    assert isinstance(decide(master(**two), acknowledging("a"), acknowledging("c")), FailoverPlan)
 
 
 @pytest.mark.parametrize(
@@ -407,7 +408,7 @@ def test_rule_3_anything_less_than_lossless_names_the_setting_and_blocks_nothing
     failed = master(**{**LOSSLESS, **setting})
     assert complaint in lossless_settings(failed)
     plan = plan_of(failed, acknowledging("a"), gone=[acknowledging("b")])
-    assert dict(plan.lost) == {key("b"): "could not be reached"}
+    assert dict(plan.left_out) == {key("b"): "could not be reached"}
 
 
 @pytest.mark.parametrize("lapse", [{"semi_sync_master_status": False}, {"semi_sync_unbroken": False}])
@@ -423,8 +424,8 @@ def test_rule_3_lossless_is_lossless() -> None:
 
 def test_rule_3_an_operator_who_forces_it_accepts_the_loss() -> None:
     plan = plan_of(master("m:1-6", **LOSSLESS), acknowledging("a"), gone=[acknowledging("b")], forced=True)
-    assert plan.candidate == key("a")
-    assert key("b") in plan.lost
+    assert plan.successor == key("a")
+    assert key("b") in plan.left_out
 
 
 def test_rule_3_the_freeze_stops_every_receiver_and_survives_those_that_cannot_be_reached() -> None:
@@ -434,7 +435,7 @@ def test_rule_3_the_freeze_stops_every_receiver_and_survives_those_that_cannot_b
     assert told(plan) == ["stop-receiver a, stop-receiver b"]
     assert [step.required for step in plan.steps] == [False, False]
     assert [step.undo for step in plan.steps] == ["start the IO thread", ""]
-    assert plan.candidate == NO_KEY
+    assert plan.successor == NO_KEY
 
 
 # Rule 6: every change carries the cluster's expected master
@@ -464,9 +465,9 @@ def test_rule_9_others_follow_after_the_opening_and_none_is_left_unmentioned() -
     opening = one(plan, StepKind.OPEN)
     repoints = steps(plan, StepKind.REPOINT)
     assert {step.instance for step in repoints} == {key("b"), key("c")}
-    assert all(step.stage > opening.stage and step.source == plan.candidate for step in repoints)
+    assert all(step.stage > opening.stage and step.source == plan.successor for step in repoints)
     assert all(not step.required for step in repoints), "one that fails does not keep the others"
-    assert {step.instance for step in repoints} | set(plan.lost) | {plan.candidate} == {
+    assert {step.instance for step in repoints} | set(plan.left_out) | {plan.successor} == {
         key(name) for name in "abcd"
     }
 
@@ -490,13 +491,13 @@ def test_rule_10_what_cannot_be_decided_yet_is_refused() -> None:
 
 def test_rule_10_one_without_gtid_among_others_is_not_promoted() -> None:
     plan = plan_of(master(), replica("a", using_oracle_gtid=False), replica("b"))
-    assert plan.candidate == key("b")
+    assert plan.successor == key("b")
     assert "does not replicate by GTID" in reasons(plan, "a")
 
 
 def test_rule_10_sets_that_cannot_be_read_are_not_trusted() -> None:
     plan = plan_of(master(), replica("a", executed_gtid_set="0-1-100"), replica("b"))
-    assert plan.candidate == key("b")
+    assert plan.successor == key("b")
     assert "GTID sets cannot be read" in reasons(plan, "a")
 
 
@@ -529,7 +530,7 @@ def test_rule_11_the_settings_are_carried_and_set_before_the_opening() -> None:
     assert step.semi_sync == SemiSync(
         wait_point="AFTER_COMMIT", wait_count=2, timeout_ms=1234, wait_no_replica=False
     )
-    assert step.instance == plan.candidate
+    assert step.instance == plan.successor
     assert step.required
     assert step.stage < one(plan, StepKind.OPEN).stage
     assert [s.semi_sync_replica for s in steps(plan, StepKind.REPOINT)] == [True, True]
@@ -587,7 +588,7 @@ def test_what_replicas_have_from_another_source_is_not_brought_to_the_new_master
         replica("b", "m:1-5 x:1-9", "m:1-5", channels=EAST_AND_WEST),
         replica("c", "m:1-4 x:1-9", "m:1-4", channels=EAST_AND_WEST),
     )
-    assert plan.candidate == key("a")
+    assert plan.successor == key("a")
     (cover,) = steps(plan, StepKind.COVER)
     assert cover.source == key("b")
     assert shown(cover.gtid_set) == "m:1-5"
@@ -626,9 +627,9 @@ def test_rule_12_the_dial_knows_what_the_candidate_will_have_by_then() -> None:
 def test_a_rehearsal_ranks_everybody_on_what_is_known() -> None:
     late = replica("c", is_last_check_valid=False, last_check_outcome=CheckOutcome.SILENT)
     decided = rehearse("c", master(), [replica("a"), replica("b", "m:1-6"), late], PromotionPolicy()).decided
-    assert isinstance(decided, Plan)
-    assert decided.candidate == key("b")
-    assert dict(decided.lost) == {key("c"): "could not be reached"}
+    assert isinstance(decided, FailoverPlan)
+    assert decided.successor == key("b")
+    assert dict(decided.left_out) == {key("c"): "could not be reached"}
 
 
 def test_a_rehearsal_says_when_it_would_be_refused() -> None:
@@ -642,8 +643,8 @@ def test_nobody_whom_the_others_cannot_follow_is_promoted_while_another_will_do(
     """Not even one that is preferred: all others would be lost."""
     newer = replica("a", promotion_rule="prefer", version="9.8.0")
     others = replica("b", version="9.7.0"), replica("c", version="9.7.0")
-    assert plan_of(master(), newer, *others).candidate != key("a")
-    assert plan_of(master(), newer).candidate == key("a"), "there is nobody else"
+    assert plan_of(master(), newer, *others).successor != key("a")
+    assert plan_of(master(), newer).successor == key("a"), "there is nobody else"
 
 
 def test_a_master_that_was_never_seen_is_replaced_unless_a_replica_that_is_away_may_have_acknowledged() -> (
@@ -652,7 +653,7 @@ def test_a_master_that_was_never_seen_is_replaced_unless_a_replica_that_is_away_
     unseen = Instance(key=key("m"))
     plan = plan_of(unseen, acknowledging("a"), acknowledging("b"))
     assert "its semi-sync settings are unknown" in " ".join(plan.notes)
-    assert isinstance(decide(unseen, replica("a"), gone=[replica("b")]), Plan), "plainly asynchronous"
+    assert isinstance(decide(unseen, replica("a"), gone=[replica("b")]), FailoverPlan), "plainly asynchronous"
     refusal = refusal_of(unseen, acknowledging("a"), gone=[acknowledging("b")])
     assert refusal.rule == "rule 3"
     assert "b:3306 may hold transactions that no reachable replica has" in refusal.reason

@@ -16,7 +16,8 @@ from services.model.lossless import lossless_settings
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.planning.failover.candidates import assess
 from services.planning.failover.rehearsal import rehearse
-from services.planning.plan import Plan, Refusal, StepKind
+from services.planning.plan import FailoverPlan, Refusal
+from services.planning.step_kinds import StepKind
 from tests.unit.planning.stories import (
     LOSSLESS,
     NEVER_POLICY,
@@ -66,7 +67,7 @@ def replica(name: str, executed: str = "0-1-5", received: str = "", **facts: Any
 
 def test_rule_1_what_a_relay_log_holds_is_drained_first() -> None:
     plan = plan_of(master("0-1-9"), replica("a", "0-1-5", "0-1-9"), replica("b", "0-1-5", "0-1-8"))
-    assert plan.candidate == key("a")
+    assert plan.successor == key("a")
     assert one(plan, StepKind.DRAIN).gtid_set == "0-1-9"
     assert "apply the 4 transactions" in one(plan, StepKind.DRAIN).what
 
@@ -86,13 +87,13 @@ def test_rule_1_one_that_a_start_would_empty_is_not_promoted_and_what_it_alone_h
 def test_rule_1_one_that_a_start_would_empty_of_what_others_have_is_no_hindrance() -> None:
     trapped = replica("a", "0-1-5", "0-1-9", applier_state=ThreadState.STOPPED)
     plan = plan_of(master("0-1-9"), trapped, replica("b", "0-1-9"))
-    assert plan.candidate == key("b")
+    assert plan.successor == key("b")
     assert [step.instance for step in steps(plan, StepKind.REPOINT)] == [key("a")]
     assert steps(plan, StepKind.DRAIN) == []
 
 
 def test_rule_1_with_nothing_left_in_its_relay_log_both_threads_may_be_stopped() -> None:
-    assert plan_of(master(), replica("a", applier_state=ThreadState.STOPPED)).candidate == key("a")
+    assert plan_of(master(), replica("a", applier_state=ThreadState.STOPPED)).successor == key("a")
 
 
 # Rule 2
@@ -100,19 +101,19 @@ def test_rule_1_with_nothing_left_in_its_relay_log_both_threads_may_be_stopped()
 
 def test_rule_2_states_are_compared_by_domain_and_server() -> None:
     plan = plan_of(master("0-1-9,1-1-4"), replica("a", "0-1-9,1-1-3"), replica("b", "0-1-9,1-1-4"))
-    assert plan.candidate == key("b")
+    assert plan.successor == key("b")
 
 
 def test_rule_2_of_two_of_which_each_has_something_one_gets_the_rest_from_the_other() -> None:
     plan = plan_of(master("0-1-9,1-1-4"), replica("a", "0-1-9,1-1-3"), replica("b", "0-1-8,1-1-4"))
     cover = one(plan, StepKind.COVER)
-    assert (plan.candidate, cover.source) == (key("a"), key("b"))
+    assert (plan.successor, cover.source) == (key("a"), key("b"))
     assert cover.gtid_set == "0-1-8,1-1-4"
 
 
 def test_rule_2_what_one_wrote_itself_is_errant() -> None:
     plan = plan_of(master(), replica("a", "0-1-5,0-2-6"), replica("b"))
-    assert plan.candidate == key("b")
+    assert plan.successor == key("b")
     assert "errant transactions 0-2-6" in reasons(plan, "a")
 
 
@@ -123,13 +124,13 @@ def test_what_a_replica_has_from_another_source_is_not_brought_to_the_new_master
     plan = plan_of(
         master(), replica("a", promotion_rule="must"), replica("b", "0-1-5,7-9-3", "0-1-5,7-9-3", **facts)
     )
-    assert plan.candidate == key("a")
+    assert plan.successor == key("a")
     assert steps(plan, StepKind.COVER) == []
 
 
 def test_rule_2_a_former_masters_transactions_are_not_errant() -> None:
     plan = plan_of(master("0-2-3,0-1-5"), replica("a", "0-1-5,0-2-3"), replica("b", "0-1-5,0-2-3"))
-    assert plan.candidate == key("a")
+    assert plan.successor == key("a")
     assert "errant" not in reasons(plan, "a")
 
 
@@ -137,7 +138,7 @@ def test_rule_2_a_position_in_the_masters_history_tells_what_a_reset_binary_log_
     """Made from a backup: its binary log begins after the former master's transactions."""
     restored = replica("a", "0-1-9", promotion_rule="must")
     plan = plan_of(master("0-2-3,0-1-9"), restored, replica("b", "0-1-9,0-2-3"))
-    assert plan.candidate == key("a")
+    assert plan.successor == key("a")
     assert steps(plan, StepKind.COVER) == []
 
 
@@ -156,7 +157,7 @@ def test_rule_2_one_whose_source_refused_it_may_be_of_another_history() -> None:
 
 def test_rule_2_one_that_was_refused_long_ago_and_is_merely_behind_is_no_hindrance() -> None:
     plan = plan_of(master("0-1-9"), replica("a", "0-1-3", last_io_errno=1236), replica("b", "0-1-9"))
-    assert plan.candidate == key("b")
+    assert plan.successor == key("b")
     assert promotable(plan) == ["b"]
 
 
@@ -170,8 +171,8 @@ def test_rule_2_what_a_relay_log_holds_cannot_be_told_without_gtid() -> None:
     plan = plan_of(
         master(), replica("a", exec_coordinates=BinlogCoordinates("binlog.1", 900), **facts), replica("b")
     )
-    assert plan.candidate == key("b")
-    assert plan_of(master(), behind, replica("b"), forced=True).candidate == key("b")
+    assert plan.successor == key("b")
+    assert plan_of(master(), behind, replica("b"), forced=True).successor == key("b")
 
 
 def test_rule_2_a_text_that_is_no_state_is_refused() -> None:
@@ -181,7 +182,7 @@ def test_rule_2_a_text_that_is_no_state_is_refused() -> None:
 def test_rule_2_without_log_slave_updates_nobody_can_follow_it() -> None:
     silent = replica("a", "", "0-1-5", gtid_slave_pos="0-1-5", log_replica_updates_enabled=False)
     plan = plan_of(master(), silent, replica("b"))
-    assert plan.candidate == key("b")
+    assert plan.successor == key("b")
     assert "errant" not in reasons(plan, "a")
 
 
@@ -220,7 +221,7 @@ def test_mysql_and_mariadb_do_not_mix() -> None:
 
 def test_what_would_happen_if_it_died_now() -> None:
     running = replica("a", receiver_state=ThreadState.RUNNING, applier_state=ThreadState.STOPPED)
-    assert isinstance(rehearse("c", master(), [running], NEVER_POLICY).decided, Plan)
+    assert isinstance(rehearse("c", master(), [running], NEVER_POLICY).decided, FailoverPlan)
 
 
 # Whatever the states are
@@ -257,12 +258,12 @@ def test_a_plan_ends_with_all_that_any_reachable_replica_holds(
     if isinstance(decided, Refusal):
         assert any(not candidate.drainable for candidate in candidates.values()), decided
         return
-    has = candidates[decided.candidate].executed
+    has = candidates[decided.successor].executed
     for step in decided.steps:
         if step.kind is StepKind.DRAIN:
             assert candidates[step.instance].drainable or not any(
                 one.drainable for one in candidates.values()
             )
-        if step.kind in (StepKind.DRAIN, StepKind.COVER) and step.instance == decided.candidate:
+        if step.kind in (StepKind.DRAIN, StepKind.COVER) and step.instance == decided.successor:
             has = has | MariadbGtidSet.parse(step.gtid_set)
     assert all(candidate.holds <= has for candidate in candidates.values())

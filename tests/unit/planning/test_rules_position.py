@@ -9,7 +9,8 @@ from services.model.instance import Instance
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_drain
 from services.planning.failover.frozen_cluster import Frozen
-from services.planning.plan import Plan, StepKind
+from services.planning.plan import FailoverPlan
+from services.planning.step_kinds import StepKind
 from tests.unit.planning.stories import (
     LOSSLESS,
     decide,
@@ -58,11 +59,11 @@ def test_everybody_is_drained_before_anything_is_compared() -> None:
 def test_rule_2_the_most_advanced_is_promoted_and_its_equals_begin_where_its_log_ends() -> None:
     ahead, equal = replica("b", "binlog.000004:200"), replica("c", "binlog.000004:200")
     plan = plan_of(master(), replica("a"), ahead, equal, policy=drained("a", "b", "c"))
-    assert plan.candidate == key("b")
+    assert plan.successor == key("b")
     repoint = one(plan, StepKind.REPOINT)
     assert (repoint.instance, repoint.source, repoint.place) == (key("c"), key("b"), "b.000001:777")
-    assert set(plan.lost) == {key("a")}
-    assert "up to binlog.000003:500" in plan.lost[key("a")]
+    assert set(plan.left_out) == {key("a")}
+    assert "up to binlog.000003:500" in plan.left_out[key("a")]
     checks = [step.place for step in steps(plan, StepKind.VERIFY)]
     assert checks == ["b.000001:777", ""]
     before, opening = steps(plan, StepKind.VERIFY)[0], one(plan, StepKind.OPEN)
@@ -78,13 +79,13 @@ def test_files_are_ordered_by_number() -> None:
         replica("b", "binlog.1000000:4"),
         policy=drained("a", "b"),
     )
-    assert plan.candidate == key("b")
+    assert plan.successor == key("b")
 
 
 def test_rule_1_what_is_left_after_draining_is_no_whole_transaction() -> None:
     torn = replica("a", "binlog.000003:500", "binlog.000003:900")
     plan = plan_of(master(), torn, replica("b"), policy=drained("a", "b"))
-    assert plan.lost == {}
+    assert plan.left_out == {}
     assert steps(plan, StepKind.DRAIN) == []
 
 
@@ -96,7 +97,7 @@ def test_rule_1_one_that_could_not_execute_what_it_retrieved_holds_it_all_the_sa
     behind = refusal_of(master(**LOSSLESS), stuck, replica("b", "binlog.000003:899"), policy=policy)
     assert promotable(behind) == []
     plan = plan_of(master(**LOSSLESS), stuck, replica("b", "binlog.000003:900"), policy=policy)
-    assert (plan.candidate, set(plan.lost)) == (key("b"), {key("a")})
+    assert (plan.successor, set(plan.left_out)) == (key("b"), {key("a")})
 
 
 def test_rule_2_what_the_most_advanced_may_not_be_promoted_with_is_not_given_up() -> None:
@@ -124,5 +125,5 @@ def test_rule_10_the_loss_is_told_as_far_as_it_is_known() -> None:
 
 def test_one_by_gtid_among_others_is_the_only_candidate() -> None:
     decided = decide(master(), replica("a"), gtid_replica("b"))
-    assert isinstance(decided, Plan)
-    assert decided.candidate == key("b")
+    assert isinstance(decided, FailoverPlan)
+    assert decided.successor == key("b")

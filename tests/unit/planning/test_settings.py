@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from services.planning.eligibility import PromotionPolicy
-from services.planning.plan import StepKind, turning_point
+from services.planning.plan import turning_point
+from services.planning.step_kinds import StepKind
 from tests.unit.planning.stories import (
     LOSSLESS,
     acknowledging,
@@ -42,12 +43,12 @@ def test_where_all_lag_nobody_is_promoted_and_the_key_is_named() -> None:
 def test_a_lag_is_that_of_the_moment_of_the_failure() -> None:
     """A heartbeat's lag grows while nobody writes: who waits for an hour does not lag by one."""
     waiting = replica("a", replication_lag_seconds=3605, checked_at=3699.0)
-    assert plan_of(master(seen_at=99.0), waiting, policy=LIMIT).candidate == key("a")
+    assert plan_of(master(seen_at=99.0), waiting, policy=LIMIT).successor == key("a")
     assert refusal_of(master(seen_at=0.0), waiting, policy=LIMIT), "nobody knows since when"
 
 
 def test_a_lag_that_is_not_known_stands_against_nobody() -> None:
-    assert plan_of(master(), replica("a", replication_lag_seconds=None), policy=LIMIT).candidate == key("a")
+    assert plan_of(master(), replica("a", replication_lag_seconds=None), policy=LIMIT).successor == key("a")
 
 
 # PreventCrossDataCenterMasterFailover, PreventCrossRegionMasterFailover, promotion rules
@@ -66,10 +67,10 @@ def test_who_stands_elsewhere_is_not_promoted_and_gives_what_only_it_has(
     here, there = {place: "here"}, {place: "there"}
     near, far = replica("a", "m:1-5", **here), replica("b", "m:1-7", promotion_rule="prefer", **there)
     plan = plan_of(master(**here), near, far, policy=policy)
-    assert plan.candidate == key("a")
+    assert plan.successor == key("a")
     assert [step.source for step in steps(plan, StepKind.COVER)] == [key("b")]
     assert named in reasons(plan, "b")
-    assert plan_of(master(**here), near, far).candidate == key("b")
+    assert plan_of(master(**here), near, far).successor == key("b")
     assert named in refusal_of(master(**here), far, policy=policy).reason
 
 
@@ -85,8 +86,8 @@ def test_who_is_preferred_elsewhere_goes_before_who_is_not_here() -> None:
 
 def test_who_is_not_preferred_is_promoted_only_if_nobody_else_can_be() -> None:
     reluctant = replica("a", "m:1-7", promotion_rule="prefer_not")
-    assert plan_of(master(), reluctant, replica("b", data_center="there")).candidate == key("b")
-    assert plan_of(master(), reluctant, replica("b", promotion_rule="must_not")).candidate == key("a")
+    assert plan_of(master(), reluctant, replica("b", data_center="there")).successor == key("b")
+    assert plan_of(master(), reluctant, replica("b", promotion_rule="must_not")).successor == key("a")
 
 
 # ApplyMySQLPromotionAfterMasterFailover, MasterFailoverDetachReplicaMasterHost

@@ -10,8 +10,8 @@ from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.merging import as_promoted
-from services.planning.operation import OperationPlan, OperationRefusal
 from services.planning.operations.takeover import END_TRANSACTIONS, TakeoverPolicy, plan_takeover
+from services.planning.plan import Plan, Refusal
 from tests.unit.planning.stories import LOSSLESS, UUIDS, key, master, plan_of, replica
 
 ACKS = {"semi_sync_replica_enabled": True, "semi_sync_replica_status": True}
@@ -27,21 +27,19 @@ def working(name: str, **facts: Any) -> Instance:
     return replica(name, **{**usual, **facts})
 
 
-def plan(
-    *servers: Instance, designated: InstanceKey = NO_KEY, policy: TakeoverPolicy = CHOOSING
-) -> OperationPlan:
+def plan(*servers: Instance, designated: InstanceKey = NO_KEY, policy: TakeoverPolicy = CHOOSING) -> Plan:
     made = plan_takeover(servers[0], servers, policy, designated)
-    assert isinstance(made, OperationPlan), str(made)
+    assert isinstance(made, Plan), str(made)
     return made
 
 
 def refusal(*servers: Instance, designated: InstanceKey = NO_KEY, policy: TakeoverPolicy = CHOOSING) -> str:
     made = plan_takeover(servers[0], servers, policy, designated)
-    assert isinstance(made, OperationRefusal), "it would take over"
+    assert isinstance(made, Refusal), "it would take over"
     return made.reason
 
 
-def told(made: OperationPlan) -> list[str]:
+def told(made: Plan) -> list[str]:
     return [f"{step.stage} {step.kind.value} {step.instance.hostname}" for step in made.steps]
 
 
@@ -163,7 +161,7 @@ def test_a_forced_one_leaves_behind_what_cannot_follow_and_ends_what_holds_it_up
     made = plan(master(), working("a"), working("b", version="8.4.0"), designated=key("a"), policy=forced)
     assert not any(step.instance == key("b") for step in made.steps)
     assert made.notes[0].startswith("b:3306: it stays a replica of m:3306: b:3306 cannot replicate")
-    assert [step.argument for step in made.steps if step.source == master().key] == [
+    assert [step.options.encode() for step in made.steps if step.source == master().key] == [
         END_TRANSACTIONS,
         END_TRANSACTIONS,
         "",
@@ -202,4 +200,4 @@ def test_if_the_new_master_dies_before_its_next_poll_the_last_commits_of_the_old
     new = as_promoted(working("a", master_server_id=ord("m")), master())
     below = {"master_key": key("a"), "master_uuid": UUIDS["a"]}
     made = plan_of(new, replica("m", "m:1-6", **below), replica("b", "m:1-5", **below))
-    assert made.candidate == key("m") and not made.ranking[0].errant
+    assert made.successor == key("m") and not made.ranking[0].errant

@@ -9,8 +9,8 @@ from services.model.instance import ThreadState
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.rejoin_state import forgotten, way_back
 from services.model.topology.aliases import REBUILDING
-from services.planning.plan import DISCARD_SURPLUS
 from services.planning.rejoin.rebuild import is_master_again
+from services.planning.step_options import RepointOptions
 from tests.unit.planning import stories
 from tests.unit.planning.stories import LOSSLESS, key, transactions
 from tests.unit.planning.test_write_gate import BOOTED, Site
@@ -72,5 +72,7 @@ def test_a_surplus_is_kept_if_the_master_has_lost_its_copy(has_lost_data):
     plan = stories.plan_of(
         site["m"], *(replace(site[name], receiver_state=ThreadState.STOPPED) for name in "ab")
     )
-    assert any(step.argument == DISCARD_SURPLUS for step in plan.steps) is not has_lost_data
-    assert (key("b") in plan.lost) is has_lost_data
+    assert (
+        any(step.options == RepointOptions(discards_surplus=True) for step in plan.steps) is not has_lost_data
+    )
+    assert (key("b") in plan.left_out) is has_lost_data

@@ -16,9 +16,9 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import Frozen
 from services.planning.failover.rehearsal import rehearse
 from services.planning.manual_promotions import promoted_by_hand
-from services.planning.operation import OperationRefusal
-from services.planning.plan import HAS_LOST_DATA, Plan, RefusalCode, StepKind
+from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.rejoin.delete_evidence import as_known_to
+from services.planning.step_kinds import StepKind
 from services.planning.write_gate import Claim, Condition
 from tests.support.paths import ROOT
 from tests.unit.planning import stories
@@ -29,10 +29,11 @@ from tests.unit.planning.stories import UUIDS, key
 def test_only_the_gate_creates_a_step_that_makes_a_server_writable():
     def creates(node):
         given = [*node.args, *(one.value for one in node.keywords)] if isinstance(node, ast.Call) else []
+        if given and ast.unparse(node.func) == "implements":  # registers an action
+            return False
         return any(ast.unparse(one) in ("StepKind.OPEN", "StepKind.SWITCH") for one in given)
 
-    root = ROOT
-    files = [file for package in ("services", "actors", "api") for file in (root / package).rglob("*.py")]
+    files = [file for package in ("services", "actors", "api") for file in (ROOT / package).rglob("*.py")]
     texts = {file: text for file in files if "StepKind" in (text := file.read_text())}
     assert [file for file, text in texts.items() if any(map(creates, ast.walk(ast.parse(text))))] == []
     site = Site(read_only=True)
@@ -126,7 +127,7 @@ def test_the_replica_of_a_detached_intermediate_master_is_not_made_writable():
     site.poll()
     site.kill("a")
     plan = rehearse("a", site["a"], [site["b"]], PromotionPolicy(), [site["a"], site["b"]]).decided
-    assert isinstance(plan, Plan) and not opens(plan)
+    assert isinstance(plan, FailoverPlan) and not opens(plan)
 
 
 @pytest.mark.parametrize("semi_sync", [{}, stories.LOSSLESS], ids=["asynchronous", "lossless"])
@@ -188,7 +189,7 @@ def test_a_replica_that_attached_and_rebooted_between_two_polls_may_have_lost_it
     site.kill("m")
     site.servers["a"] = replace(attached, receiver_state=ThreadState.OTHER, master_server_id=0)
     site.set("a", started_at=5000, uptime_seconds=1)
-    assert not isinstance(site.failover(), Plan)
+    assert not isinstance(site.failover(), FailoverPlan)
 
 
 @pytest.mark.parametrize(
@@ -207,7 +208,7 @@ def test_a_master_that_has_lost_data_is_replaced_like_a_dead_one(returned):
     assert all(site.fails(claim) == {Condition.IDENTITY} for claim in Claim if not claim.is_succession)
     assert (site.finding().recovery, site.finding().actionable) == (RecoveryKind.LOST_DATA, True)
     plan = site.failover()
-    assert stories.one(plan, StepKind.DIAL_OLD_MASTER).argument == HAS_LOST_DATA
+    assert stories.one(plan, StepKind.DIAL_OLD_MASTER).options.has_lost_data
     assert stories.one(plan, StepKind.SEMI_SYNC_SOURCE).semi_sync.wait_point == "AFTER_SYNC"
 
 
@@ -269,7 +270,7 @@ def test_a_restored_master_with_writes_of_its_own_is_left_to_the_dba():
         site.set(name, receiver_state=ThreadState.OTHER)
     site.set("m", "m:1-3 c:1-2", server_uuid=UUIDS["c"], **BOOTED)
     assert site.failover().cause.code is RefusalCode.NOT_COMPARABLE
-    assert isinstance(site.failover(forced=True), Plan)
+    assert isinstance(site.failover(forced=True), FailoverPlan)
 
 
 def test_the_record_follows_a_restore_of_all_servers():
@@ -295,7 +296,7 @@ def test_replicas_that_missed_a_restore_are_reported_and_not_promoted():
     site.set("m", "m:1-2", started_at=5000)
     assert AnalysisCode.MASTER_LOST_DATA in site.finding().structure_analysis
     site.kill("m")
-    assert (site.failover().candidate, list(site.failover().lost)) == (key("a"), [key("b")])
+    assert (site.failover().successor, list(site.failover().left_out)) == (key("a"), [key("b")])
 
 
 def test_an_empty_master_that_was_writable_for_a_moment_is_not_reopened():
@@ -304,7 +305,7 @@ def test_an_empty_master_that_was_writable_for_a_moment_is_not_reopened():
     site.set("m", "", server_uuid=OTHER_UUID, started_at=3000)
     site.set("m", **BOOTED)
     assert site.fails() == {Condition.IDENTITY}
-    assert isinstance(site.failover(forced=True), Plan)
+    assert isinstance(site.failover(forced=True), FailoverPlan)
 
 
 @pytest.mark.parametrize(("sync_relay_log", "is_refused"), [(1, False), (10_000, True)])
@@ -314,7 +315,7 @@ def test_a_replica_that_restarted_with_the_master_may_have_lost_its_relay_log(sy
         site.set(name, semi_sync_replica_enabled=True, sync_relay_log=sync_relay_log)
     site.kill("m")
     site.set("a", started_at=5000)
-    assert isinstance(site.failover(), Plan) != is_refused
+    assert isinstance(site.failover(), FailoverPlan) != is_refused
 
 
 # exclusivity
@@ -371,7 +372,7 @@ def test_a_split_off_replica_has_left_after_a_minute():
     assert site.failover().cause.code is RefusalCode.WRITE_GATE
     site.wait(SETTLED_SECONDS)
     site.kill("m")
-    assert site.failover().candidate == key("b")
+    assert site.failover().successor == key("b")
     assert promoted_by_hand(site["m"], site.topology) is None
 
 
@@ -390,7 +391,7 @@ def test_a_writable_stranger_at_a_members_address_blocks_nothing():
     site = Site()
     site.kill("m")
     site.set("a", "c:1-9", **DETACHED, server_uuid=UUIDS["c"], read_only=False)
-    assert site.failover().candidate == key("b")
+    assert site.failover().successor == key("b")
 
 
 # no group
@@ -399,7 +400,7 @@ def test_a_writable_stranger_at_a_members_address_blocks_nothing():
 @pytest.mark.parametrize("group", [{"is_galera_node": True}, {"group_state": "ONLINE"}])
 def test_the_replica_of_a_group_member_is_never_promoted(group):
     site = Site(**group)
-    assert isinstance(site.request("graceful-master-takeover", other="a"), OperationRefusal)
+    assert isinstance(site.request("graceful-master-takeover", other="a"), Refusal)
     site.kill("m")
     assert (
         site.failover().cause.code
@@ -428,9 +429,9 @@ def test_a_member_that_is_first_seen_outside_its_group_is_not_made_writable():
 def test_a_replica_that_is_a_group_member_is_passed_over():
     site = Site()
     site.set("a", is_galera_node=True, replication_lag_seconds=0)
-    assert isinstance(site.request("graceful-master-takeover", other="a"), OperationRefusal)
+    assert isinstance(site.request("graceful-master-takeover", other="a"), Refusal)
     site.kill("m")
-    assert site.failover().candidate == key("b")
+    assert site.failover().successor == key("b")
 
 
 def test_a_member_that_wrote_unseen_counts_when_it_has_become_a_replica_elsewhere():

@@ -11,7 +11,7 @@ from services.changes.cluster_view import ClusterView
 from services.model.instance import Instance, ThreadState
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.planning.failover.dead_master import closed_first, plan_freeze
-from services.planning.plan import StepKind
+from services.planning.step_kinds import StepKind
 from services.recovery import preconditions as module
 from services.recovery.preconditions import Preconditions
 from tests.unit.analysis.stories import CANNOT_CONNECT, NOW, key, server

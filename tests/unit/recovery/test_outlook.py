@@ -13,7 +13,8 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, AnalysisEntry, Recovery
 from services.model.topology.tree import ClusterIdentity, Topology, TreePolicy, derive
-from services.planning.plan import Plan, Refusal, StepKind
+from services.planning.plan import FailoverPlan, Refusal
+from services.planning.step_kinds import StepKind
 from services.recovery.failover import outlooks as outlooks_module
 from services.recovery.failover.outlook import Effect, Holding, Outlook, hindrances, suppose_death
 from services.recovery.failover.outlooks import Outlooks
@@ -226,4 +227,4 @@ async def test_an_outlook_is_kept_until_the_cluster_changes(monkeypatch: pytest.
     decided = supposed.rehearsal
     assert len(made) == 4
     assert decided is not None
-    assert isinstance(decided.decided, Plan)
+    assert isinstance(decided.decided, FailoverPlan)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
-from services.changes.reasons import WhyNot, blocked_by, downtimed
+from services.changes.reasons import NoRecoveryReason, blocked_by, downtimed
 from services.changes.wait_reports import Waits
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, Recovery
@@ -13,7 +13,10 @@ from services.recovery.reason_events import ReasonEvents
 from tests.support.mysql.servers import wait_until_async
 from tests.unit.recovery.test_preconditions import MASTER, REPLICA, view_of
 
-FILTER, DOWNTIME = WhyNot("filter", "no filter matches", "add one"), WhyNot("downtime", "it is downtimed")
+FILTER, DOWNTIME = (
+    NoRecoveryReason("filter", "no filter matches", "add one"),
+    NoRecoveryReason("downtime", "it is downtimed"),
+)
 
 
 def test_a_reason_is_said_once_and_again_when_it_changes_or_the_failure_is_a_new_one() -> None:

@@ -10,11 +10,10 @@ from services.model.channel import ThreadState
 from services.monitoring.measuring.past import Past
 from services.monitoring.measuring.poll_minutes import PollMinutes
 from services.monitoring.measuring.samples import CheckSample
-from services.views.headline import headline_of
+from services.views.headline import ClusterHealth, Health, headline_of
 from tests.unit.api.memory_node import R1, M, replica
 
 MINUTE = 60.0
-WORDS = {3: "Degraded", 4: "Recovered", 5: "Lagging"}
 
 
 def test_the_trend_has_the_worst_of_each_minute_and_says_what_is_not_known() -> None:
@@ -79,7 +78,7 @@ def test_polls_are_counted_by_the_minute() -> None:
 def test_the_sentence_on_top(ranks: list[int], text: str, detail: str, title: str) -> None:
     found = headline_of(
         [
-            (f"{alias}:3306", alias, rank, WORDS.get(rank, "Healthy" if rank == 9 else ""))
+            ClusterHealth(f"{alias}:3306", alias, next(state for state in Health if state.rank == rank))
             for alias, rank in zip("abcde", ranks, strict=False)
         ]
     )

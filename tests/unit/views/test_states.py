@@ -18,7 +18,7 @@ from services.model.records.recoveries import AnalysisEntry, Recovery
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.recovery.failover.outlooks import Outlooks
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
-from services.views.headline import headline_of
+from services.views.headline import ClusterHealth, headline_of
 from services.views.overview import ClusterLine, Overviews
 from tests.unit.api.app_client import memory_node
 from tests.unit.api.memory_node import NOW, R1, R2, M, MemoryNode, master, replica
@@ -88,7 +88,7 @@ async def test_the_state_follows_from_the_worst_server(
     node: MemoryNode, facts: dict[str, Any], state: str, sentence: str
 ) -> None:
     line = await line_of(node, *fleet(**facts))
-    assert (line.state.word, line.state.sentence) == (state, sentence)
+    assert (line.state.health.word, line.state.sentence) == (state, sentence)
 
 
 async def test_since_when_it_is_stopped_is_said_if_it_was_seen(node: MemoryNode) -> None:
@@ -131,18 +131,26 @@ async def test_who_would_take_over_and_what_would_be_lost(
 async def test_nobody_could_take_over(node: MemoryNode) -> None:
     banned = [replace(one, promotion_rule="must_not") if one.key != M else one for one in fleet()]
     line = await line_of(node, *banned)
-    assert (line.state.word, line.succession.outcome) == ("No successor", "none")
+    assert (line.state.health.word, line.succession.outcome) == ("No successor", "none")
 
 
 async def test_a_dead_master_until_its_recovery_is_acknowledged(node: MemoryNode) -> None:
     """Nobody was promoted; then one was; then somebody has read it."""
     dead = (master(M, replicas=(R1, R2), **DEAD), replica(R1, M, **LOST), replica(R2, M, **LOST))
     line = await line_of(node, *dead)
-    assert (line.state.word, line.state.tone, line.state.rank) == ("Recovering", "run", 1)
+    assert (line.state.health.word, line.state.health.tone, line.state.health.rank) == (
+        "Recovering",
+        "run",
+        1,
+    )
     assert line.state.sentence.endswith("Its recovery begins.")
     node.global_recoveries_enabled = False
     line = await line_of(node, *dead)
-    assert (line.state.word, line.state.tone, line.state.rank) == ("No master", "down", 0)
+    assert (line.state.health.word, line.state.health.tone, line.state.health.rank) == (
+        "No master",
+        "down",
+        0,
+    )
     assert line.state.sentence.startswith("orders-1 has been unreachable since 20:46:24")
     assert line.state.sentence.endswith("No failover: automatic recovery is switched off.")
 
@@ -157,7 +165,7 @@ async def test_a_dead_master_until_its_recovery_is_acknowledged(node: MemoryNode
     store = node.store.recoveries
     await store.begin(Recovery(uid="1:a", analysis_entry=entry, recovery_start_timestamp=now, term=0))
     line = await line_of(node, *dead)
-    assert (line.state.word, line.state.recovery_uid) == ("Recovering", "1:a")
+    assert (line.state.health.word, line.state.recovery_uid) == ("Recovering", "1:a")
 
     why = "refused (rule 3): orders-3 may hold acknowledged writes; at least 1 transaction; force it"
     outcome = RecoveryOutcome(is_successful=False, all_errors=(why,))
@@ -175,12 +183,12 @@ async def test_a_dead_master_until_its_recovery_is_acknowledged(node: MemoryNode
     await store.resolve("2:b", outcome, at=now, term=0, block_seconds=60)
     well = (master(M, replicas=(R1, R2), **SEEN), replica(R1, M), replica(R2, M))
     line = await line_of(node, *well)
-    assert (line.state.word, line.state.recovery_uid) == ("Recovered", "2:b")
+    assert (line.state.health.word, line.state.recovery_uid) == ("Recovered", "2:b")
     assert line.state.sentence.endswith("orders-2 took over. Not acknowledged yet.")
     await store.acknowledge(RecoveryFilter(), owner="me", comment="read", at=now)
-    assert (await line_of(node, *well)).state.word == "No failover"
+    assert (await line_of(node, *well)).state.health.word == "No failover"
     node.global_recoveries_enabled = True
-    assert (await line_of(node, *well)).state.word == "Healthy"
+    assert (await line_of(node, *well)).state.health.word == "Healthy"
 
 
 async def test_a_group_chooses_by_itself_while_it_has_a_majority(node: MemoryNode) -> None:
@@ -189,11 +197,14 @@ async def test_a_group_chooses_by_itself_while_it_has_a_majority(node: MemoryNod
         return master(key, replication_group_member_role=role, replication_group_primary_key=M, **usual)
 
     line = await line_of(node, member(M, "PRIMARY"), member(R1, "SECONDARY"), member(R2, "SECONDARY"))
-    assert (line.state.word, line.protection.word) == ("Healthy", "Group")
+    assert (line.state.health.word, line.protection.word) == ("Healthy", "Group")
     assert (line.succession.outcome, line.succession.name) == ("safe", "The group chooses")
     silent = member(R2, "SECONDARY", last_check_outcome=CheckOutcome.SILENT)
     line = await line_of(node, member(M, "PRIMARY"), member(R1, "SECONDARY"), silent)
-    assert (line.state.word, line.succession.reason) == ("No successor", "the group would have no majority")
+    assert (line.state.health.word, line.succession.reason) == (
+        "No successor",
+        "the group would have no majority",
+    )
 
 
 async def test_an_old_master_that_was_left_behind_is_shown_with_its_cluster(node: MemoryNode) -> None:
@@ -201,7 +212,7 @@ async def test_an_old_master_that_was_left_behind_is_shown_with_its_cluster(node
     servers = (master(M, **DEAD), master(R1, replicas=(R2,)), replica(R2, R1))
     node.topology = derive(servers, [identity], TreePolicy(), NOW)
     (line,) = (await Overviews(Outlooks()).of(node)).lines
-    assert (line.state.word, [one.key for one in line.servers]) == ("Healthy", [M, R1, R2])
+    assert (line.state.health.word, [one.key for one in line.servers]) == ("Healthy", [M, R1, R2])
     assert (line.statuses[M].tone, line.statuses[M].brief) == (
         "left",
         "Old master, fenced if it returns",
@@ -226,8 +237,8 @@ async def test_the_headline_does_not_call_it_well(
     node: MemoryNode, top: dict[str, Any], facts: dict[str, Any], state: str, headline: str
 ) -> None:
     line = await line_of(node, *fleet(top=top, **facts))
-    found = headline_of([(line.cluster.name, "orders", line.state.rank, line.state.word)])
-    assert (line.state.word, found.text) == (state, headline)
+    found = headline_of([ClusterHealth(line.cluster.name, "orders", line.state.health)])
+    assert (line.state.health.word, found.text) == (state, headline)
     assert not found.title.startswith("All")
 
 

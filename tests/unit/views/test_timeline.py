@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 
 from services.changes.journal.explanation import Explained, RecordedDecision
-from services.changes.journal.plans import PLAN_KIND, steps_to_json
+from services.changes.journal.plans import PLAN_KIND, encode_steps
 from services.changes.journal.recovery_record import Decision, StepRun
 from services.model.instance import ThreadState
 from services.model.keys import NO_KEY
@@ -19,7 +20,8 @@ from services.model.records.recoveries import (
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_freeze, plan_promotion
 from services.planning.failover.frozen_cluster import Frozen
-from services.planning.plan import Cause, Plan, RefusalCode, StepKind
+from services.planning.plan import Cause, FailoverPlan, RefusalCode
+from services.planning.step_kinds import StepKind
 from services.views.timeline import timeline_of
 from services.views.words import Names
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, replica
@@ -48,7 +50,7 @@ def decided() -> tuple[RecordedDecision, tuple[StepRun, ...]]:
     frozen = Frozen(cluster_id="c", failed=FAILED, reachable=REPLICAS, unreachable=())
     policy = PromotionPolicy()
     plan = plan_promotion(frozen, policy, first_step=100)
-    assert isinstance(plan, Plan)
+    assert isinstance(plan, FailoverPlan)
     decision = Decision(frozen=frozen, policy=policy, first_step=100, decided=plan)
     steps = (*plan_freeze("c", FAILED, REPLICAS).steps, *plan.steps)
     runs = tuple(StepRun(step=step, began=number / 100, took=0.01) for number, step in enumerate(steps))
@@ -57,10 +59,10 @@ def decided() -> tuple[RecordedDecision, tuple[StepRun, ...]]:
         policy=policy,
         first_step=100,
         steps=plan.steps,
-        candidate=plan.candidate,
+        candidate=plan.successor,
         refusal="",
         ranking=plan.ranking,
-        lost=plan.lost,
+        lost=plan.left_out,
         notes=plan.notes,
     )
     return recorded, runs
@@ -97,7 +99,7 @@ def test_a_recovery_that_runs_shows_how_far_its_journal_is() -> None:
     steps = plan_freeze("c", FAILED, REPLICAS).steps
     entry = JournalEntry(
         recovery_uid="1:a", term=41, step_no=1, kind=PLAN_KIND, phase=JournalPhase.INTENT, at=ENDED,
-        detail=f'{{"steps": {steps_to_json(steps)}}}',
+        detail=f'{{"steps": {json.dumps(encode_steps(steps))}}}',
     )  # fmt: skip
     begun = replace(entry, kind=StepKind.STOP_RECEIVER.value, step_no=steps[0].number, detail="")
     found = timeline_of(RECOVERY, Explained(), (entry, begun), (), Names(()))

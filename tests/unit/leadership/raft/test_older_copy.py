@@ -10,11 +10,11 @@ from pathlib import Path
 from random import Random
 
 from services.host.ports import free_port
+from services.host.tasks import cancel_and_wait
 from services.leadership.consensus.core import Raft
 from services.leadership.consensus.messages import Entry
 from services.leadership.consensus.state import LEARNER, HardState, Stored
 from services.leadership.raft.applier import Applier
-from services.leadership.raft.cancellation import cancel_and_wait
 from services.leadership.raft.config import Address, RaftConfig
 from services.leadership.raft.node import RaftNode
 from tests.support.mysql.servers import wait_until_async

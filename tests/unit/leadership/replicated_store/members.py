@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from services.host.ports import free_port
+from services.host.tasks import cancel_and_wait
 from services.leadership.consensus.state import Timing
 from services.leadership.election.raft_election import RaftElection
-from services.leadership.raft.cancellation import cancel_and_wait
 from services.leadership.raft.config import Address, RaftConfig
 from services.leadership.replicated_store.store import agreed_store
 from services.store.backend import Backend, SQLiteBackend

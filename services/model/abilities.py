@@ -1,0 +1,22 @@
+"""The privileges that steps need, independent of the server's flavour."""
+
+from enum import Enum
+
+__all__ = ["Ability"]
+
+
+class Ability(Enum):
+    """What a step needs. The values name the privilege on MySQL, on MariaDB, and on old versions of both."""
+
+    REPLICATION = "REPLICATION_SLAVE_ADMIN", "REPLICATION SLAVE ADMIN", "SUPER"
+    READ_ONLY = "SYSTEM_VARIABLES_ADMIN", "READ_ONLY ADMIN", "SUPER"
+    SOURCE_VARIABLES = "SYSTEM_VARIABLES_ADMIN", "REPLICATION MASTER ADMIN", "SUPER"
+    REPLICA_VARIABLES = "SYSTEM_VARIABLES_ADMIN", "REPLICATION SLAVE ADMIN", "SUPER"
+    KILL = "CONNECTION_ADMIN", "CONNECTION ADMIN", "SUPER"
+    PURGE = "BINLOG_ADMIN", "BINLOG ADMIN", "SUPER"
+    SCHEDULER = "SYSTEM_VARIABLES_ADMIN", "SUPER", "SUPER"
+    EVENTS = "EVENT", "EVENT", "EVENT"
+    CLONE = "CLONE_ADMIN", "SUPER", "SUPER"
+    DONATE = "BACKUP_ADMIN", "SUPER", "SUPER"
+    RELOAD = "RELOAD", "RELOAD", "RELOAD"
+    PROCESS = "PROCESS", "PROCESS", "PROCESS"

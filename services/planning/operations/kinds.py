@@ -1,0 +1,199 @@
+"""The table of operation kinds: how each is planned, hooked, rolled back and resumed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+
+from services.model.instance import Instance
+from services.planning.operations.control import CONTROLS, plan_control
+from services.planning.operations.control_subject import Subject
+from services.planning.operations.move_checks import Servers
+from services.planning.operations.moves import MOVES, MoveRequest, plan_move
+from services.planning.operations.request import OperationPolicy, OperationRequest
+from services.planning.operations.review import reviewed
+from services.planning.operations.takeover import plan_takeover
+from services.planning.plan import PLAN_CHANGED, Plan, Refusal
+from services.planning.rejoin.rebuild import REBUILD
+from services.planning.rejoin.rejoin import REJOIN, plan_rejoin, plan_return
+from services.planning.semi_sync.policy_changes import Transition, due_plans
+
+__all__ = ["OPERATION_KINDS", "TAKEOVERS", "Driver", "Hooks", "OperationKind", "kind_of", "plan_operation"]
+
+Planner = Callable[[OperationRequest, Instance, tuple[Instance, ...], OperationPolicy], Plan | Refusal]
+
+
+class Hooks(Enum):
+    """Which hooks run around an operation."""
+
+    NONE = auto()
+    GRACEFUL_TAKEOVER = auto()
+    FORCED_TAKEOVER = auto()
+    TAKE_MASTER = auto()
+    REBUILD = auto()
+
+
+class Driver(Enum):
+    """What executes an operation, and resumes it after an interruption."""
+
+    OPERATION = auto()
+    REBUILD = auto()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OperationKind:
+    planner: Planner | None = None
+    """None if the driver plans the operation itself."""
+    checks: tuple[str, ...] = ()
+    """The preconditions that the planner verifies, as a dry run shows them."""
+    hooks: Hooks = Hooks.NONE
+    driver: Driver = Driver.OPERATION
+    is_policy_change: bool = False
+    """A durability policy planned it. Every prefix of such a plan is safe, so it is neither reviewed nor rolled
+    back. After an interruption, only half-done steps are completed, and the policy plans again."""
+    accepts_force: bool = False
+    may_block_commits: bool = False
+    """The user asked for something that can block semi-sync commits, so the plan warns instead of refusing."""
+    chooses_successor: bool = False
+    """The takeover picks the best replica if the request names none."""
+    restores_channel: bool = False
+    """The server gets the channel settings that its successor had before the promotion."""
+
+    @property
+    def is_takeover(self) -> bool:
+        return self.hooks in (Hooks.GRACEFUL_TAKEOVER, Hooks.FORCED_TAKEOVER)
+
+    @property
+    def is_forced_takeover(self) -> bool:
+        return self.hooks is Hooks.FORCED_TAKEOVER
+
+
+def _takeover(
+    request: OperationRequest, master: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
+) -> Plan | Refusal:
+    if master.key in policy.control.deposed:
+        return Refusal.because(
+            f"{master.key} is a deposed master: a takeover would create a second writable server"
+        )
+    return plan_takeover(
+        master, instances, policy.takeover, request.other, name=request.name, argument=request.argument
+    )
+
+
+def _control(
+    request: OperationRequest, instance: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
+) -> Plan | Refusal:
+    subject = Subject(
+        instance=instance,
+        cluster=instances,
+        policy=policy.control,
+        argument=request.argument,
+        force=request.force,
+        successor=next((one for one in instances if one.key == request.other), None),
+    )
+    return plan_control(request.name, subject)
+
+
+def _move(
+    request: OperationRequest, _instance: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
+) -> Plan | Refusal:
+    move = MoveRequest(request.name, request.key, request.other, request.argument)
+    return plan_move(move, instances, policy.takeover.replication, policy.takeover.promotion.ignores)
+
+
+def _rejoin(
+    request: OperationRequest, instance: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
+) -> Plan | Refusal:
+    servers = Servers(instances, policy.takeover.replication)
+    if instance.key in policy.control.deposed or (instance.read_only and not instance.is_replica):
+        return plan_rejoin(instance.key, request.other, servers, policy.rejoin, request.argument)
+    if not instance.is_replica or instance.master_key == request.other:
+        return Refusal.because(f"{instance.key} is not a deposed master")
+    return plan_return(instance.key, request.other, servers, policy.rejoin, request.argument)
+
+
+def _if_still_due(
+    request: OperationRequest, instance: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
+) -> Plan | Refusal:
+    """``request.argument`` is the id of a plan of the durability policy."""
+    if instance.key in policy.control.deposed:
+        return Refusal.because(f"{instance.key} is a deposed master")
+    is_needed = request.name == Transition.HOLD
+    durability = replace(policy.takeover.promotion.durability, is_paused=request.is_paused)
+    plans = due_plans(instance, instances, durability, is_needed=is_needed)
+    due = (one for one in plans if one.id == request.argument)
+    return next(due, Plan(name=request.name, subject=request.key, steps=()))
+
+
+_TAKEOVER = OperationKind(
+    planner=_takeover,
+    checks=(
+        "the new master replicates without errors, lag, delay or filters, and wrote nothing itself",
+        "the other replicas that are not downtimed can follow it",
+    ),
+    hooks=Hooks.GRACEFUL_TAKEOVER,
+)
+_CONTROL = OperationKind(
+    planner=_control, checks=("the server is reachable and in the required state",), may_block_commits=True
+)
+_MOVE = OperationKind(
+    planner=_move,
+    checks=(
+        "each replica can replicate from its new source: its binary log, version, format, filters, server id "
+        "and delay allow it, and the place in it is known",
+    ),
+    accepts_force=True,
+)
+_POLICY_CHANGE = OperationKind(planner=_if_still_due, is_policy_change=True)
+_NO_OPERATION = OperationKind()
+
+OPERATION_KINDS: Mapping[str, OperationKind] = {
+    "graceful-master-takeover": _TAKEOVER,
+    "graceful-master-takeover-auto": replace(_TAKEOVER, chooses_successor=True),
+    "force-master-takeover": replace(_TAKEOVER, hooks=Hooks.FORCED_TAKEOVER),
+    "force-master-failover": replace(_TAKEOVER, hooks=Hooks.FORCED_TAKEOVER, chooses_successor=True),
+    **dict.fromkeys(CONTROLS, _CONTROL),
+    "restart-replica": replace(_CONTROL, accepts_force=True, may_block_commits=False),
+    "purge-binary-logs": replace(_CONTROL, accepts_force=True),
+    **dict.fromkeys(MOVES, _MOVE),
+    "take-master": replace(_MOVE, hooks=Hooks.TAKE_MASTER),
+    **dict.fromkeys((transition.value for transition in Transition), _POLICY_CHANGE),
+    REJOIN: OperationKind(
+        planner=_rejoin,
+        checks=(
+            "the new master has all transactions of the old one, and its binary logs what that one lacks",
+        ),
+        restores_channel=True,
+    ),
+    REBUILD: OperationKind(hooks=Hooks.REBUILD, driver=Driver.REBUILD),
+}
+"""By the operation's name in the API, which is also its type in the store."""
+TAKEOVERS = frozenset(name for name, kind in OPERATION_KINDS.items() if kind.is_takeover)
+
+
+def kind_of(name: str) -> OperationKind:
+    """Return the kind of an operation, or the defaults for the name of a failover or a repair."""
+    return OPERATION_KINDS.get(name, _NO_OPERATION)
+
+
+def plan_operation(
+    request: OperationRequest, instances: tuple[Instance, ...], policy: OperationPolicy
+) -> Plan | Refusal:
+    """Plan a request. ``instances`` are all servers of the cluster, freshly polled."""
+    instance = next((server for server in instances if server.key == request.key), None)
+    if instance is None:
+        return Refusal.because(f"Cannot read instance: {request.key}")
+    kind = OPERATION_KINDS[request.name]
+    assert kind.planner is not None, f"{request.name} is planned by its driver"
+    plan = kind.planner(request, instance, instances, policy)
+    if kind.is_policy_change or isinstance(plan, Refusal):
+        return plan
+    plan = reviewed(
+        plan, instances, policy.control.deposed, may_block=kind.may_block_commits or request.force
+    )
+    if isinstance(plan, Refusal):
+        return plan
+    if request.plan and plan.id != request.plan:
+        return Refusal.because(PLAN_CHANGED)
+    return replace(plan, checks=kind.checks)

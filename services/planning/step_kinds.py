@@ -1,0 +1,145 @@
+"""Declares every kind of step: its name in the journal, its options, its privileges and its inverse.
+
+The action of a kind needs I/O, so it is in ``services.changes.steps``, marked with ``@implements``. A kind that
+lacks any of these parts fails when the executor is imported.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+from services.model.abilities import Ability
+from services.planning.step_options import (
+    ApplierOptions,
+    AwaitOptions,
+    BlockedOptions,
+    CopyOptions,
+    DelayOptions,
+    DurabilityOptions,
+    EventOptions,
+    KillOptions,
+    MoveOptions,
+    NoOptions,
+    OldMasterOptions,
+    PurgeOptions,
+    ReadOnlyOptions,
+    RejoinOptions,
+    RelayLogOptions,
+    RepointOptions,
+    SemiSyncOptions,
+    StepOptions,
+    TakeoverOptions,
+)
+
+__all__ = ["FOLLOWING", "KINDS_BY_NAME", "MOVING", "NOT_REPEATED", "StepKind", "Undo"]
+
+_REPLICATION = (Ability.REPLICATION,)
+
+
+class Undo(Enum):
+    """What a rollback restores after a step. ``services.planning.rollback`` turns it into steps."""
+
+    NOTHING = auto()
+    WRITES = auto()
+    SEMI_SYNC_SOURCE = auto()
+    SCHEDULER = auto()
+    SOURCE = auto()
+    THREADS = auto()
+    CHANNEL = auto()
+    SWITCH = auto()
+    MOVE = auto()
+
+
+class StepKind(str, Enum):
+    """What a step does. The value is its name in the journal and the API."""
+
+    _value_: str
+    options: type[StepOptions]
+    abilities: tuple[Ability, ...]
+    """The privileges that preflight checks require on the step's own server."""
+    undo: Undo
+
+    def __new__(
+        cls, value: str, options: type[StepOptions], abilities: tuple[Ability, ...], undo: Undo
+    ) -> StepKind:
+        kind = str.__new__(cls, value)
+        kind._value_, kind.options, kind.abilities, kind.undo = value, options, abilities, undo
+        return kind
+
+    # Failovers
+    STOP_RECEIVER = "stop-receiver", ApplierOptions, _REPLICATION, Undo.THREADS
+    DRAIN = "drain", ApplierOptions, _REPLICATION, Undo.NOTHING
+    COVER = "cover", NoOptions, _REPLICATION, Undo.SOURCE
+    CLOSE_MASTER = "close-master", NoOptions, _REPLICATION, Undo.WRITES
+    DIAL_OLD_MASTER = "dial-old-master", OldMasterOptions, _REPLICATION, Undo.WRITES
+    SEMI_SYNC_SOURCE = "semi-sync-source", NoOptions, _REPLICATION, Undo.SEMI_SYNC_SOURCE
+    FENCE = "fence", NoOptions, _REPLICATION, Undo.NOTHING
+    DEPOSE = "depose", NoOptions, _REPLICATION, Undo.NOTHING
+    OPEN = "open", NoOptions, (Ability.READ_ONLY,), Undo.NOTHING
+    DETACH = "detach", NoOptions, _REPLICATION, Undo.NOTHING
+    FORGET_SOURCE = "forget-source", NoOptions, (Ability.REPLICATION, Ability.RELOAD), Undo.NOTHING
+    REPOINT = "repoint", RepointOptions, _REPLICATION, Undo.NOTHING
+    VERIFY = "verify", NoOptions, (), Undo.NOTHING
+    KEEP_RELAY_LOG = "keep-relay-log", NoOptions, _REPLICATION, Undo.NOTHING
+    ABORT_APPLIER = "abort-applier", NoOptions, _REPLICATION, Undo.NOTHING
+
+    # Operations
+    MOVE = "move", MoveOptions, _REPLICATION, Undo.MOVE
+    MOVE_BELOW = "move-below", MoveOptions, _REPLICATION, Undo.MOVE
+    MOVE_UP = "move-up", MoveOptions, _REPLICATION, Undo.MOVE
+    FOLLOW = "follow", MoveOptions, _REPLICATION, Undo.CHANNEL
+    REJOIN = "rejoin", RejoinOptions, _REPLICATION, Undo.CHANNEL
+    CHECK_TAKEOVER = "check-takeover", TakeoverOptions, (), Undo.NOTHING
+    SWITCH = "switch", NoOptions, (Ability.READ_ONLY,), Undo.SWITCH
+    SEMI_SYNC_SOURCE_OFF = "semi-sync-source-off", NoOptions, (Ability.SOURCE_VARIABLES,), Undo.NOTHING
+    SEMI_SYNC_SOURCE_ON = "semi-sync-source-on", NoOptions, (Ability.SOURCE_VARIABLES,), Undo.NOTHING
+    SEMI_SYNC_REPLICA = "semi-sync-replica", SemiSyncOptions, (Ability.REPLICA_VARIABLES,), Undo.NOTHING
+    RELEASE_WRITES = "release-writes", NoOptions, (Ability.RELOAD,), Undo.NOTHING
+    START_REPLICATION = "start-replication", NoOptions, _REPLICATION, Undo.NOTHING
+    STOP_REPLICATION = "stop-replication", NoOptions, _REPLICATION, Undo.THREADS
+    CLOSE = "close", ReadOnlyOptions, (Ability.READ_ONLY,), Undo.NOTHING
+    EXECUTE_RETRIEVED = "execute-retrieved", RelayLogOptions, _REPLICATION, Undo.THREADS
+    RESTART_RECEIVER = "restart-receiver", NoOptions, _REPLICATION, Undo.NOTHING
+    RESTART_APPLIER = "restart-applier", NoOptions, _REPLICATION, Undo.NOTHING
+    REATTACH = "reattach", NoOptions, _REPLICATION, Undo.NOTHING
+    SET_DELAY = "set-delay", DelayOptions, _REPLICATION, Undo.NOTHING
+    SET_ACCOUNT = "set-account", NoOptions, _REPLICATION, Undo.NOTHING
+    USE_GTID = "use-gtid", NoOptions, _REPLICATION, Undo.NOTHING
+    USE_POSITION = "use-position", NoOptions, _REPLICATION, Undo.NOTHING
+    SKIP_TRANSACTION = "skip-transaction", NoOptions, _REPLICATION, Undo.NOTHING
+    FORGET_ERRANT = "forget-errant", NoOptions, (Ability.RELOAD, Ability.REPLICA_VARIABLES), Undo.NOTHING
+    INJECT_EMPTY = "inject-empty", NoOptions, (), Undo.NOTHING  # any of several privileges is enough
+    FLUSH_LOGS = "flush-logs", NoOptions, (Ability.RELOAD,), Undo.NOTHING
+    PURGE_LOGS = "purge-logs", PurgeOptions, (Ability.PURGE,), Undo.NOTHING
+    KILL_QUERY = "kill-query", KillOptions, (Ability.KILL,), Undo.NOTHING
+    STOP_SCHEDULER = "stop-scheduler", NoOptions, (Ability.SCHEDULER,), Undo.SCHEDULER
+    START_SCHEDULER = "start-scheduler", NoOptions, _REPLICATION, Undo.NOTHING
+    ENABLE_EVENTS = "enable-events", EventOptions, (Ability.EVENTS,), Undo.NOTHING
+    CHECK_NO_EXTRA = "check-no-extra", NoOptions, _REPLICATION, Undo.NOTHING
+
+    # Rebuilds
+    CHECK_REBUILD = "check-rebuild", CopyOptions, _REPLICATION, Undo.NOTHING
+    COPY_DATA = "copy-data", CopyOptions, _REPLICATION, Undo.NOTHING
+    AWAIT_RESTART = "await-restart", NoOptions, _REPLICATION, Undo.NOTHING
+    DISABLE_EVENTS = "disable-events", NoOptions, _REPLICATION, Undo.NOTHING
+
+    # Durability policies
+    RECORD_DURABILITY = "record-durability", DurabilityOptions, _REPLICATION, Undo.NOTHING
+    AWAIT_REPLICAS = "await-replicas", AwaitOptions, _REPLICATION, Undo.NOTHING
+    CONFIRM_BLOCKED = "confirm-blocked", BlockedOptions, _REPLICATION, Undo.NOTHING
+
+    # Rollbacks: each restores one aspect of the state that was journalled before the change
+    RESTORE_WRITES = "restore-writes", NoOptions, _REPLICATION, Undo.NOTHING
+    RESTORE_SEMI_SYNC_SOURCE = "restore-semi-sync-source", NoOptions, _REPLICATION, Undo.NOTHING
+    RESTORE_SEMI_SYNC_REPLICA = "restore-semi-sync-replica", NoOptions, _REPLICATION, Undo.NOTHING
+    RESTORE_SOURCE = "restore-source", NoOptions, _REPLICATION, Undo.NOTHING
+    RESTORE_THREADS = "restore-threads", ApplierOptions, _REPLICATION, Undo.NOTHING
+
+
+KINDS_BY_NAME = {kind.value: kind for kind in StepKind}
+MOVING = frozenset({StepKind.MOVE, StepKind.MOVE_BELOW, StepKind.MOVE_UP})
+"""Steps that give a working replica another source."""
+FOLLOWING = frozenset({StepKind.FOLLOW, StepKind.REJOIN})
+"""Steps that create a replication channel."""
+NOT_REPEATED = frozenset({StepKind.KILL_QUERY, StepKind.COPY_DATA})
+"""Steps that are left out after an interruption: they would affect something else by then."""

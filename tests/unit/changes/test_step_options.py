@@ -1,0 +1,74 @@
+"""Typed step options keep the released journal format, and no kind of step is incomplete."""
+
+import pytest
+
+from services.changes.journal.plans import decode_steps, encode_steps
+from services.changes.steps import actions
+from services.model.keys import InstanceKey
+from services.model.records.durability_record import DurabilityRecord
+from services.model.scheduled_event import ScheduledEvent
+from services.planning import step_options as options
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+
+A, B = InstanceKey("a", 3306), InstanceKey("fd00::2", 3307)
+RELEASED_FIELDS = {
+    "number", "stage", "kind", "instance", "source", "source_name", "gtid_set", "by_position", "place",
+    "semi_sync", "semi_sync_replica", "argument", "threads", "may_hang", "required", "what", "undo",
+}  # fmt: skip
+RELEASED_ARGUMENTS = [
+    (StepKind.VERIFY, options.NoOptions(), ""),
+    (StepKind.DRAIN, options.ApplierOptions(starts_applier=True), "start-applier"),
+    (StepKind.STOP_RECEIVER, options.ApplierOptions(even_if_stalled=True), "even-if-stalled"),
+    (StepKind.DIAL_OLD_MASTER, options.OldMasterOptions(has_lost_data=True), "has-lost-data"),
+    (StepKind.DIAL_OLD_MASTER, options.OldMasterOptions(even_if_writable=True), "even-if-writable"),
+    (StepKind.REPOINT, options.RepointOptions(discards_surplus=True), "discard-surplus"),
+    (StepKind.REPOINT, options.RepointOptions(expected_position="binlog.000002:4"), "binlog.000002:4"),
+    (StepKind.MOVE, options.MoveOptions(reconnects=True), "again"),
+    (StepKind.MOVE_UP, options.MoveOptions(origin=B), "fd00::2:3307"),
+    (StepKind.REJOIN, options.RejoinOptions(A), "a:3306"),
+    (StepKind.CHECK_TAKEOVER, options.TakeoverOptions(kills_blockers=True), "end-transactions"),
+    (StepKind.CLOSE, options.ReadOnlyOptions(all_accounts=True), "all"),
+    (StepKind.CLOSE, options.ReadOnlyOptions(fences=True), "ending-sessions"),
+    (StepKind.SEMI_SYNC_REPLICA, options.SemiSyncOptions(enabled=False), "0"),
+    (StepKind.EXECUTE_RETRIEVED, options.RelayLogOptions(applies_all=True), "all"),
+    (StepKind.SET_DELAY, options.DelayOptions(60), "60"),
+    (StepKind.PURGE_LOGS, options.PurgeOptions("binlog.000003"), "binlog.000003"),
+    (StepKind.KILL_QUERY, options.KillOptions(17), "17"),
+    (StepKind.ENABLE_EVENTS, options.EventOptions((ScheduledEvent("shop", "tidy"),)), '[["shop", "tidy"]]'),
+    (StepKind.COPY_DATA, options.CopyOptions(by_hook=True), "by-hook"),
+    (
+        StepKind.CHECK_REBUILD,
+        options.CopyOptions(must_be_empty=True, accepts_loss=True),
+        "must-be-empty accept-loss",
+    ),
+    (StepKind.RECORD_DURABILITY, options.DurabilityOptions(DurabilityRecord()), DurabilityRecord().to_json()),
+    (StepKind.AWAIT_REPLICAS, options.AwaitOptions(1, (A, B)), "1 a:3306 fd00::2:3307"),
+    (StepKind.CONFIRM_BLOCKED, options.BlockedOptions(needs_waiting_commits=True), "commits-wait"),
+]
+
+
+@pytest.mark.parametrize(("kind", "typed", "argument"), RELEASED_ARGUMENTS)
+def test_options_are_journalled_as_released(kind, typed, argument):
+    step = Step(number=1, stage=1, kind=kind, instance=A, options=typed)
+    (encoded,) = encode_steps([step])
+    assert (encoded.keys(), encoded["argument"]) == (RELEASED_FIELDS, argument)
+    assert decode_steps([encoded]) == (step,)
+    assert step in {step}
+
+
+def test_every_family_of_options_has_an_example():
+    assert {type(typed) for _, typed, _ in RELEASED_ARGUMENTS} == {kind.options for kind in StepKind}
+
+
+@pytest.mark.parametrize("wrong", [options.NO_OPTIONS, options.KillOptions(1)])
+def test_a_step_needs_the_options_of_its_kind(wrong):
+    with pytest.raises(TypeError):
+        Step(number=1, stage=1, kind=StepKind.SET_DELAY, instance=A, options=wrong)
+
+
+def test_a_kind_without_an_action_fails_the_import(monkeypatch):
+    actions.load_actions()
+    monkeypatch.delitem(actions._ACTIONS, StepKind.FLUSH_LOGS)
+    with pytest.raises(ImportError, match="flush-logs"):
+        actions.load_actions()
