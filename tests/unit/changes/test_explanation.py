@@ -89,7 +89,7 @@ def test_the_same_is_decided_on_what_was_recorded(
     again, difference = replay(decision)
     assert difference == ""
     assert decision.ranking == again.ranking
-    others = replace(frozen, reachable=(replica("z"),), unreachable=(), seen=())
+    others = replace(frozen, reachable=(replica("d"),), unreachable=(), seen=())
     assert replay(replace(decision, frozen=others))[1] != ""
 
 
