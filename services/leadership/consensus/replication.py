@@ -55,6 +55,7 @@ class Replication(MemberState):
             self.commit_index = self._handed_out = snapshot.index
             self._restore = snapshot
         self._accept(sender, install.seq, max(snapshot.index, self.commit_index), snapshot.index)
+        self.leader_commit = 0  # a snapshot does not say how much has been committed since
 
     def _accept(self, sender: str, seq: int, verified: int, commit: int, extension: float = 0.0) -> None:
         """This log is equal to the leader's up to ``verified``: no later entry may be committed here."""

@@ -61,9 +61,9 @@ def _why_unready(state: RaftState) -> str:
     if state.is_learner:
         waits = f"; waiting for {', '.join(state.waits_for)}" if state.waits_for else ""
         return f"this raft member {_LEARNS}{waits}"
-    if state.leader is None or state.role is Role.LEADER:
+    if state.role is Role.LEADER:
         return ""
-    if state.node_id not in state.voters:
+    if state.leader is not None and state.node_id not in state.voters:
         return "this raft member is not among the voters yet"
     return "this raft member has not applied the leader's changes yet" if state.is_behind else ""
 

@@ -247,10 +247,10 @@ class Driver:
             core.tick(self._clock())
             ready = core.ready()
             self._stand(core)
+            self._note_progress(core)  # the state can be read during the disk write
             if ready or not self._storage.is_cluster_saved:
                 await self._do(ready)
-            committed = core.commit_index if core.role is Role.LEADER else core.leader_commit
-            self._catching_up.note(self._applier.at, committed, self._clock())
+            self._note_progress(core)
             self._report_changes()
             if ready:
                 continue
@@ -295,6 +295,11 @@ class Driver:
             return
         if able := self._successors(core):
             core.transfer(able[0], self._clock())
+
+    def _note_progress(self, core: Raft) -> None:
+        if core.leader is not None:
+            committed = core.commit_index if core.role is Role.LEADER else core.leader_commit
+            self._catching_up.note(self._applier.at, committed, self._clock())
 
     def _report_changes(self) -> None:
         core = self._core

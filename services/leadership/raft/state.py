@@ -54,18 +54,23 @@ class PeerState:
 
 
 class CatchingUp:
-    """Tells whether a member has applied what its leader had committed a moment ago."""
+    """Tracks how recently a member had applied everything that its leader had committed."""
 
     def __init__(self) -> None:
-        self._target, self._since = 0, -math.inf
+        self._target, self._target_at = 0, -math.inf
+        self._current_at = -math.inf
+        self._has_backlog = False
 
     def note(self, applied: int, committed: int, now: float) -> None:
-        if not self._target:
-            self._target = committed
+        """Record the indexes while a leader is known. ``committed`` is 0 if the leader has not reported it."""
+        self._has_backlog = not committed or applied < committed
+        if not self._has_backlog:
+            self._current_at, self._target = now, 0
+            return
         if self._target and applied >= self._target:
-            self._target, self._since = committed, math.inf if applied >= committed else now
-        elif self._since == math.inf:
-            self._since = now
+            self._current_at, self._target = self._target_at, 0
+        if not self._target:
+            self._target, self._target_at = committed, now
 
     def is_behind(self, now: float) -> bool:
-        return now - self._since > _BEHIND_SECONDS
+        return self._has_backlog and now - self._current_at > _BEHIND_SECONDS
