@@ -1,8 +1,8 @@
-"""What is wrong: a pure function from a snapshot, settings and the time to findings.
+"""Failure analysis: a pure function that turns a topology snapshot, settings and the time into findings.
 
-The codes are those of orchestrator, the timing is not: a table of problems (`problems`, `structure`) is
-evaluated on facts that are computed once per server (`facts`), and `evidence` decides whether a finding may
-be acted upon. Nothing here talks to servers, reads a clock or decides what to do.
+The analysis codes are orchestrator's, but the timing differs. Facts are computed once per server (`facts`)
+and matched against tables of problems (`problems`, `structure`). `evidence` then decides whether a finding is
+actionable. This package does not connect to servers, read a clock or plan a recovery.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The terms of the analysis: codes as in the HTTP API, and the actions that a problem can call for."""
+"""The analysis codes of the HTTP API, and the actions and evidence that a problem can require."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ __all__ = ["AnalysisCode", "Emergency", "Evidence", "RecoveryKind"]
 
 
 class AnalysisCode(str, Enum):
-    """What is wrong with a server. The value is the API's text."""
+    """A problem or structure warning that the analysis can report. The value is the code in the HTTP API."""
 
     NO_PROBLEM = "NoProblem"
 
@@ -16,8 +16,9 @@ class AnalysisCode(str, Enum):
     DEAD_MASTER = "DeadMaster"
     DEAD_MASTER_AND_REPLICAS = "DeadMasterAndReplicas"
     DEAD_MASTER_AND_SOME_REPLICAS = "DeadMasterAndSomeReplicas"
-    DISPUTED_MASTER = "DisputedMaster"  # ours: dead to this node, and not to a majority of the raft members
-    MASTER_WITH_STUCK_COMMITS = "MasterWithStuckCommits"  # ours, as the next two: see `living_masters`
+    # The next four codes do not exist in orchestrator. The last three are detected in `living_masters`.
+    DISPUTED_MASTER = "DisputedMaster"  # this node sees the master as dead, but no raft majority agrees
+    MASTER_WITH_STUCK_COMMITS = "MasterWithStuckCommits"
     MASTER_WITH_TOO_MANY_CONNECTIONS = "MasterWithTooManyConnections"
     MASTER_CUT_OFF_FROM_REPLICAS = "MasterCutOffFromReplicas"
     UNREACHABLE_MASTER_WITH_LAGGING_REPLICAS = "UnreachableMasterWithLaggingReplicas"
@@ -53,7 +54,7 @@ class AnalysisCode(str, Enum):
     FIRST_TIER_REPLICA_FAILING_TO_CONNECT_TO_MASTER = "FirstTierReplicaFailingToConnectToMaster"
     DEAD_REPLICATION_GROUP_MEMBER_WITH_REPLICAS = "DeadReplicationGroupMemberWithReplicas"
 
-    # structure findings
+    # Structure warnings
     NO_LOGGING_REPLICAS = "NoLoggingReplicasStructureWarning"
     NO_FAILOVER_SUPPORT = "NoFailoverSupportStructureWarning"
     STATEMENT_AND_MIXED_LOGGING_REPLICAS = "StatementAndMixedLoggingReplicasStructureWarning"
@@ -64,26 +65,27 @@ class AnalysisCode(str, Enum):
     ERRANT_GTID = "ErrantGTIDStructureWarning"
     NO_WRITEABLE_MASTER = "NoWriteableMasterStructureWarning"  # or a problem, see RecoverNonWriteableMaster
     NOT_ENOUGH_VALID_SEMI_SYNC_REPLICAS = "NotEnoughValidSemiSyncReplicasStructureWarning"
-    MISSING_PRIVILEGES = "MissingPrivilegesStructureWarning"  # ours
-    SEMI_SYNC_NOT_LOSSLESS = "SemiSyncNotLosslessStructureWarning"  # ours
-    WRITABLE_REPLICA = "WritableReplicaStructureWarning"  # ours
-    COMMITS_BLOCKED = "SemiSyncCommitsBlockedStructureWarning"  # ours
-    LOST_REPLICA = "LostReplicaStructureWarning"  # ours
-    UNPROTECTED_MASTER = "UnprotectedMasterStructureWarning"  # ours
-    DURABILITY_POLICY_NOT_MET = "DurabilityPolicyNotMetStructureWarning"  # ours
-    APPLIER_BLOCKED = "SemiSyncBlocksReplicaStructureWarning"  # ours
-    EVENTS_ON_REPLICA = "ScheduledEventsOnReplicaStructureWarning"  # ours
-    DETACHED_MEMBER = "DetachedMemberStructureWarning"  # ours
-    SECOND_WRITER = "SecondWriterStructureWarning"  # ours
-    MASTER_LOST_DATA = "MasterLostDataStructureWarning"  # ours
-    DEPOSED_MASTER = "DeposedMasterStructureWarning"  # ours
+    # The remaining codes do not exist in orchestrator.
+    MISSING_PRIVILEGES = "MissingPrivilegesStructureWarning"
+    SEMI_SYNC_NOT_LOSSLESS = "SemiSyncNotLosslessStructureWarning"
+    WRITABLE_REPLICA = "WritableReplicaStructureWarning"
+    COMMITS_BLOCKED = "SemiSyncCommitsBlockedStructureWarning"
+    LOST_REPLICA = "LostReplicaStructureWarning"
+    UNPROTECTED_MASTER = "UnprotectedMasterStructureWarning"
+    DURABILITY_POLICY_NOT_MET = "DurabilityPolicyNotMetStructureWarning"
+    APPLIER_BLOCKED = "SemiSyncBlocksReplicaStructureWarning"
+    EVENTS_ON_REPLICA = "ScheduledEventsOnReplicaStructureWarning"
+    DETACHED_MEMBER = "DetachedMemberStructureWarning"
+    SECOND_WRITER = "SecondWriterStructureWarning"
+    MASTER_LOST_DATA = "MasterLostDataStructureWarning"
+    DEPOSED_MASTER = "DeposedMasterStructureWarning"
 
     def __str__(self) -> str:
         return self.value
 
 
 class Emergency(Enum):
-    """What is polled again, or restarted, as soon as a problem is seen."""
+    """The immediate reaction to a problem: polling servers again, or restarting IO threads."""
 
     NONE = "none"
     REREAD_MASTER = "re-read the analysed server"
@@ -94,14 +96,14 @@ class Emergency(Enum):
 
 
 class RecoveryKind(Enum):
-    """Which recovery a problem calls for."""
+    """The type of recovery that a problem requires."""
 
     NONE = "none"
     DEAD_MASTER = "dead master"
     LIVING_MASTER = "living master"
-    """It is closed before another one takes its place."""
+    """The master is up but unusable. It is set read-only before a replica is promoted."""
     LOST_DATA = "master that has lost data"
-    """It is up and read-only, and is replaced like a dead one."""
+    """The master is up and read-only, but has lost data. It is replaced as if it were dead."""
     DEAD_CO_MASTER = "dead co-master"
     DEAD_INTERMEDIATE_MASTER = "dead intermediate master"
     DEAD_GROUP_MEMBER = "dead group member"
@@ -111,7 +113,7 @@ class RecoveryKind(Enum):
 
 
 class Evidence(Enum):
-    """What must be seen, beyond the condition of a problem, before anything is done about it."""
+    """The evidence that is required, in addition to a problem's condition, before a recovery may start."""
 
     CONDITION = "the condition itself"
     RECEIVERS = "a IO thread in a network error"

@@ -1,15 +1,15 @@
-"""Whether a problem may be acted upon, and the facts that led to it ("Evidence" in docs/recovery.md).
+"""Decides whether a problem is actionable, and lists the supporting facts ("Evidence" in docs/recovery.md).
 
-A code is derived from polls of many servers at slightly different times. Before anything is changed because a
-server seems dead, there must be evidence of it:
+An analysis code is derived from polls of many servers at slightly different times. A server that appears to
+be dead therefore causes no change until all of these conditions hold:
 
-1. A fresh connection to the server itself was refused or went unanswered. Any answer means alive.
-2. A replica that was seen after the server last was, has its receiver in a network error; or a witness
-   failed: a replica whose receiver was restarted could not connect.
-3. No reachable replica is connected to it, unless the witnesses failed (`services.recovery.silent_master.silence`): the
-   receivers of a server that hangs do not notice it.
+1. A new connection to the server was refused or timed out. Any response proves that the server is up.
+2. A replica that was polled after the server's last response reports a network error in its IO thread, or a
+   witness test failed: a replica's IO thread was restarted and could not reconnect.
+3. No reachable replica is connected to the server. This is waived after a failed witness test
+   (`services.recovery.silent_master.silence`), because IO threads do not notice that their source hangs.
 
-What a replica showed before its source last answered is no evidence of what happened since.
+A replica poll that is older than the source's last response says nothing about a later failure.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from services.model.keys import InstanceKey
 
 __all__ = ["Verdict", "as_reason", "weigh"]
 
-_NAMED_AT_MOST = 5
+_MAX_NAMES = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,41 +36,41 @@ class Verdict:
 
 
 def as_reason(obstacle: str) -> str:
-    """How an obstacle appears among the reasons of a finding."""
-    return f"not acted upon: {obstacle}"
+    """Format an obstacle to recovery as an entry in a finding's list of reasons."""
+    return f"no recovery started: {obstacle}"
 
 
 def weigh(problem: Problem, facts: Facts, failed_witness: bool, is_fragment: bool) -> Verdict:
-    """Whether ``problem`` may be acted upon, and what is missing for that."""
-    missing = tuple(_missing(problem, facts, failed_witness))
+    """Decide whether the problem is actionable, and list the obstacles that prevent a recovery."""
+    missing = tuple(_missing_evidence(problem, facts, failed_witness))
     if is_fragment:
         missing += ("this fragment was detached from the cluster by a failover",)
     if facts.instance.maintenance:
-        what, key = facts.instance.maintenance, facts.instance.key
+        reason, key = facts.instance.maintenance, facts.instance.key
         missing += (
-            f"it is under maintenance ({what}): end it with `orchestray -c end-maintenance -i {key}`",
+            f"it is under maintenance ({reason}): end it with `orchestray -c end-maintenance -i {key}`",
         )
     calls_for_recovery = problem.recovery is not RecoveryKind.NONE
     obstacles = missing if calls_for_recovery else problem.obstacles
-    reasons = (*_seen(facts, failed_witness), *map(as_reason, obstacles))
+    reasons = (*_observations(facts, failed_witness), *map(as_reason, obstacles))
     return Verdict(calls_for_recovery and not missing, reasons, obstacles)
 
 
-def _missing(problem: Problem, facts: Facts, failed_witness: bool) -> Iterator[str]:
+def _missing_evidence(problem: Problem, facts: Facts, failed_witness: bool) -> Iterator[str]:
     if problem.evidence is Evidence.CONDITION:
         return
     if problem.evidence is Evidence.DEATH:
-        yield from _missing_of_death(facts)
+        yield from _missing_death_evidence(facts)
     if failed_witness:
         return
-    if not _failing(facts):
+    if not _failing_replicas(facts):
         yield "no replica's IO thread reports a network error, and no witness test failed"
-    reachable = (each for each in facts.replicas if each.is_last_check_valid)
-    if receiving := [each for each in reachable if each.receiver_state is ThreadState.RUNNING]:
-        yield f"{_names(receiving)} still receives"
+    reachable = (replica for replica in facts.replicas if replica.is_last_check_valid)
+    if receiving := [replica for replica in reachable if replica.receiver_state is ThreadState.RUNNING]:
+        yield f"the IO thread is still connected on {_format_names(receiving)}"
 
 
-def _missing_of_death(facts: Facts) -> Iterator[str]:
+def _missing_death_evidence(facts: Facts) -> Iterator[str]:
     outcome = facts.instance.last_check_outcome
     if facts.answers_with_error:
         yield "the server is reachable"
@@ -78,19 +78,19 @@ def _missing_of_death(facts: Facts) -> Iterator[str]:
         yield f"no refused or timed-out connection was seen (last check: {outcome.value})"
 
 
-def _fresh(facts: Facts) -> Iterator[Instance]:
-    """Replicas seen well, and not before their source was."""
+def _recently_polled(facts: Facts) -> Iterator[Instance]:
+    """Yield the replicas whose last poll succeeded and is not older than their source's last response."""
     for replica in facts.replicas:
         if replica.is_last_check_valid and replica.checked_at >= facts.instance.seen_at:
             yield replica
 
 
-def _failing(facts: Facts) -> list[Instance]:
-    return [replica for replica in _fresh(facts) if receiver_in_network_error(replica)]
+def _failing_replicas(facts: Facts) -> list[Instance]:
+    return [replica for replica in _recently_polled(facts) if receiver_in_network_error(replica)]
 
 
-def _seen(facts: Facts, failed_witness: bool) -> Iterator[str]:
-    """What was seen of the server and its replicas."""
+def _observations(facts: Facts, failed_witness: bool) -> Iterator[str]:
+    """Describe the observed state of the server and its replicas, one fact per line."""
     instance = facts.instance
     if not facts.is_valid:
         error = instance.last_check_error or f"last check {instance.last_check_outcome.value}"
@@ -100,15 +100,15 @@ def _seen(facts: Facts, failed_witness: bool) -> Iterator[str]:
             f"replicas: {facts.count_replicas}, valid {facts.count_valid},"
             f" replicating {facts.count_replicating}, failing to connect {facts.count_failing}"
         )
-    if failing := _failing(facts):
+    if failing := _failing_replicas(facts):
         errnos = sorted({replica.last_io_errno for replica in failing if replica.last_io_errno is not None})
         shown = f" ({', '.join(map(str, errnos))})" if errnos else ""
-        yield f"IO thread in a network error{shown}: {_names(failing)}"
+        yield f"IO thread reports a network error{shown}: {_format_names(failing)}"
     if failed_witness:
         yield "a replica whose IO thread was restarted as a test could not connect"
 
 
-def _names(instances: list[Instance]) -> str:
+def _format_names(instances: list[Instance]) -> str:
     keys: list[InstanceKey] = [instance.key for instance in instances]
-    rest = len(keys) - _NAMED_AT_MOST
-    return ", ".join(map(str, keys[:_NAMED_AT_MOST])) + (f" and {rest} more" if rest > 0 else "")
+    rest = len(keys) - _MAX_NAMES
+    return ", ".join(map(str, keys[:_MAX_NAMES])) + (f" and {rest} more" if rest > 0 else "")

@@ -7,11 +7,11 @@ from services.model.topology.tree import Topology
 
 __all__ = ["uncovered"]
 
-_NAMED_AT_MOST = 5
+_MAX_NAMES = 5
 
 
 def uncovered(topology: Topology, policy: AnalysisPolicy) -> str:
-    """One line for all of them, or "". Masters without replicas are left out, as they cannot be recovered."""
+    """Return one warning for all such clusters, or "". Masters without replicas cannot fail over anyway."""
     names = [
         cluster.alias or cluster.name
         for cluster in topology.clusters
@@ -21,8 +21,8 @@ def uncovered(topology: Topology, policy: AnalysisPolicy) -> str:
     ]
     if not names:
         return ""
-    rest = f" and {len(names) - _NAMED_AT_MOST} more" if len(names) > _NAMED_AT_MOST else ""
+    rest = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
     return (
         "no automatic master recovery, because RecoverMasterClusterFilters does not match: "
-        f"{', '.join(names[:_NAMED_AT_MOST])}{rest}"
+        f"{', '.join(names[:_MAX_NAMES])}{rest}"
     )

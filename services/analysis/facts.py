@@ -1,8 +1,8 @@
-"""Counts and flags of an analysed server and its direct replicas.
+"""Counts and flags that describe an analysed server and its direct replicas.
 
-Facts are computed once per server; the table of problems only reads them. A live snapshot has more than
-orchestrator knows (how a check ended, error numbers, ages). For an instance that was read from a file these
-are unknown, and the facts are exactly those of orchestrator.
+Facts are computed once per server, and the table of problems only reads them. A live snapshot holds details
+that orchestrator lacks: check outcomes, error numbers and ages. These are unknown for an instance that was
+loaded from a file, so its facts are exactly those that orchestrator would compute.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from services.model.versions import Version
 
 __all__ = ["Facts", "has_just_started", "observe", "receiver_in_network_error"]
 
-_ANSWER_ERRNOS = frozenset(
+_REJECTION_ERRNOS = frozenset(
     {
         1040,  # ER_CON_COUNT_ERROR
         1042,  # ER_BAD_HOST_ERROR
@@ -39,19 +39,19 @@ _ANSWER_ERRNOS = frozenset(
         3159,  # ER_SECURE_TRANSPORT_REQUIRED
     }
 )
-"""Errors of a receiver that was refused by an answer of the server."""
+"""IO thread errors which show that the source responded, but rejected the connection."""
 
-_CONNECT_ERRNOS = NETWORK_ERRNOS | _ANSWER_ERRNOS
+_CONNECT_ERRNOS = NETWORK_ERRNOS | _REJECTION_ERRNOS
 
 _JUST_STARTED_SECONDS = 90
 
-_CONNECT_WORDS = re.compile(r"error .*connecting to (?:master|source)", re.IGNORECASE | re.DOTALL)
-"""orchestrator's test, for receivers of which only the text is known."""
+_CONNECT_ERROR_PATTERN = re.compile(r"error .*connecting to (?:master|source)", re.IGNORECASE | re.DOTALL)
+"""orchestrator's pattern for connection errors. It is used when the error number is unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Facts:
-    """``count_…`` are numbers of direct replicas."""
+    """The state of one server and its replicas. The ``count_…`` fields count direct replicas only."""
 
     instance: Instance
     replicas: tuple[Instance, ...]
@@ -61,12 +61,12 @@ class Facts:
     is_group_member: bool
     is_binlog_server: bool
     is_valid: bool  # LastCheckValid
-    answers_with_error: bool  # its last check got an error packet: it is alive
+    answers_with_error: bool  # the last check received an error packet, so the server is up
     is_failing_to_connect: bool
-    is_stale: bool  # its binary log stands still for too long
-    stuck: CommitWait | None = None  # its clients' commits have not ended for too long
+    is_stale: bool  # the binary log position has not advanced for too long
+    stuck: CommitWait | None = None  # set if client commits have been waiting for too long
     has_just_started: bool = False
-    is_refuted: bool = False  # a witness could not connect: its receivers have not noticed yet
+    is_refuted: bool = False  # a witness test failed, although IO threads may still appear connected
 
     count_replicas: int
     count_valid: int
@@ -102,12 +102,12 @@ class Facts:
 
     @property
     def is_read_only_master(self) -> bool:
-        """Of co-masters: the cluster's master, if no reachable one is writable."""
+        """Whether the master is read-only. A co-master must be the root, with no writable peer reachable."""
         if not self.instance.is_co_master:
             return self.is_master and self.instance.read_only
-        others = (one for one in self.replicas if one.is_co_master and one.is_last_check_valid)
+        others = (peer for peer in self.replicas if peer.is_co_master and peer.is_last_check_valid)
         is_top = self.instance.replication_depth == 0
-        return is_top and self.instance.read_only and all(one.read_only for one in others)
+        return is_top and self.instance.read_only and all(peer.read_only for peer in others)
 
     @property
     def is_lost_co_master(self) -> bool:
@@ -127,7 +127,7 @@ class Facts:
 
     @property
     def all_valid(self) -> bool:
-        """Also of no replicas."""
+        """Whether the last check of every replica succeeded. True if there are no replicas."""
         return self.count_valid == self.count_replicas
 
     @property
@@ -144,7 +144,7 @@ class Facts:
 
     @property
     def all_lag(self) -> bool:
-        """And not because all are configured to (delayed replicas)."""
+        """Whether all replicas lag, and at least one of them is not a delayed replica."""
         return self.count_lagging == self.count_replicas and self.count_delayed < self.count_replicas
 
 
@@ -156,7 +156,7 @@ def observe(
     failed_witness: bool = False,
 ) -> Facts:
     valid = [replica for replica in replicas if replica.is_last_check_valid]
-    logging = [each for each in replicas if each.log_bin_enabled and each.log_replica_updates_enabled]
+    logging = [server for server in replicas if server.log_bin_enabled and server.log_replica_updates_enabled]
     formats = [replica.binlog_format.upper() for replica in logging]
     gtid_modes = [replica.gtid_mode for replica in replicas]
     outcome, wait = instance.last_check_outcome, instance.commit_wait
@@ -179,7 +179,7 @@ def observe(
         count_replicating=_count(valid, _is_replicating),
         count_failing=_count(valid, _is_failing_to_connect),
         count_downtimed=_count(replicas, lambda replica: replica.is_downtimed),
-        count_lagging=_count(replicas, lambda replica: _lags(replica, policy)),
+        count_lagging=_count(replicas, lambda replica: _is_lagging(replica, policy)),
         count_delayed=_count(replicas, lambda replica: replica.sql_delay_seconds > 0),
         count_semi_sync=_count(replicas, lambda replica: replica.semi_sync_replica_enabled),
         count_logging=len(logging),
@@ -187,33 +187,33 @@ def observe(
         count_mixed=formats.count("MIXED"),
         count_row=formats.count("ROW"),
         count_major_versions=len({Version.parse(replica.version).major for replica in logging}),
-        all_oracle_gtid=_all_of_some(valid, lambda replica: replica.using_oracle_gtid),
-        all_mariadb_gtid=_all_of_some(valid, lambda replica: replica.using_mariadb_gtid),
-        all_binlog_servers=_all_of_some(valid, lambda replica: replica.is_binlog_server),
+        all_oracle_gtid=_nonempty_and_all(valid, lambda replica: replica.using_oracle_gtid),
+        all_mariadb_gtid=_nonempty_and_all(valid, lambda replica: replica.using_mariadb_gtid),
+        all_binlog_servers=_nonempty_and_all(valid, lambda replica: replica.is_binlog_server),
         min_gtid_mode=min(gtid_modes, default=""),
         max_gtid_mode=max(gtid_modes, default=""),
-        max_gtid_errant=max((each.gtid_errant for each in replicas if not each.is_downtimed), default=""),
+        max_gtid_errant=max((r.gtid_errant for r in replicas if not r.is_downtimed), default=""),
         enforce_exact_semi_sync=policy.enforce_exact_semi_sync,
         recover_non_writeable_master=policy.recover_non_writeable_master,
     )
 
 
 def has_just_started(instance: Instance) -> bool:
-    """So lately that receivers may not have tried to connect again: by default they do once a minute."""
+    """Return whether the server started so recently that IO threads may not have retried (default: 60 s)."""
     return instance.uptime_seconds < _JUST_STARTED_SECONDS
 
 
 def receiver_in_network_error(replica: Instance) -> bool:
-    """Its receiver cannot reach its source. One that was stopped without an error is no evidence."""
+    """Return whether the IO thread cannot reach the source. A thread stopped without error does not count."""
     if replica.receiver_state is ThreadState.RUNNING:
         return False
     if replica.last_io_errno is None:
-        return _CONNECT_WORDS.search(replica.last_io_error) is not None
+        return _CONNECT_ERROR_PATTERN.search(replica.last_io_error) is not None
     return replica.last_io_errno in NETWORK_ERRNOS
 
 
 def _is_master(instance: Instance) -> bool:
-    """It has no source, and is not a secondary of a group."""
+    """Return whether the server has no source and is not a Group Replication secondary."""
     belongs_to_group = bool(instance.replication_group_name)
     may_be = not belongs_to_group or instance.replication_group_member_role == "PRIMARY"
     return may_be and not instance.master_key.names_a_server
@@ -224,16 +224,16 @@ def _is_replicating(replica: Instance) -> bool:
 
 
 def _is_failing_to_connect(replica: Instance) -> bool:
-    """The receiver cannot connect, for any reason; the applier runs."""
+    """Return whether the SQL thread is running while the IO thread cannot connect, for any reason."""
     if replica.receiver_state is ThreadState.RUNNING or replica.applier_state is not ThreadState.RUNNING:
         return False
     if replica.last_io_errno is None:
-        return _CONNECT_WORDS.search(replica.last_io_error) is not None
+        return _CONNECT_ERROR_PATTERN.search(replica.last_io_error) is not None
     is_trying = replica.receiver_state is ThreadState.OTHER and replica.last_io_errno != 0
     return is_trying or replica.last_io_errno in _CONNECT_ERRNOS
 
 
-def _lags(replica: Instance, policy: AnalysisPolicy) -> bool:
+def _is_lagging(replica: Instance, policy: AnalysisPolicy) -> bool:
     lag_seconds = replica.replication_lag_seconds
     return lag_seconds is not None and lag_seconds > policy.reasonable_replication_lag_seconds
 
@@ -242,5 +242,5 @@ def _count(replicas: Iterable[Instance], condition: Callable[[Instance], bool]) 
     return sum(map(condition, replicas))
 
 
-def _all_of_some(replicas: list[Instance], condition: Callable[[Instance], bool]) -> bool:
+def _nonempty_and_all(replicas: list[Instance], condition: Callable[[Instance], bool]) -> bool:
     return bool(replicas) and all(map(condition, replicas))

@@ -1,4 +1,4 @@
-"""Our own structure findings, each with a text that names its cause and fix."""
+"""Structure warnings that orchestray adds to orchestrator's. Each message gives the cause and the fix."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ __all__ = ["gaps_of", "second_writers"]
 
 def gaps_of(facts: Facts, topology: Topology, policy: AnalysisPolicy) -> dict[AnalysisCode, str]:
     instance, cluster, is_live = facts.instance, topology.cluster_of(facts.instance.key), topology.is_live
-    # Not a deposed master: its commits must stay blocked.
+    # A deposed master is excluded, because its commits must stay blocked.
     is_master = (
         is_live and cluster is not None and not cluster.is_fragment and cluster.master_key == instance.key
     )
@@ -31,12 +31,12 @@ def gaps_of(facts: Facts, topology: Topology, policy: AnalysisPolicy) -> dict[An
         policy.durability(cluster.name, cluster.alias) if cluster is not None and is_master else UNMANAGED
     )
     is_managed = durability.is_managed and facts.is_valid
-    deposed = _deposed_gap(instance, topology, policy)
-    found = {
-        AnalysisCode.NO_FAILOVER_SUPPORT: _gtid_gap(facts) if is_live else "",
-        AnalysisCode.MISSING_PRIVILEGES: _privilege_gap(instance, topology, policy),
+    deposed = _deposed_master_warning(instance, topology, policy)
+    messages = {
+        AnalysisCode.NO_FAILOVER_SUPPORT: _gtid_warning(facts) if is_live else "",
+        AnalysisCode.MISSING_PRIVILEGES: _privilege_warning(instance, topology, policy),
         AnalysisCode.SEMI_SYNC_NOT_LOSSLESS: semi_sync_gap(facts) if is_live and not is_managed else "",
-        AnalysisCode.WRITABLE_REPLICA: _writable_gap(instance, topology, policy),
+        AnalysisCode.WRITABLE_REPLICA: _writable_replica_warning(instance, topology, policy),
         AnalysisCode.DEPOSED_MASTER: deposed,
         AnalysisCode.LOST_REPLICA: (
             unfinished_promotion(instance, topology) or lost_replica(instance, topology)
@@ -53,18 +53,18 @@ def gaps_of(facts: Facts, topology: Topology, policy: AnalysisPolicy) -> dict[An
         AnalysisCode.SECOND_WRITER: second_writers(instance, topology) if is_master else "",
         AnalysisCode.MASTER_LOST_DATA: lost_data_gap(facts) if is_master else "",
         AnalysisCode.APPLIER_BLOCKED: blocked_applier(facts) if is_live and not is_master else "",
-        AnalysisCode.EVENTS_ON_REPLICA: "" if is_master else _events_gap(instance),
+        AnalysisCode.EVENTS_ON_REPLICA: "" if is_master else _events_warning(instance),
     }
-    return {code: text for code, text in found.items() if text}
+    return {code: text for code, text in messages.items() if text}
 
 
-def _gtid_gap(facts: Facts) -> str:
-    """Also with Pseudo-GTID, which is enough for orchestrator."""
+def _gtid_warning(facts: Facts) -> str:
+    """Warn about replicas without GTID, even if they use Pseudo-GTID, which orchestrator would accept."""
     master = facts.instance
     if (
         not lacks_gtid(facts)
         or not facts.is_valid
-        or not any(one.is_last_check_valid for one in facts.replicas)
+        or not any(replica.is_last_check_valid for replica in facts.replicas)
     ):
         return ""
     pseudo = ", and orchestray does not use Pseudo-GTID" if master.using_pseudo_gtid else ""
@@ -80,7 +80,7 @@ def _gtid_gap(facts: Facts) -> str:
     )
 
 
-def _events_gap(replica: Instance) -> str:
+def _events_warning(replica: Instance) -> str:
     if not (replica.scheduled_events and replica.events_may_ignore_read_only and replica.is_last_check_valid):
         return ""
     return (
@@ -89,8 +89,8 @@ def _events_gap(replica: Instance) -> str:
     )
 
 
-def _privilege_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> str:
-    """What would make an automatic recovery fail; "" in clusters that are not recovered automatically."""
+def _privilege_warning(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> str:
+    """Warn about missing privileges that would break a recovery, if automatic recovery is enabled."""
     cluster = topology.cluster_of(instance.key)
     if not instance.lacking_privileges or cluster is None:
         return ""
@@ -100,8 +100,8 @@ def _privilege_gap(instance: Instance, topology: Topology, policy: AnalysisPolic
     return f"failover may fail on {instance.key}: the account lacks {instance.lacking_privileges}"
 
 
-def _writable_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> str:
-    """A former master that restarted with the option file of one; "" where no master is replaced."""
+def _writable_replica_warning(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> str:
+    """Warn about a writable replica, such as a restarted former master, if automatic failover is enabled."""
     is_ordinary = instance.is_replica and not instance.is_co_master and not instance.is_group_member
     if instance.read_only or not is_ordinary or instance.is_downtimed or not instance.is_last_check_valid:
         return ""
@@ -114,8 +114,8 @@ def _writable_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy
     )
 
 
-def _deposed_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> str:
-    """How a deposed master that answers can come back; "" where that is not to be reported."""
+def _deposed_master_warning(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> str:
+    """Explain how a reachable deposed master can rejoin. Return "" if it should not be reported."""
     fragment = topology.cluster_of(instance.key)
     if fragment is None or not fragment.is_fragment or fragment.master_key != instance.key:
         return ""
@@ -124,27 +124,27 @@ def _deposed_gap(instance: Instance, topology: Topology, policy: AnalysisPolicy)
     if (master := master_of(instance, topology)) is None:
         return ""
     is_needed = topology.is_live and not any(
-        one.replication_running for one in topology.replicas_of(master.key)
+        replica.replication_running for replica in topology.replicas_of(master.key)
     )
     cluster = topology.cluster_of(master.key)
     if not is_needed and not (cluster and policy.reports_deposed(cluster.name, cluster.alias)):
         return ""
     is_in_doubt = master.read_only and (not awaits_reopening(master) or lost_data(master, ()))
     if is_in_doubt and instance.downtime_reason != REBUILDING:
-        return f"{instance.key} is deposed, and can return once its cluster has a writable master"
+        return f"{instance.key} is deposed, and can rejoin once its cluster has a writable master"
     rebuild = rebuild_advice(instance)
     return way_back(instance, master).replace(rebuild, rebuild + replicas_first(instance, master, topology))
 
 
 def second_writers(master: Instance, topology: Topology) -> str:
-    """Describe the members that take writes beside a master that was reopened without them."""
+    """Warn about members that accept writes alongside a master that was made writable in their absence."""
     if master.read_only:
         return ""
-    doubtful = ((one, topology.instances.get(one.key)) for one in master.membership.members)
+    members = ((member, topology.instances.get(member.key)) for member in master.membership.members)
     return "; ".join(
-        f"{server.key} was promoted while {master.key} was down, and both take writes: stop one of them with "
-        f"`orchestray -c set-read-only -i {server.key}`, and compare their data; if it is a separate "
-        "cluster, forget it and discover it again"
-        for member, server in doubtful
+        f"{server.key} was promoted while {master.key} was down, and both accept writes: set one of them "
+        f"read-only with `orchestray -c set-read-only -i {server.key}`, and compare their data; if it is a "
+        "separate cluster, forget it and discover it again"
+        for member, server in members
         if server is not None and server.is_last_check_valid and is_second_writer(server, member, master)
     )

@@ -1,7 +1,7 @@
-"""The findings of a topology that changes: clusters in which nothing has changed are not analysed again.
+"""Incremental analysis of the live topology: only clusters that have changed are analysed again.
 
-The result is that of `services.analysis.report.analyze`, except that a finding has the binary log coordinates
-of the time at which it was made.
+The result equals that of `services.analysis.report.analyze`, except that each finding keeps the binary log
+coordinates from the time when it was created.
 """
 
 from __future__ import annotations
@@ -24,42 +24,42 @@ from services.model.topology.tree import Topology
 
 __all__ = ["LiveAnalysis"]
 
-_MOVING = MOVING_FIELDS | {
+_VOLATILE_FIELDS = MOVING_FIELDS | {
     "channels", "checked_at", "seen_at", "last_seen_timestamp", "last_discovery_latency_ns",
     "binlog_coordinates_stale_seconds", "is_up_to_date", "is_recently_checked", "problems",
 }  # fmt: skip
-"""Of a server without problem these cause one only by a threshold, as `_state_of` has it."""
-_lasting = attrgetter(*(field.name for field in fields(Instance) if field.name not in _MOVING))
+"""Fields that change constantly. They cause a new finding only by crossing a threshold in `_fingerprint`."""
+_stable_fields = attrgetter(*(field.name for field in fields(Instance) if field.name not in _VOLATILE_FIELDS))
 _Evidence = Mapping[InstanceKey, object]
 
 
 def _clusters_of(topology: Topology, keys: Iterable[InstanceKey]) -> set[str]:
-    """Names of those in which these servers, or their sources, are."""
-    found: set[str] = set()
+    """Return the names of the clusters that contain these servers or their sources."""
+    names: set[str] = set()
     for key in keys:
         instance = topology.instances.get(key)
-        for near in (key, instance.master_key) if instance is not None else (key,):
-            cluster = topology.cluster_of(near)
+        for server_key in (key, instance.master_key) if instance is not None else (key,):
+            cluster = topology.cluster_of(server_key)
             if cluster is not None:
-                found.add(cluster.name)
-    return found
+                names.add(cluster.name)
+    return names
 
 
-def _order_of_polls(found: Iterable[ReplicationAnalysis], topology: Topology) -> tuple[bool, ...]:
-    """Whether replicas were polled after their source was last seen, for those that are evidence.
+def _poll_order(findings: Iterable[ReplicationAnalysis], topology: Topology) -> tuple[bool, ...]:
+    """Return whether each replica that serves as evidence was polled after its source last responded.
 
-    After servers have merely moved, findings differ only by that (`services.analysis.evidence`).
+    If only volatile fields have changed, nothing else can alter a finding (`services.analysis.evidence`).
     """
     return tuple(
-        replica.checked_at >= topology.instances[one.analyzed_instance_key].seen_at
-        for one in found
-        for replica in topology.replicas_of(one.analyzed_instance_key)
-        if one.recovery is not RecoveryKind.NONE or receiver_in_network_error(replica)
+        replica.checked_at >= topology.instances[finding.analyzed_instance_key].seen_at
+        for finding in findings
+        for replica in topology.replicas_of(finding.analyzed_instance_key)
+        if finding.recovery is not RecoveryKind.NONE or receiver_in_network_error(replica)
     )
 
 
 class LiveAnalysis:
-    """``clusters`` logs the names of those whose findings or state may have changed."""
+    """Caches the findings per cluster. ``clusters`` logs those whose findings or state may have changed."""
 
     def __init__(
         self, live: LiveTopology, policy: AnalysisPolicy, is_judged: Callable[[InstanceKey], bool]
@@ -68,13 +68,13 @@ class LiveAnalysis:
         self._live = live
         self._policy = policy
         self._is_judged = is_judged
-        self._found: dict[str, tuple[ReplicationAnalysis, ...]] = {}
+        self._findings: dict[str, tuple[ReplicationAnalysis, ...]] = {}
         self._polled: dict[str, tuple[bool, ...]] = {}
-        """As `_order_of_polls`, of the clusters with findings."""
+        """The result of `_poll_order` for each cluster that has findings."""
         self._topology = Topology({}, (), 0.0)
-        self._instances = self._clusters = -1  # numbers of the logs up to which all is analysed
+        self._instances = self._clusters = -1  # change log positions up to which the analysis is current
         self._evidence: _Evidence = {}
-        self._doubtful: set[InstanceKey] = set()
+        self._dirty: set[InstanceKey] = set()
         self._all: tuple[int, tuple[ReplicationAnalysis, ...]] = (-1, ())
 
     @property
@@ -86,23 +86,23 @@ class LiveAnalysis:
         self._policy, self._clusters = policy, -1
 
     def again(self, key: InstanceKey) -> None:
-        """Analyse this server again: something else than its instance has changed."""
-        self._doubtful.add(key)
+        """Schedule a server for re-analysis, because an input other than its `Instance` has changed."""
+        self._dirty.add(key)
 
     def of(self, cluster: str) -> tuple[ReplicationAnalysis, ...]:
-        """The findings in a cluster, as of the last update."""
-        return self._found.get(cluster, ())
+        """Return the findings in a cluster as of the last update."""
+        return self._findings.get(cluster, ())
 
     @property
     def found(self) -> Mapping[str, tuple[ReplicationAnalysis, ...]]:
-        """Those of all clusters that have any, by name."""
-        return self._found
+        """The findings by cluster name. Clusters without findings are omitted."""
+        return self._findings
 
     @property
     def all(self) -> tuple[ReplicationAnalysis, ...]:
-        """All findings; masters first, then clusters' tops, then by replicas."""
+        """All findings, sorted with masters first, then cluster roots, then by number of replicas."""
         if self._all[0] != self.clusters.number:
-            self._all = self.clusters.number, in_order(one for found in self._found.values() for one in found)
+            self._all = self.clusters.number, in_order(f for group in self._findings.values() for f in group)
         return self._all[1]
 
     def update(
@@ -111,11 +111,11 @@ class LiveAnalysis:
         failed_witnesses: Collection[InstanceKey],
         disputed: Mapping[InstanceKey, tuple[str, ...]],
     ) -> None:
-        """``topology`` is the newest; the evidence as for ``analyze``."""
+        """Update the findings from the latest topology. The other arguments are those of ``analyze``."""
         try:
             self._update(topology, failed_witnesses, disputed)
         except BaseException:
-            self._clusters = -1  # analyse everything the next time
+            self._clusters = -1  # force a full analysis on the next call
             raise
 
     def _update(
@@ -124,67 +124,65 @@ class LiveAnalysis:
         failed_witnesses: Collection[InstanceKey],
         disputed: Mapping[InstanceKey, tuple[str, ...]],
     ) -> None:
-        names, moved = self._affected(topology)
+        names, moved = self._affected_clusters(topology)
         evidence = {
             key: (key in failed_witnesses, disputed.get(key)) for key in {*failed_witnesses, *disputed}
         }
-        if evidence != self._evidence or self._doubtful:
+        if evidence != self._evidence or self._dirty:
             changed = {
                 key
                 for key in evidence.keys() | self._evidence.keys()
                 if evidence.get(key) != self._evidence.get(key)
             }
-            names |= _clusters_of(topology, changed | self._doubtful)
-            self._evidence, self._doubtful = evidence, set()
+            names |= _clusters_of(topology, changed | self._dirty)
+            self._evidence, self._dirty = evidence, set()
         self._topology = topology
         names |= {
             name
             for name in moved - names
-            if name in self._found and self._polled[name] != _order_of_polls(self._found[name], topology)
+            if name in self._findings and self._polled[name] != _poll_order(self._findings[name], topology)
         }
         for name in names:
             cluster = topology.cluster_by_name(name)
-            found = analyze_instances(
+            findings = analyze_instances(
                 () if cluster is None else topology.instances_of(cluster),
                 topology,
                 self._policy,
                 failed_witnesses=failed_witnesses,
                 disputed=disputed,
             )
-            judged = tuple(one for one in found if self._is_judged(one.analyzed_instance_key))
+            judged = tuple(entry for entry in findings if self._is_judged(entry.analyzed_instance_key))
             if judged:
-                self._found[name], self._polled[name] = judged, _order_of_polls(judged, topology)
+                self._findings[name], self._polled[name] = judged, _poll_order(judged, topology)
             else:
-                self._found.pop(name, None)
+                self._findings.pop(name, None)
                 self._polled.pop(name, None)
         if names:
             self.clusters.note(names)
 
-    def _affected(self, topology: Topology) -> tuple[set[str], set[str]]:
-        """Clusters whose state has changed, and those in which servers moved."""
+    def _affected_clusters(self, topology: Topology) -> tuple[set[str], set[str]]:
+        """Return the clusters whose state has changed, and those in which only volatile fields have."""
         clusters = self._live.clusters.since(self._clusters)
         instances = self._live.instances.since(self._instances)
         self._clusters, self._instances = self._live.clusters.number, self._live.instances.number
         if clusters is None or instances is None:
-            return {*self._found, *(cluster.name for cluster in topology.clusters)}, set()
+            return {*self._findings, *(cluster.name for cluster in topology.clusters)}, set()
         changed: list[InstanceKey] = []
         moved: list[InstanceKey] = []
         for key in instances:
-            before, after = self._topology.instances.get(key), topology.instances.get(key)
-            is_same = (
-                before is not None and after is not None and self._state_of(before) == self._state_of(after)
-            )
+            old, new = self._topology.instances.get(key), topology.instances.get(key)
+            is_same = old is not None and new is not None and self._fingerprint(old) == self._fingerprint(new)
             (moved if is_same else changed).append(key)
         return {*clusters, *_clusters_of(topology, changed)}, _clusters_of(topology, moved)
 
-    def _state_of(self, instance: Instance) -> tuple[Any, ...]:
-        """All on which it depends whether there is a finding."""
+    def _fingerprint(self, instance: Instance) -> tuple[Any, ...]:
+        """Return all the values that determine whether a server has a finding."""
         lag_seconds, stale_seconds = (
             instance.replication_lag_seconds,
             instance.binlog_coordinates_stale_seconds,
         )
         return (
-            _lasting(instance),
+            _stable_fields(instance),
             bool(instance.seen_at),
             lag_seconds is not None and lag_seconds > self._policy.reasonable_replication_lag_seconds,
             stale_seconds > self._policy.locked_semi_sync_seconds,

@@ -1,7 +1,7 @@
-"""Failures of a master that lives: stuck commits, no free connection, no replica that reaches it.
+"""Detects a master that is up but unusable: commits hang, connections run out, or no replica can connect.
 
-For these orchestrator has a vaguer code, or none. The rows here are tried after its table of problems, and
-hold only ``instead_of`` what that gives. They need facts that only a live topology has.
+orchestrator has a less specific code for these failures, or none. The rules in this module run after its
+table of problems, and replace only the codes listed in ``instead_of``. They require a live topology.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from services.model.plurals import many
 __all__ = ["LIVING_MASTER_PROBLEMS", "more_exact"]
 
 _Code = AnalysisCode
-_TOO_MANY_CONNECTIONS = 1040  # 1203 and 1226 are limits of one account: others may still connect
-_VAGUE = frozenset({_Code.NO_PROBLEM, _Code.UNREACHABLE_MASTER})
+_TOO_MANY_CONNECTIONS = 1040  # 1203 and 1226 are per-account limits; other accounts can still connect
+_UNSPECIFIC = frozenset({_Code.NO_PROBLEM, _Code.UNREACHABLE_MASTER})
 _NOT_REPLICATING = frozenset(
     {_Code.ALL_MASTER_REPLICAS_NOT_REPLICATING, _Code.MASTER_SINGLE_REPLICA_NOT_REPLICATING}
 )
@@ -29,51 +29,51 @@ _OR_DEAD = frozenset({_Code.ALL_MASTER_REPLICAS_NOT_REPLICATING_OR_DEAD, _Code.M
 
 
 @dataclass(frozen=True, slots=True)
-class _Row:
+class _Rule:
     problem: Problem
     instead_of: frozenset[AnalysisCode]
     reason: Callable[[Facts], str]
-    """Beside what was seen of the server: what follows from it for an operator."""
+    """Returns the explanation and advice for the operator that is added to the observed facts."""
 
 
 def _is_stuck(f: Facts, cause: WaitCause) -> bool:
-    return f.is_master and _answers(f) and f.stuck is not None and f.stuck.cause is cause
+    return f.is_master and _is_responding(f) and f.stuck is not None and f.stuck.cause is cause
 
 
-def _answers(f: Facts) -> bool:
+def _is_responding(f: Facts) -> bool:
     return f.is_valid or f.answers_with_error
 
 
 def _refuses_connections(f: Facts) -> bool:
-    """Us, a replica, or others: those MariaDB does not count."""
+    """Return whether the master refuses orchestray, a replica or (except on MariaDB) any other client."""
     if not f.is_valid:
         refused = f.answers_with_error and f.instance.last_check_errno == _TOO_MANY_CONNECTIONS
     else:
         refused = f.instance.is_refusing_connections or any(
-            one.is_last_check_valid
-            and one.receiver_state is not ThreadState.RUNNING
-            and one.last_io_errno == _TOO_MANY_CONNECTIONS
-            for one in f.replicas
+            replica.is_last_check_valid
+            and replica.receiver_state is not ThreadState.RUNNING
+            and replica.last_io_errno == _TOO_MANY_CONNECTIONS
+            for replica in f.replicas
         )
     return f.is_master and refused
 
 
 def _is_cut_off(f: Facts) -> bool:
-    """Not just after its start: until their next attempt, receivers still show that they found it dead."""
+    """Return whether no replica can reach the master. Right after a restart, their errors are outdated."""
     return (
         f.is_seen_master
         and not f.has_just_started
         and f.count_replicas > 0
         and all(
-            one.is_last_check_valid
-            and one.receiver_state is not ThreadState.RUNNING
-            and one.last_io_errno in NETWORK_ERRNOS
-            for one in f.replicas
+            replica.is_last_check_valid
+            and replica.receiver_state is not ThreadState.RUNNING
+            and replica.last_io_errno in NETWORK_ERRNOS
+            for replica in f.replicas
         )
     )
 
 
-def _waiting(f: Facts) -> str:
+def _waiters_text(f: Facts) -> str:
     return "" if f.stuck is None else many(f.stuck.sessions, "connection waits", "connections wait")
 
 
@@ -85,42 +85,42 @@ _STUCK = Problem(
     recovery=RecoveryKind.LIVING_MASTER,
 )
 
-_ROWS = (
-    _Row(
+_RULES = (
+    _Rule(
         _STUCK,
-        _VAGUE | _NOT_REPLICATING | _OR_DEAD,
+        _UNSPECIFIC | _NOT_REPLICATING | _OR_DEAD,
         lambda f: (
-            f"{_waiting(f)} in their commits, and no transaction was added meanwhile: its disk is full or "
-            "hangs, or a transaction is very large; its error log says which"
+            f"{_waiters_text(f)} in COMMIT, and no transaction has completed meanwhile: the disk is full or "
+            "stalled, or a transaction is very large; check the master's error log"
         ),
     ),
-    _Row(
+    _Rule(
         replace(
             _STUCK,
             condition=lambda f: _is_stuck(f, WaitCause.ACKNOWLEDGEMENT),
-            description="The master is up, but its commits wait for an acknowledgement that does not come",
+            description="The master is up, but its commits are stuck waiting for a semi-sync acknowledgement",
             recovery=RecoveryKind.NONE,
         ),
-        _VAGUE | _NOT_REPLICATING | _OR_DEAD,
+        _UNSPECIFIC | _NOT_REPLICATING | _OR_DEAD,
         lambda f: (
-            f"{_waiting(f)} for a semi-sync replica: check the disks and the network of the replicas, or "
+            f"{_waiters_text(f)} for a semi-sync replica: check the replicas' disks and network, or "
             "enable semi-sync on another one"
         ),
     ),
-    _Row(
+    _Rule(
         replace(
             _STUCK,
             condition=lambda f: _is_stuck(f, WaitCause.READ_LOCK),
             description="The master is up, but its writes wait for a global read lock",
             recovery=RecoveryKind.NONE,
         ),
-        _VAGUE | _NOT_REPLICATING | _OR_DEAD,
+        _UNSPECIFIC | _NOT_REPLICATING | _OR_DEAD,
         lambda f: (
-            f"{_waiting(f)} for the lock of a backup or of FLUSH TABLES WITH READ LOCK: wait for it, or "
-            "kill the connection that holds it"
+            f"{_waiters_text(f)} for a backup lock or FLUSH TABLES WITH READ LOCK: wait for its release, "
+            "or kill the connection that holds it"
         ),
     ),
-    _Row(
+    _Rule(
         Problem(
             _Code.MASTER_WITH_TOO_MANY_CONNECTIONS,
             _refuses_connections,
@@ -128,10 +128,10 @@ _ROWS = (
             is_detected=True,
             recovery=RecoveryKind.LIVING_MASTER,
         ),
-        _VAGUE | _NOT_REPLICATING | _OR_DEAD,
+        _UNSPECIFIC | _NOT_REPLICATING | _OR_DEAD,
         lambda f: "raise max_connections, or kill connections",
     ),
-    _Row(
+    _Rule(
         Problem(
             _Code.MASTER_CUT_OFF_FROM_REPLICAS,
             _is_cut_off,
@@ -144,12 +144,12 @@ _ROWS = (
         lambda f: "check the network and the firewall between them, and the address that the replicas use",
     ),
 )
-LIVING_MASTER_PROBLEMS = tuple(row.problem for row in _ROWS)
+LIVING_MASTER_PROBLEMS = tuple(rule.problem for rule in _RULES)
 
 
 def more_exact(found: Problem, facts: Facts) -> Problem:
-    """``found``, or what these rows have instead."""
-    for row in _ROWS:
-        if found.code in row.instead_of and row.problem.condition(facts):
-            return replace(row.problem, facts=(row.reason(facts),))
+    """Return a more specific problem than ``found`` if one of these rules matches, otherwise ``found``."""
+    for rule in _RULES:
+        if found.code in rule.instead_of and rule.problem.condition(facts):
+            return replace(rule.problem, facts=(rule.reason(facts),))
     return found

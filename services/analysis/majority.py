@@ -1,13 +1,13 @@
-"""Whether the members of a raft setup agree that a master is dead (``RaftQuorumOfEyes``).
+"""Decides whether the raft members agree that a master is dead (the failure quorum, ``RaftQuorumOfEyes``).
 
-Each member connects to the master, and to its replicas, when it is asked. The result counts as:
+On request, each member connects to the master and to its replicas. The result is classified as:
 
-- *dead*: the connection to the master was refused or went unanswered, and one to a replica did not;
-- *alive*: the master answered, whatever the answer was;
-- *blind*: neither the master nor any replica was reached: the fault is between the member and all of them;
-- *unknown*: no answer in time, or none about the master (its name does not resolve).
+- *dead*: the connection to the master was refused or timed out, but a replica was reachable;
+- *alive*: the master responded, even if only with an error;
+- *blind*: the member reached neither the master nor any replica, so the fault is in its own network path;
+- *unknown*: the member did not reply in time, or could not check the master (its name does not resolve).
 
-The master is dead if a strict majority of all members sees it dead. Members that are down count as members.
+The master is dead if a strict majority of all members, including those that are down, reports it as dead.
 """
 
 from __future__ import annotations
@@ -30,10 +30,9 @@ class Opinion(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberView:
-    """The result of one member's connections. ``reached`` of the ``dialled`` replicas answered before it was
-    enough.
+    """The result of one raft member's connection attempts, received at the UTC time ``at``.
 
-    ``at``: UTC, when the result arrived.
+    ``dialled`` counts the replicas that were tried, ``reached`` those that responded before the check ended.
     """
 
     outcome: CheckOutcome
@@ -53,37 +52,37 @@ class MemberView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Agreement:
-    """``is_open``: members that have not answered yet could still make it a majority."""
+    """The result of the vote. ``is_open`` means that outstanding replies could still produce a majority."""
 
     is_dead: bool
     is_open: bool
     facts: tuple[str, ...]
-    """What each member saw, and when; one line for each."""
+    """One line per member with its observation and the time."""
 
 
 def judge(members: Collection[str], views: Mapping[str, MemberView]) -> Agreement:
-    """``views`` by member, of those that have answered. Any other key is ignored."""
-    everybody = sorted(set(members))
-    answered = {member: views[member] for member in everybody if member in views}
+    """Count the votes. ``views`` maps members to their replies; keys that are not members are ignored."""
+    voters = sorted(set(members))
+    answered = {member: views[member] for member in voters if member in views}
     dead = sum(view.opinion is Opinion.DEAD for view in answered.values())
-    majority = len(everybody) // 2 + 1
+    majority = len(voters) // 2 + 1
     is_dead = dead >= majority
     return Agreement(
         is_dead=is_dead,
-        is_open=not is_dead and dead + len(everybody) - len(answered) >= majority,
-        facts=tuple(f"{member} {_described(answered.get(member))}" for member in everybody),
+        is_open=not is_dead and dead + len(voters) - len(answered) >= majority,
+        facts=tuple(f"{member} {_describe_view(answered.get(member))}" for member in voters),
     )
 
 
-def _described(view: MemberView | None) -> str:
+def _describe_view(view: MemberView | None) -> str:
     if view is None:
         return "did not respond"
     error = f" ({view.error})" if view.error else ""
-    return f"reports {view.opinion.value} at {view.at}: {view.outcome.value}{error}{_of_replicas(view)}"
+    return f"reports {view.opinion.value} at {view.at}: {view.outcome.value}{error}{_replica_clause(view)}"
 
 
-def _of_replicas(view: MemberView) -> str:
-    """One reachable replica is enough, so the number that answered until then means nothing."""
+def _replica_clause(view: MemberView) -> str:
+    """Say whether the member reached any replica. The check stops at the first, so no count is given."""
     if not view.dialled or view.outcome.is_answer:
         return ""
     return "; it can reach replicas" if view.reached else f"; it reached none of {view.dialled} replicas"

@@ -1,4 +1,4 @@
-"""The command that ends an outage from which orchestray does not recover by itself."""
+"""Suggests the command that ends an outage when orchestray cannot recover from it automatically."""
 
 from __future__ import annotations
 
@@ -16,31 +16,31 @@ __all__ = ["read_only_ring", "unfinished_promotion", "way_out"]
 
 
 def way_out(facts: Facts, topology: Topology) -> str:
-    """For a cluster's master whose finding is not actionable; "" if it may be taking writes as usual."""
+    """Advise on a master whose finding is not actionable. Return "" if it may still be accepting writes."""
     master = facts.instance
     if master.is_downtimed and master.downtime_reason == REBUILDING:
         return ""  # its data is incomplete
     is_lost = master.is_downtimed and master.downtime_reason == LOST_IN_RECOVERY
     is_lost = is_lost and not is_above_recorded_master(master, topology)
     if facts.is_valid and facts.is_read_only_master and not is_lost and not master.master_key.is_detached:
-        return _for_read_only(master, topology)
+        return _read_only_advice(master, topology)
     if facts.is_valid:
         return broken_replicas(facts, topology)
     if master.last_check_outcome.is_answer or master.maintenance or master.in_group or not facts.count_valid:
         return ""
     is_connected = any(
-        one.is_last_check_valid and one.receiver_state is ThreadState.RUNNING for one in facts.replicas
+        r.is_last_check_valid and r.receiver_state is ThreadState.RUNNING for r in facts.replicas
     )
     if is_connected and not master.last_check_outcome.is_unanswered:
-        return ""  # the first milliseconds of every crash
+        return ""  # every crash looks like this for the first few milliseconds
     return f"if it is really down, run `orchestray -c force-master-failover -i {master.key}`"
 
 
-def _for_read_only(master: Instance, topology: Topology) -> str:
+def _read_only_advice(master: Instance, topology: Topology) -> str:
     if refusal := gate_of(Claim.REQUEST, master, topology).refusal:
         return f"{master.key} stays read-only: {refusal}"
     if awaits_reopening(master):
-        why = "waits for a replica" if master.durability.is_held else "has booted read-only"
+        why = "is waiting for a replica" if master.durability.is_held else "started read-only"
         return f"{master.key} {why}: DurabilityPolicy makes it writable once that is safe"
     return (
         f"{master.key} is the master and is read-only; unless that is intended, make it writable with "
@@ -49,7 +49,7 @@ def _for_read_only(master: Instance, topology: Topology) -> str:
 
 
 def unfinished_promotion(server: Instance, topology: Topology) -> str:
-    """Describe a recorded master that still, or again, has a channel to the server that it replaced."""
+    """Warn about a recorded master that has a replication channel to the server that it replaced."""
     record = server.membership
     if record.master != server.key or not server.is_replica or not server.is_last_check_valid:
         return ""
@@ -57,8 +57,8 @@ def unfinished_promotion(server: Instance, topology: Topology) -> str:
     old = topology.instances.get(server.master_key)
     if cluster is not None and cluster.is_fragment and server.receiver_state is not ThreadState.STOPPED:
         return (
-            f"{server.key} is the master of its cluster, but is in the tree of the deposed master "
-            f"{cluster.master_key}; if it is to stay the master, run {reset}"
+            f"{server.key} is the master of its cluster, but replicates directly or indirectly from the "
+            f"deposed master {cluster.master_key}; to keep it as the master, run {reset}"
         )
     if old is None or server.receiver_state is not ThreadState.STOPPED or old.is_replica:
         return ""
@@ -69,18 +69,18 @@ def unfinished_promotion(server: Instance, topology: Topology) -> str:
     if not is_replaced or (old.is_last_check_valid and not old.read_only):
         return ""
     return (
-        f"{server.key} has replaced {old.key} as the master, but still has its channel to it: remove that "
-        f"with {reset}"
+        f"{server.key} has replaced {old.key} as the master, but still has a replication channel to it: "
+        f"remove the channel with {reset}"
     )
 
 
 def read_only_ring(master: Instance, topology: Topology) -> str:
-    """Describe a read-only master that replicates from an indirect replica, as after a partial restore."""
+    """Warn about a read-only master that replicates from an indirect replica, as after a partial restore."""
     source = topology.instances.get(master.master_key)
     is_ring = source is not None and source.cluster_name == master.cluster_name and not master.is_co_master
     if not is_ring or not master.read_only or not master.is_last_check_valid:
         return ""
     return (
-        f"{master.key} is read-only and replicates from {master.master_key}, which is below it; unless "
+        f"{master.key} is read-only and replicates from its own indirect replica {master.master_key}; unless "
         f"that ring is intended, break it with `orchestray -c reset-replica -i {master.key}`"
     )

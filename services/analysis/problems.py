@@ -1,11 +1,11 @@
-"""The table of problems, as data.
+"""The table of problems that the analysis can detect.
 
-Rows are tried from the top, and the first that holds gives the problem. The order is that of orchestrator, on
-which scripts and operators rely.
+Rows are evaluated from the top, and the first match wins. The order is the same as in orchestrator, because
+scripts and operators rely on it.
 
-One thing is added. ``is_doubted`` rows take a server for dead. If it answered the last check with an error
-packet ("too many connections", "access denied", "host is blocked") it is alive, and the problem is that it is
-unreachable.
+There is one addition. Rows marked ``is_doubted`` assume that a server is dead. If the last check received an
+error packet ("too many connections", "access denied", "host is blocked"), the server is up, and is reported
+as unreachable instead.
 """
 
 from __future__ import annotations
@@ -21,24 +21,24 @@ __all__ = ["NO_PROBLEM", "PROBLEMS", "Problem", "as_disputed", "problem_of"]
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """One row: when it holds, its name, and what follows from it."""
+    """One row of the table: an analysis code, the condition that triggers it, and the reaction to it."""
 
     code: AnalysisCode
     condition: Callable[[Facts], bool]
     description: str
     emergency: Emergency = Emergency.NONE
     is_detected: bool = False
-    """A detection is recorded, and ``OnFailureDetectionProcesses`` run."""
+    """Whether a failure detection is recorded and ``OnFailureDetectionProcesses`` are run."""
     recovery: RecoveryKind = RecoveryKind.NONE
     evidence: Evidence = Evidence.CONDITION
     is_doubted: bool = False
-    """Does not hold for a server that answers, even with an error."""
+    """Whether the row is overruled when the server responds, even if only with an error."""
     is_skipped_with_replicas: bool = False
-    """Not recovered automatically while all replicas are downtimed."""
+    """Whether automatic recovery is skipped while all replicas are downtimed."""
     obstacles: tuple[str, ...] = ()
-    """Why it has no recovery."""
+    """The reasons why this problem has no recovery."""
     facts: tuple[str, ...] = ()
-    """More reasons, for operators, than the facts of the server itself."""
+    """Explanations for operators, in addition to the facts observed on the server."""
 
 
 _Code = AnalysisCode
@@ -70,7 +70,7 @@ def _too_many_semi_sync_clients(f: Facts) -> bool:
 _UNREACHABLE_MASTER = Problem(
     _Code.UNREACHABLE_MASTER,
     lambda f: f.is_lost_master and not f.instance.last_check_partial_success and f.some_replicate,
-    "The master cannot be checked, but there are replicas that replicate",
+    "The master cannot be checked, but it has replicas that are still replicating",
     emergency=Emergency.REREAD_MASTER_AND_REPLICAS,
     is_detected=True,
 )
@@ -98,7 +98,7 @@ _MASTER_PROBLEMS = (
         emergency=Emergency.REREAD_SOURCE,
         is_detected=True,
         is_doubted=True,
-        obstacles=("no replica can be reached to be promoted",),
+        obstacles=("no reachable replica is available for promotion",),
     ),
     Problem(
         _Code.DEAD_MASTER_AND_SOME_REPLICAS,
@@ -140,7 +140,7 @@ _MASTER_PROBLEMS = (
     Problem(
         _Code.LOCKED_SEMI_SYNC_MASTER_HYPOTHESIS,
         _too_few_semi_sync_clients,
-        "The master has fewer semi-sync replicas than it waits for; whether it writes is being watched",
+        "The master has fewer semi-sync replicas than it waits for; its writes may be blocked",
         emergency=Emergency.RECORD_COORDINATES,
     ),
     Problem(
@@ -191,7 +191,7 @@ _MASTER_PROBLEMS = (
 _UNREACHABLE_CO_MASTER = Problem(
     _Code.UNREACHABLE_CO_MASTER,
     lambda f: f.is_lost_co_master and not f.instance.last_check_partial_success and f.some_replicate,
-    "The co-master cannot be checked, but there are replicas that replicate",
+    "The co-master cannot be checked, but it has replicas that are still replicating",
 )
 
 _CO_MASTER_PROBLEMS = (
@@ -225,7 +225,7 @@ _CO_MASTER_PROBLEMS = (
 _UNREACHABLE_INTERMEDIATE_MASTER = Problem(
     _Code.UNREACHABLE_INTERMEDIATE_MASTER,
     lambda f: f.is_lost_intermediate and not f.instance.last_check_partial_success and f.some_replicate,
-    "The intermediate master cannot be checked, but there are replicas that replicate",
+    "The intermediate master cannot be checked, but it has replicas that are still replicating",
 )
 
 _INTERMEDIATE_MASTER_PROBLEMS = (
@@ -339,17 +339,17 @@ _GROUP_PROBLEMS = (
 )
 
 PROBLEMS = (*_MASTER_PROBLEMS, *_CO_MASTER_PROBLEMS, *_INTERMEDIATE_MASTER_PROBLEMS, *_REPLICA_PROBLEMS)
-"""Of servers that are not members of a replication group; tried in this order."""
+"""The problems of servers outside Group Replication, in the order of evaluation."""
 
 
 def problem_of(facts: Facts) -> Problem:
-    """The first row that holds; `NO_PROBLEM` if none does."""
+    """Return the first row that matches the facts, or `NO_PROBLEM`."""
     rows = _GROUP_PROBLEMS if facts.is_group_member else PROBLEMS
-    found = next((row for row in rows if row.condition(facts)), NO_PROBLEM)
-    return _unreachable(facts) if found.is_doubted and facts.answers_with_error else found
+    problem = next((row for row in rows if row.condition(facts)), NO_PROBLEM)
+    return _as_unreachable(facts) if problem.is_doubted and facts.answers_with_error else problem
 
 
-def _unreachable(facts: Facts) -> Problem:
+def _as_unreachable(facts: Facts) -> Problem:
     if facts.is_master:
         row = _UNREACHABLE_MASTER
     else:
@@ -358,16 +358,16 @@ def _unreachable(facts: Facts) -> Problem:
 
 
 def as_disputed(problem: Problem, facts: Sequence[str]) -> Problem:
-    """The problem of a master that this node sees dead, and a majority of the raft members does not.
+    """Turn a dead master problem into ``DisputedMaster``, for use when no raft majority confirms it.
 
-    ``facts`` is what each member saw. Nothing is changed; the servers are polled again.
+    ``facts`` lists each member's observation. A disputed master is not recovered, only polled again.
     """
     if problem.recovery not in (RecoveryKind.DEAD_MASTER, RecoveryKind.DEAD_CO_MASTER):
         return problem
     return Problem(
         _Code.DISPUTED_MASTER,
         problem.condition,
-        f"{problem.code} as seen from here, and no majority of the raft members sees it: {'; '.join(facts)}",
+        f"{problem.code} as seen from this node, but no raft majority confirms it: {'; '.join(facts)}",
         emergency=Emergency.REREAD_MASTER_AND_REPLICAS,
         is_detected=True,
         facts=tuple(facts),

@@ -1,4 +1,4 @@
-"""The analysis of a snapshot: one entry per server that has a problem or a structure finding."""
+"""Analyses a snapshot and returns one entry for each server that has a problem or a structure warning."""
 
 from __future__ import annotations
 
@@ -35,35 +35,35 @@ __all__ = [
     "seconds_after_downtime",
 ]
 
-_OF_SEMI_SYNC = (
+_SEMI_SYNC_CODES = (
     AnalysisCode.SEMI_SYNC_NOT_LOSSLESS,
     AnalysisCode.UNPROTECTED_MASTER,
     AnalysisCode.DURABILITY_POLICY_NOT_MET,
 )
-_OF_A_REBUILD = (AnalysisCode.DEPOSED_MASTER, AnalysisCode.LOST_REPLICA)
-_NOTHING: Mapping[InstanceKey, tuple[str, ...]] = {}
+_REBUILD_CODES = (AnalysisCode.DEPOSED_MASTER, AnalysisCode.LOST_REPLICA)
+_NO_DISPUTES: Mapping[InstanceKey, tuple[str, ...]] = {}
 
 
 @fast_pickle
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterDetails:
-    """The cluster of an analysed server, as in the HTTP API."""
+    """The cluster of an analysed server, with the field names of the HTTP API."""
 
     cluster_name: str
     cluster_alias: str
     cluster_domain: str
     has_automated_master_recovery: bool = False
     has_automated_intermediate_master_recovery: bool = False
-    count_instances: int = 0  # not counted in an analysis
+    count_instances: int = 0  # not filled in by the analysis
     heuristic_lag: int = 0
-    cluster_id: str = ""  # ours: survives the cluster's masters
-    is_fragment: bool = False  # ours
+    cluster_id: str = ""  # not in orchestrator; stays the same when the master changes
+    is_fragment: bool = False  # not in orchestrator
 
 
 @fast_pickle
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicationAnalysis:
-    """What is wrong with one server. The names are those of the HTTP API; the last group is ours."""
+    """The finding for one server, with the HTTP API's field names. The last group is not in orchestrator."""
 
     analyzed_instance_key: InstanceKey
     analyzed_instance_master_key: InstanceKey
@@ -72,7 +72,7 @@ class ReplicationAnalysis:
     analyzed_instance_region: str
     analyzed_instance_physical_environment: str
     analyzed_instance_binlog_coordinates: BinlogCoordinates
-    """When it was analysed; it may have moved on since."""
+    """The coordinates at the time of the analysis. The server may have advanced since."""
     is_master: bool
     is_replication_group_member: bool
     is_co_master: bool
@@ -123,21 +123,21 @@ class ReplicationAnalysis:
     is_read_only: bool
 
     actionable: bool
-    """The problem calls for a recovery and the evidence is complete: see `services.analysis.evidence`."""
+    """Whether the problem requires a recovery and the evidence is complete (`services.analysis.evidence`)."""
     reasons: tuple[str, ...]
-    """The facts that led to it, and what is missing for acting upon it."""
+    """The facts behind the finding, and any evidence that is still missing for a recovery."""
     obstacles: tuple[str, ...]
-    """Why nothing is done about it."""
+    """The reasons why no recovery is started."""
     severity: Severity
     emergency: Emergency
     is_detected: bool
-    """A detection of it is recorded, and its hooks are run."""
+    """Whether a failure detection is recorded and the detection hooks are run."""
     recovery: RecoveryKind
     semi_sync_gap: str = ""
-    """Semi-sync settings with which a failover can lose committed writes, or ""."""
+    """A description of the semi-sync settings that let a failover lose committed writes, or ""."""
 
     advice: tuple[tuple[AnalysisCode, str], ...] = ()
-    """The cause and the fix of each structure finding."""
+    """The cause and the fix of each structure warning."""
 
     def held_back_by(self, obstacle: str) -> ReplicationAnalysis:
         return replace(
@@ -146,7 +146,7 @@ class ReplicationAnalysis:
 
     @property
     def text(self) -> str:
-        """The word that the client prints: the code, else the first structure finding."""
+        """The code that the client prints: the problem if there is one, else the first structure warning."""
         if self.analysis is AnalysisCode.NO_PROBLEM and self.structure_analysis:
             return self.structure_analysis[0].value
         return self.analysis.value
@@ -158,14 +158,14 @@ def analyze(
     include_no_problem: bool = False,
     *,
     failed_witnesses: Collection[InstanceKey] = frozenset(),
-    disputed: Mapping[InstanceKey, tuple[str, ...]] = _NOTHING,
+    disputed: Mapping[InstanceKey, tuple[str, ...]] = _NO_DISPUTES,
 ) -> tuple[ReplicationAnalysis, ...]:
-    """Analyse every server of a snapshot; masters first, then clusters' tops, then by replicas.
+    """Analyse every server. Sort the findings: masters first, then cluster roots, then by replica count.
 
-    ``failed_witnesses`` are servers of which a replica had its receiver restarted and could not connect.
-    ``disputed`` are masters that no majority of the raft members sees dead, with what each member saw. With
-    ``include_no_problem`` servers without a finding are listed too, except those that
-    ``ReduceReplicationAnalysisCount`` leaves out.
+    ``failed_witnesses`` are the servers to which a replica could not reconnect after an IO thread restart.
+    ``disputed`` maps each master whose death no raft majority confirms to the members' observations.
+    ``include_no_problem`` also lists servers without a finding, except those that
+    ``ReduceReplicationAnalysisCount`` omits.
     """
     return in_order(
         analyze_instances(
@@ -180,7 +180,7 @@ def analyze(
 
 
 def in_order(findings: Iterable[ReplicationAnalysis]) -> tuple[ReplicationAnalysis, ...]:
-    return tuple(sorted(findings, key=_order))
+    return tuple(sorted(findings, key=_sort_key))
 
 
 def analyze_instances(
@@ -190,33 +190,33 @@ def analyze_instances(
     include_no_problem: bool = False,
     *,
     failed_witnesses: Collection[InstanceKey] = frozenset(),
-    disputed: Mapping[InstanceKey, tuple[str, ...]] = _NOTHING,
+    disputed: Mapping[InstanceKey, tuple[str, ...]] = _NO_DISPUTES,
 ) -> Iterator[ReplicationAnalysis]:
-    """As `analyze`, for some of the instances of the topology. It depends on them and on their replicas."""
+    """Analyse only the given instances, as `analyze` does. The result depends on them and their replicas."""
     for instance in instances:
-        if policy.ignores_hostname(instance.key.hostname) or _is_not_known_yet(instance, topology):
+        if policy.ignores_hostname(instance.key.hostname) or _is_unpolled(instance, topology):
             continue
         replicas = tuple(
-            each for each in topology.replicas_of(instance.key) if not _is_not_known_yet(each, topology)
+            replica for replica in topology.replicas_of(instance.key) if not _is_unpolled(replica, topology)
         )
         failed_witness = instance.key in failed_witnesses
         facts = observe(instance, replicas, policy, failed_witness=failed_witness)
         gaps = gaps_of(facts, topology, policy)
-        if policy.reduce_analysis_count and not gaps and _is_reduced_away(facts):
+        if policy.reduce_analysis_count and not gaps and _can_skip_analysis(facts):
             continue
         problem, structure = more_exact(problem_of(facts), facts), structure_problems_of(facts)
         problem = with_write_gate(problem, facts, topology)
         if instance.is_downtimed and instance.downtime_reason == REBUILDING and not replicas:
-            # It has no source and restarts during the copy, which makes it look like a failed master.
+            # During the copy, the server has no source and restarts, so it looks like a failed master.
             problem, structure = NO_PROBLEM, ()
-            gaps = {code: text for code, text in gaps.items() if code in _OF_A_REBUILD}
+            gaps = {code: text for code, text in gaps.items() if code in _REBUILD_CODES}
         if instance.key in disputed:
             problem = as_disputed(problem, disputed[instance.key])
-        if AnalysisCode.DEPOSED_MASTER in gaps:  # it is read-only on purpose
+        if AnalysisCode.DEPOSED_MASTER in gaps:  # a deposed master is meant to be read-only
             structure = tuple(code for code in structure if code is not AnalysisCode.NO_WRITEABLE_MASTER)
         structure = tuple(dict.fromkeys((*structure, *gaps)))
         if problem is not NO_PROBLEM or structure or include_no_problem:
-            yield _entry(
+            yield _build_finding(
                 facts,
                 problem,
                 structure,
@@ -227,29 +227,29 @@ def analyze_instances(
             )
 
 
-def _is_not_known_yet(instance: Instance, topology: Topology) -> bool:
-    """No check of it has ended yet; or none ever succeeded and it has no replicas: only its name is known."""
+def _is_unpolled(instance: Instance, topology: Topology) -> bool:
+    """Return whether no check has completed yet, or none ever succeeded and the server has no replicas."""
     if not topology.is_live:
         return False
     is_only_a_name = is_unread(instance) and not topology.replicas_of(instance.key)
     return is_only_a_name or instance.last_check_outcome is CheckOutcome.UNKNOWN
 
 
-def _is_reduced_away(facts: Facts) -> bool:
+def _can_skip_analysis(facts: Facts) -> bool:
     record = facts.instance.membership
     if facts.is_read_only_master and (record.writes is Writes.WRITABLE or len(record.members) > 1):
-        return False  # it has booted or was promoted read-only, which is an outage even without replicas
+        return False  # a master that started or was promoted read-only is an outage even without replicas
     if any(member.is_unconfirmed for member in record.members):
         return False  # its only replica may have become a second writer
     return facts.count_replicas == 0 and facts.is_valid and not facts.is_failing_to_connect
 
 
-def _order(entry: ReplicationAnalysis) -> tuple[bool, bool, int, InstanceKey]:
+def _sort_key(entry: ReplicationAnalysis) -> tuple[bool, bool, int, InstanceKey]:
     is_top = str(entry.analyzed_instance_key) == entry.cluster_details.cluster_name
     return not entry.is_master, not is_top, -entry.count_replicas, entry.analyzed_instance_key
 
 
-def _entry(
+def _build_finding(
     facts: Facts,
     problem: Problem,
     structure: tuple[AnalysisCode, ...],
@@ -265,14 +265,14 @@ def _entry(
     is_top = str(instance.key) == details.cluster_name and not details.is_fragment
     # A semi-sync repair does not make a read-only master writable.
     is_handled = verdict.actionable and problem.recovery is not RecoveryKind.LOCKED_SEMI_SYNC
-    way = way_out(facts, topology) if is_top and not is_handled and not facts.is_group_member else ""
+    remedy = way_out(facts, topology) if is_top and not is_handled and not facts.is_group_member else ""
     is_replicas_downtimed = problem.is_skipped_with_replicas and facts.count_downtimed == facts.count_replicas
     advice = {code: gaps.get(code) or advice_for(code, facts) for code in structure}
-    # Only `way` knows whether a server may be made writable.
+    # Only `way_out` checks whether the server may be made writable.
     if not details.is_fragment and AnalysisCode.NO_WRITEABLE_MASTER not in gaps:
         advice.pop(AnalysisCode.NO_WRITEABLE_MASTER, None)
-    # Advice on the structure would distract from a failure, or from the way out of an outage.
-    texts = advice.values() if problem is NO_PROBLEM and not way else gaps.values()
+    # Structure advice would distract from a failure, or from the remedy for an outage.
+    texts = advice.values() if problem is NO_PROBLEM and not remedy else gaps.values()
     return ReplicationAnalysis(
         analyzed_instance_key=instance.key,
         analyzed_instance_master_key=instance.master_key,
@@ -326,14 +326,14 @@ def _entry(
         max_replica_gtid_errant=facts.max_gtid_errant,
         is_read_only=instance.read_only,
         actionable=verdict.actionable,
-        reasons=(*verdict.reasons, *problem.facts, *dict.fromkeys(texts), *filter(None, [way])),
+        reasons=(*verdict.reasons, *problem.facts, *dict.fromkeys(texts), *filter(None, [remedy])),
         advice=tuple(advice.items()),
         obstacles=verdict.obstacles,
         severity=severity_of(problem.code, structure),
         emergency=problem.emergency,
         is_detected=problem.is_detected and not instance.maintenance,
         recovery=problem.recovery,
-        semi_sync_gap="; ".join(text for code, text in gaps.items() if code in _OF_SEMI_SYNC),
+        semi_sync_gap="; ".join(text for code, text in gaps.items() if code in _SEMI_SYNC_CODES),
     )
 
 
@@ -354,7 +354,10 @@ def _cluster_details(instance: Instance, topology: Topology, policy: AnalysisPol
 
 
 def seconds_after_downtime(finding: ReplicationAnalysis, unix_now: float) -> int:
-    """Negative while it lasts, as in orchestrator; 0 if there is none, or the end cannot be read."""
+    """Return the seconds since the downtime ended, or 0 if there is none or its end cannot be parsed.
+
+    As in orchestrator, the result is negative during the downtime.
+    """
     if not finding.is_downtimed:
         return 0
     try:

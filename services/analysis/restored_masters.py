@@ -1,4 +1,4 @@
-"""Findings about a root that the cluster record does not vouch for."""
+"""Findings about a topology root that conflicts with the cluster record, for example after a restore."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def with_write_gate(problem: Problem, facts: Facts, topology: Topology) -> Probl
         return problem
     if own is None and not is_above_recorded_master(master, topology):
         return problem
-    if own is not None and own.role is Role.MASTER and (loss := _loss(facts)):
+    if own is not None and own.role is Role.MASTER and (loss := _describe_loss(facts)):
         return replace(_LOST_DATA, facts=(f"{master.key} has lost data: {loss}",))
     is_repair = problem.recovery is RecoveryKind.SET_WRITEABLE
     return NO_PROBLEM if is_repair and gate_of(Claim.READ_ONLY_ROOT, master, topology).refusal else problem
@@ -49,34 +49,34 @@ def with_write_gate(problem: Problem, facts: Facts, topology: Topology) -> Probl
 def is_above_recorded_master(root: Instance, topology: Topology) -> bool:
     """Return whether the recorded master replicates from this root, as after a restore of an old backup."""
     cluster = topology.cluster_of(root.key)
-    below = topology.instances_of(cluster) if cluster is not None else ()
-    return any(one.key == one.membership.master != root.key for one in below)
+    servers = topology.instances_of(cluster) if cluster is not None else ()
+    return any(server.key == server.membership.master != root.key for server in servers)
 
 
-def _loss(facts: Facts) -> str:
-    """Describe the master's loss, if a replica has more. Otherwise all servers may have been restored."""
+def _describe_loss(facts: Facts) -> str:
+    """Describe the master's data loss if a replica has the data. If none has, all may have been restored."""
     master = facts.instance
-    # A replica that was polled later may have what the master wrote after a DBA made it writable.
-    earlier = [one for one in facts.replicas if one.seen_at <= master.seen_at or not one.replication_running]
+    # A replica that was polled later may hold new writes, made after a DBA set the master writable.
+    earlier = [r for r in facts.replicas if r.seen_at <= master.seen_at or not r.replication_running]
     loss = lost_data(master, earlier)
     if not loss:
         return ""
-    executed, recorded = (parsed_for(master, one) for one in (master.executed, master.membership.gtid_set))
-    held = [held_by(one, master) for one in facts.replicas if one.is_last_check_valid]
+    executed, recorded = (parsed_for(master, text) for text in (master.executed, master.membership.gtid_set))
+    held = [held_by(replica, master) for replica in facts.replicas if replica.is_last_check_valid]
     wanted = recorded - executed
-    return loss if any(one & wanted if wanted else one and one >= recorded for one in held) else ""
+    return loss if any(gtids & wanted if wanted else gtids and gtids >= recorded for gtids in held) else ""
 
 
 def lost_data_gap(facts: Facts) -> str:
-    """Describe a master that takes writes although its replicas have transactions that it has lost."""
+    """Warn about a master that accepts writes although it has lost transactions that its replicas have."""
     master = facts.instance
     ahead, are_all = left_ahead(master.membership)
     if not ahead or not facts.is_valid or master.read_only:
         return ""
-    names = ", ".join(str(one.key) for one in ahead)
-    first = next((one for one in facts.replicas if one.key == ahead[0].key), Instance(key=ahead[0].key))
+    names = ", ".join(str(member.key) for member in ahead)
+    first = next((r for r in facts.replicas if r.key == ahead[0].key), Instance(key=ahead[0].key))
     revert = f"`orchestray -c force-master-failover -i {master.key} --accept-loss`"
     return (
         f"{master.key} was restored or reinstalled, and lacks transactions that are still on {names}; to "
-        f"keep its present data, run {rebuild_command(first)}"
+        f"keep its current data, run {rebuild_command(first)}"
     ) + (f"; to go back to a replica's data, run {revert}" if are_all else "")

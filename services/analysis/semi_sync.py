@@ -1,7 +1,4 @@
-"""Finds semi-sync settings that allow committed writes to be lost, with the statements that fix them.
-
-A cluster without any semi-sync is taken to be asynchronous on purpose.
-"""
+"""Finds semi-sync settings that allow committed writes to be lost, and the statements that fix them."""
 
 from __future__ import annotations
 
@@ -17,25 +14,25 @@ _DEFAULT_TIMEOUT_MS = 10_000
 
 
 def semi_sync_gap(facts: Facts) -> str:
-    """A description of all settings that are not lossless, or ""."""
-    master, willing = facts.instance, facts.count_semi_sync
+    """Describe the semi-sync settings that are not lossless. Return "" if there are none."""
+    master, enabled = facts.instance, facts.count_semi_sync
     if not facts.is_seen_master or not facts.count_replicas:
         return ""
-    if not master.semi_sync_master_enabled and not willing:
-        return ""
+    if not master.semi_sync_master_enabled and not enabled:
+        return ""  # without any semi-sync, the cluster is assumed to be intentionally asynchronous
     gaps, fixes = [], []
-    if not master.semi_sync_master_enabled:  # without it the others mean nothing
+    if not master.semi_sync_master_enabled:  # the other settings have no effect while it is off
         off = next(shortcomings(master))
-        gaps.append(f"{off.text}, although semi-sync is enabled on {many(willing, 'replica')}")
+        gaps.append(f"{off.text}, although semi-sync is enabled on {many(enabled, 'replica')}")
         fixes.append(off.fix)
     else:
-        found = tuple(shortcomings(master))
-        gaps += [one.text for one in found]
-        fixes += [one.fix for one in found if one.fix]
-        missing = master.semi_sync_master_wait_count - willing
+        issues = tuple(shortcomings(master))
+        gaps += [issue.text for issue in issues]
+        fixes += [issue.fix for issue in issues if issue.fix]
+        missing = master.semi_sync_master_wait_count - enabled
         if missing > 0:
             wanted = master.semi_sync_master_wait_count
-            gaps.append(f"writes wait for {many(wanted, 'replica')}, but semi-sync is enabled on {willing}")
+            gaps.append(f"writes wait for {many(wanted, 'replica')}, but semi-sync is enabled on {enabled}")
             fixes.append(f"enable it on {missing} more")
     if not gaps:
         return ""
@@ -44,7 +41,7 @@ def semi_sync_gap(facts: Facts) -> str:
 
 
 def blocked_commits(facts: Facts) -> str:
-    """For a lossless master with too few semi-sync replicas; otherwise ""."""
+    """Warn about a lossless master whose commits block because it has too few semi-sync replicas."""
     master = facts.instance
     if (
         not facts.is_valid
@@ -53,12 +50,12 @@ def blocked_commits(facts: Facts) -> str:
         or not master.semi_sync_master_status
     ):
         return ""
-    wanted, clients = master.awaited_acknowledgements, _connected_at_most(facts)
+    wanted, clients = master.awaited_acknowledgements, _max_connected_clients(facts)
     return too_few_acknowledge(master.key, wanted, clients) if clients < wanted else ""
 
 
 def blocked_applier(facts: Facts) -> str:
-    """For a replica whose SQL thread waits for acknowledgements that cannot come; otherwise ""."""
+    """Warn about a replica whose SQL thread waits for semi-sync acknowledgements that cannot arrive."""
     replica = facts.instance
     waits = replica.semi_sync_master_enabled and replica.semi_sync_master_status  # OFF after a timeout
     logs = replica.log_bin_enabled and replica.log_replica_updates_enabled
@@ -67,7 +64,7 @@ def blocked_applier(facts: Facts) -> str:
     ):
         return ""
     is_brief = replica.semi_sync_master_timeout_ms <= _DEFAULT_TIMEOUT_MS
-    if is_brief or _connected_at_most(facts) >= replica.awaited_acknowledgements:
+    if is_brief or _max_connected_clients(facts) >= replica.awaited_acknowledgements:
         return ""
     name = replica.semi_sync_source_names.source_enabled
     persisted = f" and run RESET PERSIST IF EXISTS {name}" if replica.can_persist else ""
@@ -78,9 +75,9 @@ def blocked_applier(facts: Facts) -> str:
     )
 
 
-def _connected_at_most(facts: Facts) -> int:
-    """The dump thread of a replica that is down can stay for minutes."""
-    listed = {one.server_id for one in facts.instance.registered_replicas}
-    down = [one for one in facts.replicas if one.last_check_outcome is CheckOutcome.REFUSED]
-    stale = sum(one.server_id in listed and one.semi_sync_replica_status for one in down)
+def _max_connected_clients(facts: Facts) -> int:
+    """Count the semi-sync clients, excluding dead replicas, whose dump threads can linger for minutes."""
+    listed = {replica.server_id for replica in facts.instance.registered_replicas}
+    down = [replica for replica in facts.replicas if replica.last_check_outcome is CheckOutcome.REFUSED]
+    stale = sum(replica.server_id in listed and replica.semi_sync_replica_status for replica in down)
     return max(0, facts.instance.semi_sync_master_clients - stale)

@@ -1,4 +1,4 @@
-"""How serious a finding is."""
+"""Assigns a severity to each finding."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ __all__ = ["Severity", "severity_of"]
 
 
 class Severity(IntEnum):
-    INFO = 0  # advice, or a suspicion that passes in a moment
+    INFO = 0  # advice, or a transient suspicion
     WARNING = 1  # a setting endangers writes or the next failover
     ERROR = 2  # a server or its replication has failed
     CRITICAL = 3  # a master is dead
 
 
-_DEAD = frozenset(
+_DEAD_MASTER_CODES = frozenset(
     {
         AnalysisCode.DEAD_MASTER,
         AnalysisCode.DEAD_MASTER_AND_REPLICAS,
@@ -29,8 +29,8 @@ _DEAD = frozenset(
 )
 
 
-_PASSING = frozenset({AnalysisCode.NO_PROBLEM, AnalysisCode.LOCKED_SEMI_SYNC_MASTER_HYPOTHESIS})
-_ENDANGERING = frozenset(
+_NON_FAILURES = frozenset({AnalysisCode.NO_PROBLEM, AnalysisCode.LOCKED_SEMI_SYNC_MASTER_HYPOTHESIS})
+_SERIOUS_WARNINGS = frozenset(
     {
         AnalysisCode.WRITABLE_REPLICA,
         AnalysisCode.MISSING_PRIVILEGES,
@@ -46,6 +46,6 @@ _ENDANGERING = frozenset(
 
 
 def severity_of(code: AnalysisCode, structure: Collection[AnalysisCode]) -> Severity:
-    if code not in _PASSING:
-        return Severity.CRITICAL if code in _DEAD else Severity.ERROR
-    return Severity.INFO if _ENDANGERING.isdisjoint(structure) else Severity.WARNING
+    if code not in _NON_FAILURES:
+        return Severity.CRITICAL if code in _DEAD_MASTER_CODES else Severity.ERROR
+    return Severity.INFO if _SERIOUS_WARNINGS.isdisjoint(structure) else Severity.WARNING

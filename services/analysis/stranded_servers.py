@@ -1,4 +1,4 @@
-"""Names the command that makes a stranded server a replica of its cluster's master again."""
+"""Suggests the command that makes a stranded server a replica of its cluster's master again."""
 
 from __future__ import annotations
 
@@ -28,21 +28,21 @@ from services.planning.write_gate import Claim
 
 __all__ = ["broken_replicas", "detached_members", "lost_replica", "master_of", "replicas_first"]
 
-_NAMED_AT_MOST = 3
+_MAX_NAMES = 3
 
 
 def master_of(server: Instance, topology: Topology) -> Instance | None:
     """Return the master of the server's cluster, even if a failover left the server in a fragment."""
     cluster = topology.cluster_of(server.key)
     if cluster is not None and cluster.is_fragment:
-        whole = (one for one in topology.clusters if one.id and not one.is_fragment)
-        cluster = next((one for one in whole if one.id == server.cluster_id), None)
+        intact = (other for other in topology.clusters if other.id and not other.is_fragment)
+        cluster = next((other for other in intact if other.id == server.cluster_id), None)
     return topology.instances.get(cluster.master_key) if cluster is not None else None
 
 
 def lost_replica(server: Instance, topology: Topology) -> str:
-    """Describe a server that a failover, its source or a rebuild has left without replication."""
-    if unfinished := _unfinished_copy(server, topology):
+    """Warn about a server whose replication was broken by a failover, by its source or by a rebuild."""
+    if unfinished := _failed_rebuild_warning(server, topology):
         return unfinished
     if not server.is_last_check_valid or not server.is_replica or server.replication_running:
         return ""
@@ -53,17 +53,17 @@ def lost_replica(server: Instance, topology: Topology) -> str:
     if purged := purged_advice(server, topology.instances.get(server.master_key)):
         return purged + (replicas_first(server, master, topology) if master is not None else "")
     if master is None or master.key == server.key or _may_be_replaced(master, topology):
-        way_back = ""
+        advice = ""
     else:
-        way_back = _way_back(server, master, topology)
+        advice = _rejoin_advice(server, master, topology)
     if not is_lost:
-        return way_back
+        return advice
     lost = f"{server.key} was lost in a failover and serves stale data"
-    return f"{lost}; {way_back or 'it can return once its cluster has a writable master'}"
+    return f"{lost}; {advice or 'it can rejoin once its cluster has a writable master'}"
 
 
-def _unfinished_copy(server: Instance, topology: Topology) -> str:
-    """Describe a server whose rebuild has failed. On a master, it cannot be repeated."""
+def _failed_rebuild_warning(server: Instance, topology: Topology) -> str:
+    """Warn about a server whose rebuild failed. If it is the master, the rebuild cannot be repeated."""
     is_rebuilding = server.is_downtimed and server.downtime_reason == REBUILDING
     if not is_rebuilding and not server.has_incomplete_copy:
         return ""
@@ -77,13 +77,13 @@ def _unfinished_copy(server: Instance, topology: Topology) -> str:
     if is_rebuilding:
         commands.append(f"`orchestray -c end-downtime -i {key}`")
     return (
-        f"the rebuild of {key} did not complete, and it is the master now: once its data is complete, run "
+        f"the rebuild of {key} did not complete, and it is now the master: once its data is complete, run "
         + " and ".join(commands)
     )
 
 
 def _may_be_replaced(master: Instance, topology: Topology) -> bool:
-    """Return whether a server with more data may yet become the master, so that no rebuild is advised."""
+    """Return whether a server with more data may still become the master. If so, no rebuild is advised."""
     if not master.is_last_check_valid:
         return True
     if not master.read_only or master.durability.is_held:
@@ -92,16 +92,16 @@ def _may_be_replaced(master: Instance, topology: Topology) -> bool:
 
 
 def broken_replicas(facts: Facts, topology: Topology) -> str:
-    """Describe how to repair the failed SQL threads below a writable master that has no working replica."""
+    """Explain how to repair the replicas' failed SQL threads if a writable master has no working replica."""
     master = facts.instance
     if facts.count_replicating or not facts.is_valid or master.read_only:
         return ""
-    broken = [one for one in facts.replicas if one.is_last_check_valid and _has_applier_failed(one)]
-    return "; ".join(_way_back(one, master, topology) for one in broken[:_NAMED_AT_MOST])
+    broken = [r for r in facts.replicas if r.is_last_check_valid and _has_applier_failed(r)]
+    return "; ".join(_rejoin_advice(replica, master, topology) for replica in broken[:_MAX_NAMES])
 
 
 def detached_members(facts: Facts, topology: Topology, policy: DurabilityPolicy) -> str:
-    """Describe how former replicas can return to a master that has no working replica."""
+    """Explain how former replicas can rejoin a master that has no working replica."""
     master = facts.instance
     if facts.count_replicating or (master.read_only and _may_be_replaced(master, topology)):
         return ""
@@ -113,28 +113,28 @@ def detached_members(facts: Facts, topology: Topology, policy: DurabilityPolicy)
         is_wanted = needs_replica or (takes_writes and not member.has_left)
         if former is None or member.key == master.key or member.role is Role.GROUP_MEMBER or not is_wanted:
             continue
-        is_deposed = former.cluster_id == master.cluster_id  # it has a finding of its own
+        is_deposed = former.cluster_id == master.cluster_id  # reported separately
         if not former.is_last_check_valid or not former.read_only or is_deposed:
             continue
         if not former.is_replica:
-            texts.append(_for_detached(former, member, master, topology))
+            texts.append(_detached_member_advice(former, member, master, topology))
         elif former.is_co_master and not master.read_only and master_of(former, topology) is former:
             reset = f"`orchestray -c reset-replica -i {former.key}`"
-            texts.append(f"{former.key} is in a read-only ring outside its cluster: break that with {reset}")
+            texts.append(f"{former.key} is in a read-only ring outside its cluster: break it with {reset}")
     return "; ".join(texts)
 
 
-def _for_detached(former: Instance, member: Member, master: Instance, topology: Topology) -> str:
+def _detached_member_advice(former: Instance, member: Member, master: Instance, topology: Topology) -> str:
     key = former.key
     if former.downtime_reason == REBUILDING:
         return unfinished_rebuild(former)
     if not is_recorded_server(former, member, master.membership):
         command = f"`orchestray -c rebuild -i {key} -d {master.key} --confirm`"
-        return f"the former replica {key} is now another server; if it is empty, {command} makes it a replica"
-    return f"{key} has no source; {_way_back(former, master, topology)}"
+        return f"the former replica {key} has a new identity; if it is empty, {command} makes it a replica"
+    return f"{key} has no source; {_rejoin_advice(former, master, topology)}"
 
 
-def _way_back(server: Instance, master: Instance, topology: Topology) -> str:
+def _rejoin_advice(server: Instance, master: Instance, topology: Topology) -> str:
     key = server.key
     if why := why_not_comparable(server, master):
         return f"{why}: compare their data, or clone {key} from {master.key}"
@@ -153,11 +153,11 @@ def _way_back(server: Instance, master: Instance, topology: Topology) -> str:
 
 
 def _why_not_rejoin(server: Instance, master: Instance) -> str:
-    """Explain why the server's data does not let it replicate from the master. Return "" if it does."""
+    """Explain why the server's data prevents it from replicating from the master, or return ""."""
     extra = held_by(server, master) - parsed_for(master, master.executed)
     is_receiving = server.receiver_state is ThreadState.RUNNING and server.cluster_name == master.cluster_name
-    if is_receiving or not master.is_last_check_valid:  # waiting commits block the polls of MariaDB
-        extra = numbered_by_others(extra, master, ())  # it may have been polled after the master
+    if is_receiving or not master.is_last_check_valid:  # on MariaDB, waiting commits block the polls
+        extra = numbered_by_others(extra, master, ())  # the server may have been polled after the master
     if extra := extra | reused_gtids(server, master):
         return f"{server.key} has {shown(extra)}, which {master.key} lacks"
     if (member := master.membership.member(server.key)) and member.history is History.DIVERGED:
@@ -180,8 +180,8 @@ def replicas_first(server: Instance, master: Instance, topology: Topology) -> st
         command = f"`orchestray -c reset-replica -i {master.key}`"
         return f", but first stop {master.key} from replicating from it with {command}"
     seen, source = {server.key, master.key}, server
-    while below := [one for one in topology.replicas_of(source.key) if one.key not in seen]:
-        replica = max(below, key=lambda one: one.is_last_check_valid)
+    while replicas := [child for child in topology.replicas_of(source.key) if child.key not in seen]:
+        replica = max(replicas, key=lambda child: child.is_last_check_valid)
         if not replica.is_last_check_valid:
             return f", but first start or forget {replica.key}, which replicates from {source.key}"
         if not _why_not_rejoin(replica, master):
@@ -191,6 +191,6 @@ def replicas_first(server: Instance, master: Instance, topology: Topology) -> st
         source = replica
     if source is server:
         return ""
-    if source.cluster_id != master.cluster_id:  # a rebuild would copy from its own, separate cluster
-        return f", but first detach {source.key} below it: `orchestray -c reset-replica -i {source.key}`"
-    return f", but first rebuild {source.key} below it: {rebuild_command(source)}"
+    if source.cluster_id != master.cluster_id:  # a rebuild would copy from the replica's separate cluster
+        return f", but first detach its replica {source.key}: `orchestray -c reset-replica -i {source.key}`"
+    return f", but first rebuild its replica {source.key}: {rebuild_command(source)}"

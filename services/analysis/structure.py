@@ -1,7 +1,4 @@
-"""Structure findings: not a failure, but they would make one worse.
-
-They are independent of the problem that a server has, and of each other.
-"""
+"""Structure warnings: configurations that are not failures, but would make a failure worse."""
 
 from __future__ import annotations
 
@@ -12,7 +9,7 @@ from services.analysis.facts import Facts
 
 __all__ = ["ADVICE", "STRUCTURE_PROBLEMS", "advice_for", "lacks_gtid", "structure_problems_of"]
 
-_FORMATS = (
+_BINLOG_FORMAT_ADVICE = (
     "the replicas of {key} differ in binlog_format, so some cannot replicate from others after a failover: "
     "run SET GLOBAL binlog_format = 'ROW' on each, and put it in the option files"
 )
@@ -25,9 +22,9 @@ ADVICE = {
         "not all replicas of {key} are known to use GTID, so a failover can lose some: run "
         "`orchestray -c enable-gtid -i REPLICA` for each"
     ),
-    AnalysisCode.STATEMENT_AND_MIXED_LOGGING_REPLICAS: _FORMATS,
-    AnalysisCode.STATEMENT_AND_ROW_LOGGING_REPLICAS: _FORMATS,
-    AnalysisCode.MIXED_AND_ROW_LOGGING_REPLICAS: _FORMATS,
+    AnalysisCode.STATEMENT_AND_MIXED_LOGGING_REPLICAS: _BINLOG_FORMAT_ADVICE,
+    AnalysisCode.STATEMENT_AND_ROW_LOGGING_REPLICAS: _BINLOG_FORMAT_ADVICE,
+    AnalysisCode.MIXED_AND_ROW_LOGGING_REPLICAS: _BINLOG_FORMAT_ADVICE,
     AnalysisCode.MULTIPLE_MAJOR_VERSIONS_LOGGING_REPLICAS: (
         "the replicas of {key} run different major versions, so a newer one is promoted only as a last "
         "resort: finish the upgrade"
@@ -93,7 +90,7 @@ STRUCTURE_PROBLEMS: tuple[tuple[AnalysisCode, Callable[[Facts], bool]], ...] = (
         ),
     ),
 )
-"""Each that holds is listed, in this order."""
+"""Every matching warning is reported, in this order, regardless of the server's problem or other warnings."""
 
 
 def structure_problems_of(facts: Facts) -> tuple[AnalysisCode, ...]:
@@ -101,5 +98,5 @@ def structure_problems_of(facts: Facts) -> tuple[AnalysisCode, ...]:
 
 
 def advice_for(code: AnalysisCode, facts: Facts) -> str:
-    errant = next((str(one.key) for one in facts.replicas if one.gtid_errant), "REPLICA")
+    errant = next((str(replica.key) for replica in facts.replicas if replica.gtid_errant), "REPLICA")
     return ADVICE[code].format(key=facts.instance.key, errant=errant)

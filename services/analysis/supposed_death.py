@@ -1,4 +1,4 @@
-"""The finding that the death of a server would bring, from the table of problems."""
+"""Simulates a server failure to predict the finding that the analysis would report."""
 
 from __future__ import annotations
 
@@ -18,9 +18,10 @@ _CANNOT_CONNECT = 2003  # CR_CONN_HOST_ERROR
 def finding_if_dead(
     key: InstanceKey, topology: Topology, policy: AnalysisPolicy
 ) -> ReplicationAnalysis | None:
-    """For a known server, and once its replicas have noticed. What one that is dead already showed is used.
+    """Return the finding for a known server, assuming that it has died and its replicas have noticed.
 
-    None if it is not analysed (``RecoveryIgnoreHostnameFilters``), or its death were no problem.
+    If the server is already dead, its last check is used as it is. Return None if the server is not analysed
+    (``RecoveryIgnoreHostnameFilters``), or if its failure would cause no finding.
     """
     instance, cluster = topology.instances[key], topology.cluster_of(key)
     assert cluster is not None, f"{key} is in no cluster"
@@ -33,13 +34,13 @@ def finding_if_dead(
             is_last_check_valid=False,
             checked_at=topology.now,
         )
-    replicas = tuple(_without_source(replica, topology.now) for replica in replicas)
-    involved = {one.key: one for one in (instance, *replicas)}
-    supposed = Topology(involved, (cluster,), topology.now, topology.is_live)
-    return next(iter(analyze_instances([instance], supposed, policy)), None)
+    replicas = tuple(_with_failed_io_thread(replica, topology.now) for replica in replicas)
+    involved = {server.key: server for server in (instance, *replicas)}
+    simulated = Topology(involved, (cluster,), topology.now, topology.is_live)
+    return next(iter(analyze_instances([instance], simulated, policy)), None)
 
 
-def _without_source(replica: Instance, now: float) -> Instance:
+def _with_failed_io_thread(replica: Instance, now: float) -> Instance:
     if not replica.is_last_check_valid or replica.receiver_state is not ThreadState.RUNNING:
         return replica
     return replace(

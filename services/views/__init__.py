@@ -1,1 +1,1 @@
-"""What the web page shows, in words: states, sentences, and what would happen next. Made from snapshots."""
+"""Turns snapshots into the states, messages and failover predictions that the web page displays."""

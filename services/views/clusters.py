@@ -1,4 +1,4 @@
-"""The state of a cluster: a word, and a sentence that says what is wrong."""
+"""Determines the health of a cluster, with a sentence that explains the problem."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from services.views.words import Names, capital, clock, many
 
 __all__ = ["ClusterFacts", "State", "state_of", "worst_lag"]
 
-_GATHERING_SECONDS = 5.0
+_EVIDENCE_WAIT_SECONDS = 5.0
 _BLOCKING = (
     AnalysisCode.LOCKED_SEMI_SYNC_MASTER,
     AnalysisCode.MASTER_WITH_STUCK_COMMITS,
@@ -39,52 +39,54 @@ class State:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterFacts:
-    """What the state of a cluster follows from."""
+    """The inputs that determine the state of a cluster."""
 
     cluster: Cluster
     servers: Sequence[Instance]
-    """With old masters that were left behind."""
+    """The cluster's servers, including old masters that a failover detached."""
     master: Instance | None
     statuses: Mapping[InstanceKey, ServerStatus]
     succession: Succession
     recoveries: Sequence[Recovery] = ()
-    """Of this cluster: that run, or are not acknowledged; the newest first."""
+    """The cluster's running and unacknowledged recoveries, newest first."""
     about: Context
     name: Names = field(default_factory=lambda: Names(()))
 
     @property
     def finding(self) -> ReplicationAnalysis | None:
-        """What is wrong with its master."""
         return self.about.findings.get(self.cluster.master_key)
 
 
 def state_of(facts: ClusterFacts) -> State:
-    """The worst that holds."""
-    return next(_states(facts), State(Health.HEALTHY))
+    """Return the most severe state that applies to the cluster."""
+    return next(_applicable_states(facts), State(Health.HEALTHY))
 
 
-def _states(facts: ClusterFacts) -> Iterator[State]:
-    yield from _running(facts)
-    yield from _without_master(facts)
-    yield from _unusable_master(facts)
-    downtime = list(_in_downtime(facts))
+def _applicable_states(facts: ClusterFacts) -> Iterator[State]:
+    yield from _recovering_states(facts)
+    yield from _no_master_states(facts)
+    yield from _unusable_master_states(facts)
+    downtime = list(_downtime_states(facts))
     if not facts.succession.is_able and not downtime:
         text = f"If the master died, no replica could be promoted: {facts.succession.reason}."
         yield State(Health.NO_SUCCESSOR, text)
-    wrong = [one for one in _worst_first(facts) if one.tone in ("warn", "down")]
-    if wrong and wrong[0].stops:
-        yield State(Health.DEGRADED, _with_rest(wrong))
-    yield from _recovered(facts)
-    if wrong:
-        is_late = facts.succession.is_able and wrong[0].is_lag
-        yield State(Health.LAGGING if is_late else Health.DEGRADED, _with_rest(wrong))
+    problems = [status for status in _statuses_by_severity(facts) if status.tone in ("warn", "down")]
+    if problems and problems[0].stops:
+        yield State(Health.DEGRADED, _summarize_problems(problems))
+    yield from _recovered_states(facts)
+    if problems:
+        is_lagging = facts.succession.is_able and problems[0].is_lag
+        yield State(Health.LAGGING if is_lagging else Health.DEGRADED, _summarize_problems(problems))
     yield from downtime
     if facts.succession.outcome == "none":
         yield State(Health.NO_FAILOVER, f"No automatic failover: {facts.succession.reason}.")
 
 
-def _unusable_master(facts: ClusterFacts) -> Iterator[State]:
-    """Also in a downtime or maintenance, if commits are blocked."""
+def _unusable_master_states(facts: ClusterFacts) -> Iterator[State]:
+    """Report a master that cannot be read or cannot commit.
+
+    Blocked commits are reported even during a downtime or maintenance.
+    """
     master, finding = facts.master, facts.finding
     if master is None:
         return
@@ -99,32 +101,30 @@ def _unusable_master(facts: ClusterFacts) -> Iterator[State]:
         yield State(Health.UNKNOWN, status.sentence if status is not None else "")
 
 
-def _worst_first(facts: ClusterFacts) -> list[ServerStatus]:
-    """The server that stopped replicating before the one that lags."""
-    return sorted(
-        facts.statuses.values(), key=lambda one: (not one.stops, one.is_consequence, one.tone != "down")
-    )
+def _statuses_by_severity(facts: ClusterFacts) -> list[ServerStatus]:
+    """Sort the server statuses by severity, so that stopped replication comes before lag."""
+    return sorted(facts.statuses.values(), key=lambda s: (not s.stops, s.is_consequence, s.tone != "down"))
 
 
-def _with_rest(wrong: Sequence[ServerStatus]) -> str:
-    rest = f" {many(len(wrong) - 1, 'more finding')}." if len(wrong) > 1 else ""
-    return wrong[0].sentence + rest
+def _summarize_problems(problems: Sequence[ServerStatus]) -> str:
+    rest = f" {many(len(problems) - 1, 'more finding')}." if len(problems) > 1 else ""
+    return problems[0].sentence + rest
 
 
-def _running(facts: ClusterFacts) -> Iterator[State]:
-    for one in facts.recoveries:
-        if not one.is_running or one.recovery_type == OPERATION or kind_of(one.type).is_takeover:
-            continue  # what was requested is followed where it was
-        failed, at = facts.name(one.analysis_entry.analyzed_instance_key), one.recovery_start_timestamp
+def _recovering_states(facts: ClusterFacts) -> Iterator[State]:
+    for run in facts.recoveries:
+        if not run.is_running or run.recovery_type == OPERATION or kind_of(run.type).is_takeover:
+            continue  # the progress of a requested change is shown where it was requested
+        failed, at = facts.name(run.analysis_entry.analyzed_instance_key), run.recovery_start_timestamp
         when = clock(at, facts.about.now, seconds=True)
-        if one.recovery_type == NOT_MASTER_RECOVERY:
+        if run.recovery_type == NOT_MASTER_RECOVERY:
             text = f"{failed} failed at {when}. Its replicas are being repaired."
         else:
             text = f"{failed} died at {when}. A replica is taking over."
-        yield State(Health.RECOVERING, text, one.uid)
+        yield State(Health.RECOVERING, text, run.uid)
 
 
-def _without_master(facts: ClusterFacts) -> Iterator[State]:
+def _no_master_states(facts: ClusterFacts) -> Iterator[State]:
     finding = facts.finding
     if (
         finding is None
@@ -132,7 +132,7 @@ def _without_master(facts: ClusterFacts) -> Iterator[State]:
         or (facts.master and facts.master.is_downtimed)
     ):
         return
-    tried = next((one for one in facts.recoveries if not one.is_running and not one.is_successful), None)
+    tried = next((run for run in facts.recoveries if not run.is_running and not run.is_successful), None)
     if tried is not None and tried.analysis_entry.analyzed_instance_key == finding.analyzed_instance_key:
         error = in_short(next(filter(None, tried.all_errors), ""), facts.name)
         reason = error if facts.succession.is_able else facts.succession.reason
@@ -140,9 +140,9 @@ def _without_master(facts: ClusterFacts) -> Iterator[State]:
         yield State(Health.NO_MASTER, why, tried.uid)
         return
     dead = facts.statuses.get(finding.analyzed_instance_key)
-    if _is_about_to_begin(facts, finding):
+    if _is_recovery_imminent(facts, finding):
         text = dead.sentence if dead is not None else ""
-        yield State(Health.RECOVERING, f"{text} Its recovery begins.".strip())
+        yield State(Health.RECOVERING, f"{text} Recovery is starting.".strip())
         return
     text = dead.sentence if dead is not None else f"{facts.name(finding.analyzed_instance_key)} is dead."
     why = next(iter(finding.obstacles), facts.succession.reason)
@@ -151,17 +151,16 @@ def _without_master(facts: ClusterFacts) -> Iterator[State]:
     yield State(Health.NO_MASTER, text)
 
 
-def _is_about_to_begin(facts: ClusterFacts, finding: ReplicationAnalysis) -> bool:
-    """Nothing is against a recovery, or the failure is so new that the evidence is still being gathered."""
+def _is_recovery_imminent(facts: ClusterFacts, finding: ReplicationAnalysis) -> bool:
+    """Return whether nothing prevents a recovery, or evidence of a new failure is still being collected."""
     if finding.recovery is RecoveryKind.NONE or facts.succession.outcome == "none":
         return False
     seen = facts.master.last_seen_timestamp if facts.master is not None else ""
-    is_new = bool(seen and facts.about.now) and shifted(seen, _GATHERING_SECONDS) > facts.about.now
+    is_new = bool(seen and facts.about.now) and shifted(seen, _EVIDENCE_WAIT_SECONDS) > facts.about.now
     return is_new or not finding.obstacles
 
 
-def _in_downtime(facts: ClusterFacts) -> Iterator[State]:
-    """Of the master, or of all servers."""
+def _downtime_states(facts: ClusterFacts) -> Iterator[State]:
     master = facts.master
     if master is None or not (master.is_downtimed or master.maintenance):
         return
@@ -170,22 +169,22 @@ def _in_downtime(facts: ClusterFacts) -> Iterator[State]:
     yield State(Health.DOWNTIME, text.strip())
 
 
-def _recovered(facts: ClusterFacts) -> Iterator[State]:
-    for one in facts.recoveries:
-        is_takeover = kind_of(one.type).is_takeover or one.recovery_type in (OPERATION, NOT_MASTER_RECOVERY)
-        if one.is_running or not one.is_successful or one.acknowledged or is_takeover:
+def _recovered_states(facts: ClusterFacts) -> Iterator[State]:
+    for run in facts.recoveries:
+        is_takeover = kind_of(run.type).is_takeover or run.recovery_type in (OPERATION, NOT_MASTER_RECOVERY)
+        if run.is_running or not run.is_successful or run.acknowledged or is_takeover:
             continue
-        failed, new = facts.name(one.analysis_entry.analyzed_instance_key), facts.name(one.successor_key)
-        when = clock(one.recovery_start_timestamp, facts.about.now)
+        failed, new = facts.name(run.analysis_entry.analyzed_instance_key), facts.name(run.successor_key)
+        when = clock(run.recovery_start_timestamp, facts.about.now)
         text = f"{failed} died at {when}. {new} took over. Not acknowledged yet."
-        yield State(Health.RECOVERED, text, one.uid)
+        yield State(Health.RECOVERED, text, run.uid)
 
 
 def worst_lag(facts: ClusterFacts) -> int | None:
-    """Of those that are not late on purpose; None: not known, or there is nothing to be behind."""
+    """Return the highest lag in seconds, ignoring delayed replicas, or None if no replica's lag is known."""
     lags = [
-        lag_of(one)
-        for one in facts.servers
-        if one.is_replica and not one.sql_delay_seconds and one.is_last_check_valid
+        lag_of(server)
+        for server in facts.servers
+        if server.is_replica and not server.sql_delay_seconds and server.is_last_check_valid
     ]
     return max((lag for lag in lags if lag is not None), default=None)

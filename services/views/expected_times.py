@@ -1,7 +1,7 @@
-"""How long the steps of a recovery are expected to take.
+"""Estimates the duration of recovery steps.
 
-Medians of failovers on one host with idle disks (docs/performance.md has their parts). What a replica has to
-execute first is added, as the time that it lags.
+The figures are medians of failovers on a single host with idle disks (docs/performance.md has the breakdown).
+If a replica must apply its relay log first, its replication lag is added.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from services.planning.step_kinds import StepKind
 __all__ = ["NOTICED_MS", "expected_ms", "until_open_ms"]
 
 NOTICED_MS = 90
-"""From the death of a server that closes its sockets until its recovery begins; a hang takes longer."""
-_OTHERS_MS = 10
-_MS = {
+"""The time from a crash that closes the server's sockets to the start of recovery. A hang takes longer."""
+_DEFAULT_STEP_MS = 10
+_STEP_MS = {
     StepKind.STOP_RECEIVER: 20,
     StepKind.DRAIN: 10,
     StepKind.COVER: 40,
@@ -30,18 +30,18 @@ _MS = {
     StepKind.OPEN: 10,
     StepKind.REPOINT: 20,
 }
-_EXECUTES = frozenset({StepKind.DRAIN, StepKind.COVER})
-"""The replica executes all that it received."""
+_APPLY_STEPS = frozenset({StepKind.DRAIN, StepKind.COVER})
+"""The steps in which a replica applies its whole relay log."""
 
 
 def expected_ms(step: Step, servers: Mapping[InstanceKey, Instance]) -> int:
     server = servers.get(step.instance)
-    lag = server.replication_lag_seconds if server is not None and step.kind in _EXECUTES else 0
-    return _MS.get(step.kind, _OTHERS_MS) + 1000 * (lag or 0)
+    lag = server.replication_lag_seconds if server is not None and step.kind in _APPLY_STEPS else 0
+    return _STEP_MS.get(step.kind, _DEFAULT_STEP_MS) + 1000 * (lag or 0)
 
 
 def until_open_ms(steps: Sequence[Step], servers: Mapping[InstanceKey, Instance]) -> int:
-    """From the death of the master until its successor takes writes. Steps of a stage run side by side."""
+    """Estimate the time from master failure to a writable successor. A stage's steps run in parallel."""
     opened = [step.stage for step in steps if step.kind is StepKind.OPEN]
     last = opened[0] if opened else max((step.stage for step in steps), default=0)
     longest: defaultdict[int, int] = defaultdict(int)

@@ -1,4 +1,4 @@
-"""Summarises all clusters in the sentence at the top of the page, and in the title of the browser's tab."""
+"""Summarises all clusters in the headline at the top of the page, and in the title of the browser tab."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Health(Enum):
         self.word, self.tone, self.rank = word, tone, rank
 
 
-_NAMED_MAX = 2
+_MAX_NAMES = 2
 """If more clusters than this need attention, they are only counted."""
 _NEEDS_ATTENTION = {
     Health.WRITES_BLOCKED: "cannot commit",
@@ -55,34 +55,34 @@ class Headline:
     tone: str
     text: str
     clusters: tuple[str, ...]
-    """Names of the clusters whose aliases are in the text, in its order."""
+    """The names of the clusters that the text mentions, in order of appearance."""
     detail: str
     title: str
 
 
 def headline_of(clusters: Sequence[ClusterHealth]) -> Headline:
-    """Return the headline for the clusters, which are in the order of the page."""
+    """Return the headline for the clusters, which must be given in display order."""
     if not clusters:
         return Headline("ok", "No servers are known yet.", (), "", "No servers")
-    tone, text, title, named = _worst_news(clusters)
-    return Headline(tone, text, tuple(cluster.name for cluster in named), _detail(clusters), title)
+    tone, text, title, named = _describe_worst(clusters)
+    return Headline(tone, text, tuple(cluster.name for cluster in named), _detail_line(clusters), title)
 
 
-def _worst_news(clusters: Sequence[ClusterHealth]) -> tuple[str, str, str, Sequence[ClusterHealth]]:
+def _describe_worst(clusters: Sequence[ClusterHealth]) -> tuple[str, str, str, Sequence[ClusterHealth]]:
     """Return the tone, the text, the title, and the clusters that the text names."""
     if dead := _in_state(clusters, Health.NO_MASTER):
         text = _sentence(dead, "has no master.", "have no master.")
-        return "down", text, f"(!) {_aliases(dead)}: no master", dead[:3]
+        return "down", text, f"(!) {_list_aliases(dead)}: no master", dead[:3]
     blocked = _in_state(clusters, Health.WRITES_BLOCKED)
     if running := _in_state(clusters, Health.RECOVERING):
-        title = f"(…) {_aliases(running)}: recovering"
-        return "down" if blocked else "run", _recovering(running), title, running[:3]
+        title = f"(…) {_list_aliases(running)}: recovering"
+        return "down" if blocked else "run", _recovering_sentence(running), title, running[:3]
     if blocked:
         text = _sentence(blocked, "cannot commit.", "cannot commit.")
-        return "down", text, f"(!) {_aliases(blocked)}: writes blocked", blocked[:3]
+        return "down", text, f"(!) {_list_aliases(blocked)}: writes blocked", blocked[:3]
     troubled = _in_state(clusters, *_NEEDS_ATTENTION)
     if troubled:
-        named = troubled if len(troubled) <= _NAMED_MAX else []
+        named = troubled if len(troubled) <= _MAX_NAMES else []
         text = " ".join(f"{cluster.alias} {_NEEDS_ATTENTION[cluster.health]}." for cluster in named)
         text = text or f"{len(troubled)} clusters need attention."
         return "warn", text, text.removesuffix("."), named
@@ -92,7 +92,7 @@ def _worst_news(clusters: Sequence[ClusterHealth]) -> tuple[str, str, str, Seque
     return "ok", "All is well.", "All is well", ()
 
 
-def _detail(clusters: Sequence[ClusterHealth]) -> str:
+def _detail_line(clusters: Sequence[ClusterHealth]) -> str:
     if len(clusters) == 1:
         return ""
     dead, running = _in_state(clusters, Health.NO_MASTER), _in_state(clusters, Health.RECOVERING)
@@ -102,20 +102,20 @@ def _detail(clusters: Sequence[ClusterHealth]) -> str:
     rest = f"{healthy} of {len(clusters)} are healthy."
     if troubled:
         rest = f"Needing attention: {troubled} more. Healthy: {healthy}."
-    return f"{_recovering(running)} {rest}" if dead and running else rest
+    return f"{_recovering_sentence(running)} {rest}" if dead and running else rest
 
 
 def _in_state(clusters: Sequence[ClusterHealth], *states: Health) -> list[ClusterHealth]:
     return [cluster for cluster in clusters if cluster.health in states]
 
 
-def _recovering(clusters: Sequence[ClusterHealth]) -> str:
+def _recovering_sentence(clusters: Sequence[ClusterHealth]) -> str:
     return _sentence(clusters, "is recovering.", "are recovering.")
 
 
-def _aliases(clusters: Sequence[ClusterHealth]) -> str:
+def _list_aliases(clusters: Sequence[ClusterHealth]) -> str:
     return listed([cluster.alias for cluster in clusters])
 
 
 def _sentence(clusters: Sequence[ClusterHealth], singular: str, plural: str) -> str:
-    return f"{_aliases(clusters)} {singular if len(clusters) == 1 else plural}"
+    return f"{_list_aliases(clusters)} {singular if len(clusters) == 1 else plural}"

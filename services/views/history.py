@@ -1,4 +1,4 @@
-"""What happened, each entry as a sentence."""
+"""Builds the history page, which describes each audit entry, detection and recovery in one sentence."""
 
 from __future__ import annotations
 
@@ -18,25 +18,25 @@ from services.views.words import Names, capital, clock
 
 __all__ = ["KINDS", "History", "HistoryEntry", "filter_of", "history_of"]
 
-_FINDINGS = ("alias", "cluster", "deposed", "resolve", "witness", "on-failure-detection")
-"""Types of audit entries that no person caused."""
-_NODES = ("leader", "import")
+_FINDING_TYPES = ("alias", "cluster", "deposed", "resolve", "witness", "on-failure-detection")
+"""The types of audit entries that orchestray generates without a user request."""
+_NODE_TYPES = ("leader", "import")
 KINDS = ("recovery", "finding", "change", "node")
 _SENTENCES = {
     "begin-downtime": "{name} is in downtime: {message}",
-    "end-downtime": "The downtime of {name} is over: {message}",
+    "end-downtime": "The downtime of {name} ended: {message}",
     "begin-maintenance": "{name} is in maintenance: {message}",
-    "end-maintenance": "The maintenance of {name} is over: {message}",
+    "end-maintenance": "The maintenance of {name} ended: {message}",
     "register-candidate": "{name} has the promotion rule {message}",
     "put-instance-tag": "{name} has the tag {message}",
     "delete-instance-tag": "A tag was removed: {message}",
     "disable-recoveries": "Automatic recovery was switched off: {message}",
     "enable-recoveries": "Automatic recovery was switched on: {message}",
-    "set-cluster-alias": "A cluster has another alias: {message}",
+    "set-cluster-alias": "A cluster alias was changed: {message}",
 }
 _REQUEST = re.compile(r"[A-Z]+ \S*?/api/(?P<path>[^?\s]+?)(?:\?(?P<query>\S*))?(?:, by (?P<by>.+))?")
 _SERVER = re.compile(r"([^/]+)/(\d{1,5})(?=/|$)")
-_DESCRIPTIONS = {one.code.value: one.description for one in reversed((*PROBLEMS, *LIVING_MASTER_PROBLEMS))}
+_DESCRIPTIONS = {row.code.value: row.description for row in reversed((*PROBLEMS, *LIVING_MASTER_PROBLEMS))}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,13 +56,13 @@ class HistoryEntry:
 class History:
     entries: tuple[HistoryEntry, ...]
     before: str
-    """Where the next page begins; "" if there is none."""
+    """The cursor for the next page, or "" on the last page."""
 
 
 def filter_of(which: HistoryFilter, kind: str, before: str) -> HistoryFilter:
-    """``before`` is that of a `History`: the time of its last entry, and how many of that time it had."""
+    """Add a kind and a page cursor to a filter. ``before`` is a time plus the rows to skip at that time."""
     until, _, skip = before.partition("+")
-    types = {"finding": _FINDINGS, "node": _NODES, "change": _FINDINGS + _NODES}
+    types = {"finding": _FINDING_TYPES, "node": _NODE_TYPES, "change": _FINDING_TYPES + _NODE_TYPES}
     return replace(
         which,
         until=until or which.until,
@@ -76,8 +76,8 @@ def filter_of(which: HistoryFilter, kind: str, before: str) -> HistoryFilter:
 
 
 def history_of(rows: Sequence[HistoryRow], topology: Topology, name: Names, which: HistoryFilter) -> History:
-    """``which`` is the filter that gave the rows."""
-    entries = tuple(_entry(row, topology, name) for row in rows)
+    """Build one page of history. ``which`` must be the filter that selected the rows."""
+    entries = tuple(_history_entry(row, topology, name) for row in rows)
     if len(entries) < HISTORY_PAGE:
         return History(entries, "")
     last = entries[-1].at
@@ -87,24 +87,24 @@ def history_of(rows: Sequence[HistoryRow], topology: Topology, name: Names, whic
     return History(entries, f"{last}+{same}")
 
 
-def _entry(row: HistoryRow, topology: Topology, name: Names) -> HistoryEntry:
+def _history_entry(row: HistoryRow, topology: Topology, name: Names) -> HistoryEntry:
     if isinstance(row, AuditEntry):
         cluster = topology.cluster_of(row.instance)
         return HistoryEntry(
             id=row.id,
             at=row.at,
-            kind="finding" if row.type in _FINDINGS else "node" if row.type in _NODES else "change",
+            kind="finding" if row.type in _FINDING_TYPES else "node" if row.type in _NODE_TYPES else "change",
             type=row.type,
             cluster_name=cluster.name if cluster is not None else "",
             cluster_alias=cluster.alias if cluster is not None else "",
             instance_key=row.instance,
-            sentence=_audited(row, name),
+            sentence=_describe_audit_entry(row, name),
         )
     entry = row.analysis_entry
     failed = entry.analyzed_instance_key
     if isinstance(row, FailureDetection):
-        what = _DESCRIPTIONS.get(entry.analysis, entry.analysis)
-        sentence = f"{name(failed)}: {what[:1].lower()}{what[1:]}."
+        description = _DESCRIPTIONS.get(entry.analysis, entry.analysis)
+        sentence = f"{name(failed)}: {description[:1].lower()}{description[1:]}."
     else:
         sentence = sentence_of(row, name)
     return HistoryEntry(
@@ -120,28 +120,28 @@ def _entry(row: HistoryRow, topology: Topology, name: Names) -> HistoryEntry:
     )
 
 
-def _audited(entry: AuditEntry, name: Names) -> str:
+def _describe_audit_entry(entry: AuditEntry, name: Names) -> str:
     message = entry.message.strip().removesuffix(".")
     server = name(entry.instance) if entry.instance.names_a_server else ""
-    found = DowntimeBegun.decode(message) if entry.type == "begin-downtime" else None
-    if found:
-        why = f": {found.reason}" if found.reason else ""
-        return f"{server} is in downtime until {clock(found.ends_at, entry.at)}{why} ({found.owner})."
+    downtime = DowntimeBegun.decode(message) if entry.type == "begin-downtime" else None
+    if downtime:
+        why = f": {downtime.reason}" if downtime.reason else ""
+        return f"{server} is in downtime until {clock(downtime.ends_at, entry.at)}{why} ({downtime.owner})."
     if entry.type == "request" and (request := _REQUEST.fullmatch(message)):
-        return _requested(request, name)
+        return _describe_request(request, name)
     if entry.type in _SENTENCES:
         return _SENTENCES[entry.type].format(name=server, message=message) + "."
-    if entry.type in _NODES:
-        message = message.replace(" acts with term ", " is the leader in term ")  # the stored form is parsed
+    if entry.type in _NODE_TYPES:
+        message = message.replace(" acts with term ", " is the leader in term ")  # the stored text is parsed
         return f"{message}."
-    if entry.type in _FINDINGS or entry.type in message:
+    if entry.type in _FINDING_TYPES or entry.type in message:
         return capital(message) + "."
     about = f" of {server}" if server else ""
     return f"{capital(entry.type.replace('-', ' '))}{about}: {message}."
 
 
-def _requested(request: re.Match[str], name: Names) -> str:
-    """Who asked for what, from the address of the request."""
+def _describe_request(request: re.Match[str], name: Names) -> str:
+    """Describe an audited API request: the user, and the command and arguments taken from its URL."""
     command, *words = request["path"].split("/")
     arguments = [
         name.within(unquote(word)) for word in _SERVER.sub(r"\1:\2", "/".join(words)).split("/") if word

@@ -1,4 +1,4 @@
-"""The nodes of the setup: which acts, what happens if one is lost, and which acted before."""
+"""Describes the orchestray nodes: the current leader, past leaders, and the effect of losing a node."""
 
 from __future__ import annotations
 
@@ -63,66 +63,66 @@ class Nodes:
 
 
 def terms_of(entries: Iterable[object]) -> tuple[Term, ...]:
-    """``entries`` are those of the audit about terms, the newest first."""
-    found = []
+    """Return the leadership terms, oldest first, from audit entries that are sorted newest first."""
+    terms = []
     for entry in entries:
         if isinstance(entry, AuditEntry) and (begun := TermBegun.decode(entry.message)):
-            found.append(Term(begun.term, begun.node, entry.at))
-    return tuple(reversed(found))
+            terms.append(Term(begun.term, begun.node, entry.at))
+    return tuple(reversed(terms))
 
 
 def shown_names(status: NodeStatus, acting: ActingNode) -> tuple[str, str]:
-    """Short names of this node and of the one that acts; "" if none does."""
+    """Return the display names of this node and of the leader. The second is "" if there is no leader."""
     if status.raft is not None:
-        names = _members_names(status.raft.peers or (acting.me,))
+        names = _raft_display_names(status.raft.peers or (acting.me,))
         return names.get(acting.me, acting.me), names.get(acting.node, acting.node)
-    active = next((one for one in status.available_nodes if one.token == status.active_node.token), None)
-    other = _shared_name(active or status.active_node, status)
-    me = next((one for one in status.available_nodes if one.token == status.token), None)
-    mine = _shared_name(me, status) if me is not None else status.hostname
+    active = next((node for node in status.available_nodes if node.token == status.active_node.token), None)
+    other = _display_name(active or status.active_node, status)
+    me = next((node for node in status.available_nodes if node.token == status.token), None)
+    mine = _display_name(me, status) if me is not None else status.hostname
     return mine, mine if acting.node == acting.me else other if acting.node else ""
 
 
-def _members_names(peers: Sequence[str]) -> dict[str, str]:
-    """By raft name: the host, unless several members share it."""
+def _raft_display_names(peers: Sequence[str]) -> dict[str, str]:
+    """Map each raft address to a display name: the host name, or the full address if members share a host."""
     hosts = {peer: peer.rpartition(":")[0] for peer in peers}
     count = Counter(hosts.values())
     return {peer: host if host and count[host] == 1 else peer for peer, host in hosts.items()}
 
 
-def _shared_name(one: NodeIdentity, status: NodeStatus) -> str:
-    same = [other for other in status.available_nodes if other.hostname == one.hostname]
-    return one.hostname if len(same) < 2 else f"{one.hostname} {one.token[:4]}"
+def _display_name(node: NodeIdentity, status: NodeStatus) -> str:
+    same = [other for other in status.available_nodes if other.hostname == node.hostname]
+    return node.hostname if len(same) < 2 else f"{node.hostname} {node.token[:4]}"
 
 
 def nodes_of(node: Node, terms: Sequence[Term]) -> Nodes:
     status, acting = node.status(), node.acting()
-    found = tuple(
-        _members(status, acting, node) if status.raft is not None else _sharing(status, acting, node)
+    states = tuple(
+        _raft_nodes(status, acting, node) if status.raft is not None else _store_nodes(status, acting, node)
     )
-    tone, detail = _outlook(status, found)
-    names = _members_names(status.raft.peers) if status.raft is not None else {}
+    tone, detail = _fault_tolerance(status, states)
+    names = _raft_display_names(status.raft.peers) if status.raft is not None else {}
     _, acting_name = shown_names(status, acting)
     sentence = f"Leader: {acting_name}" if acting.node else "No leader: a dead master would not be replaced."
     return Nodes(
         tone=tone if acting.node else "down",
         sentence=sentence,
         detail=detail,
-        setup=f"{'raft, ' if status.raft is not None else ''}{many(len(found), 'node')}",
+        setup=f"{'raft, ' if status.raft is not None else ''}{many(len(states), 'node')}",
         acting_node=acting_name,
         term=acting.term,
-        since=next((one.began_at for one in terms if one.term == acting.term), ""),
+        since=next((term.began_at for term in terms if term.term == acting.term), ""),
         count_instances=len(node.topology.instances),
-        nodes=found,
-        terms=tuple(replace(one, node=names.get(one.node, one.node)) for one in terms),
+        nodes=states,
+        terms=tuple(replace(term, node=names.get(term.node, term.node)) for term in terms),
     )
 
 
-def _members(status: NodeStatus, acting: ActingNode, node: Node) -> Iterator[NodeState]:
-    """Of raft. Which of them are reached is known, not their versions."""
+def _raft_nodes(status: NodeStatus, acting: ActingNode, node: Node) -> Iterator[NodeState]:
+    """Yield the state of each raft member. For other members, only reachability is known, not the version."""
     raft = status.raft
     assert raft is not None
-    names = _members_names(raft.peers)
+    names = _raft_display_names(raft.peers)
     for name in raft.peers:
         is_this = name == raft.advertise
         is_reached = is_this or name in raft.reached
@@ -134,49 +134,46 @@ def _members(status: NodeStatus, acting: ActingNode, node: Node) -> Iterator[Nod
             acts=name == acting.node,
             tone="ok" if is_reached else "down",
             sentence="" if is_reached else f"{names[name]} is unreachable from this node.",
-            minutes=_minutes(node.past.polls.ended) if is_this else None,
+            minutes=_poll_statistics(node.past.polls.ended) if is_this else None,
         )
 
 
-def _sharing(status: NodeStatus, acting: ActingNode, node: Node) -> Iterator[NodeState]:
-    """Those that share a store: only the living ones are known."""
-    for one in status.available_nodes:
-        is_this = one.token == status.token
+def _store_nodes(status: NodeStatus, acting: ActingNode, node: Node) -> Iterator[NodeState]:
+    """Yield the state of each node that shares the store. Only nodes that are up are known."""
+    for peer in status.available_nodes:
+        is_this = peer.token == status.token
         yield NodeState(
-            name=_shared_name(one, status),
-            host=one.hostname,
-            version=one.app_version,
+            name=_display_name(peer, status),
+            host=peer.hostname,
+            version=peer.app_version,
             is_this=is_this,
-            acts=one.token == status.active_node.token,
-            minutes=_minutes(node.past.polls.ended) if is_this else None,
+            acts=peer.token == status.active_node.token,
+            minutes=_poll_statistics(node.past.polls.ended) if is_this else None,
         )
 
 
-def _outlook(status: NodeStatus, nodes: Sequence[NodeState]) -> tuple[str, str]:
-    """What happens if a node is lost."""
-    gone = [one.name for one in nodes if one.tone == "down"]
+def _fault_tolerance(status: NodeStatus, nodes: Sequence[NodeState]) -> tuple[str, str]:
+    """Return the tone and the sentence that describe the effect of losing a node."""
+    down = [node.name for node in nodes if node.tone == "down"]
     if status.raft is not None:
-        spare = len(nodes) - (len(nodes) // 2 + 1) - len(gone)
-        lost = f"{listed(gone)} {'is' if len(gone) == 1 else 'are'} unreachable. " if gone else ""
+        spare = len(nodes) - (len(nodes) // 2 + 1) - len(down)
+        lost = f"{listed(down)} {'is' if len(down) == 1 else 'are'} unreachable. " if down else ""
         if spare > 0:
-            return (
-                "warn" if gone else "ok",
-                f"{lost}{many(spare, 'node')} can be lost.",
-            )
-        return "warn", f"{lost}If one more is lost, there is no leader."
+            return "warn" if down else "ok", f"{lost}{many(spare, 'node')} can be lost."
+        return "warn", f"{lost}If one more node is lost, no leader can be elected."
     if len(nodes) > 1:
         return "ok", "Another node would take over within seconds."
     return "warn", "There is no second node to take over."
 
 
-def _minutes(ended: Sequence[PollMinute]) -> tuple[Minute, ...]:
+def _poll_statistics(ended: Sequence[PollMinute]) -> tuple[Minute, ...]:
     return tuple(
         Minute(
-            datetime.fromtimestamp(one.minute * _MINUTE, timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ"),
-            one.polls,
-            one.failed,
-            round(one.median_seconds * 1000, 2),
-            round(one.p99_seconds * 1000, 2),
+            datetime.fromtimestamp(stats.minute * _MINUTE, timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ"),
+            stats.polls,
+            stats.failed,
+            round(stats.median_seconds * 1000, 2),
+            round(stats.p99_seconds * 1000, 2),
         )
-        for one in ended
+        for stats in ended
     )

@@ -1,4 +1,4 @@
-"""How a recovery ended, or that it runs: its state, and a sentence for lists."""
+"""Describes the outcome or progress of a recovery as a state and a one-line summary."""
 
 from __future__ import annotations
 
@@ -28,17 +28,17 @@ class Acknowledgement:
 
 
 def is_planned(recovery: Recovery) -> bool:
-    """Somebody requested it while the master worked."""
+    """Return whether the record is a requested takeover or operation, rather than a response to a failure."""
     return kind_of(recovery.type).is_takeover or recovery.recovery_type == OPERATION
 
 
 def sequel_of(recovery: Recovery, topology: Topology, name: Names) -> str:
-    """How the outage of a failover that promoted no replica ended; "" for others, and while it lasts."""
+    """Describe how the outage ended after a failover that promoted no replica. Otherwise return ""."""
     entry = recovery.analysis_entry
     if recovery.is_running or recovery.successor_key.names_a_server or not _is_failover(recovery):
         return ""
     failed = entry.analyzed_instance_key
-    same = (one for one in topology.clusters if one.id and one.id == entry.cluster_id and not one.is_fragment)
+    same = (c for c in topology.clusters if c.id and c.id == entry.cluster_id and not c.is_fragment)
     cluster = next(same, None) or topology.cluster_of(failed)
     if cluster is None:
         return f"{name(failed)} is no longer monitored."
@@ -53,7 +53,7 @@ def sequel_of(recovery: Recovery, topology: Topology, name: Names) -> str:
 
 
 def is_over(recovery: Recovery, sequel: str) -> bool:
-    """No outage of this recovery continues."""
+    """Return whether the recovery has ended and left no ongoing outage."""
     return not recovery.is_running and (
         recovery.is_successful
         or bool(sequel)
@@ -67,7 +67,7 @@ def _is_failover(recovery: Recovery) -> bool:
 
 
 def state_of(recovery: Recovery, sequel: str = "") -> tuple[str, str]:
-    """Its state and tone."""
+    """Return the state of a recovery and the tone in which the page displays it."""
     if recovery.is_running:
         return "running", "run"
     if not recovery.is_successful:
@@ -76,21 +76,20 @@ def state_of(recovery: Recovery, sequel: str = "") -> tuple[str, str]:
 
 
 def sentence_of(recovery: Recovery, name: Names) -> str:
-    """What happened, in one sentence."""
     failed, new = name(recovery.analysis_entry.analyzed_instance_key), name(recovery.successor_key)
     has_new = recovery.successor_key.names_a_server
     state, _ = state_of(recovery)
     if recovery.recovery_type == OPERATION:
-        ends = {"running": "runs", "done": "is done", "refused": "failed"}
+        ends = {"running": "is running", "done": "is done", "refused": "failed"}
         return f"{capital(recovery.type.replace('-', ' '))} of {failed} {ends[state]}."
     if is_planned(recovery):
         texts = {
-            "running": f"Another server takes the place of {failed}, as requested.",
+            "running": f"Another server is taking over from {failed}, as requested.",
             "done": f"{new} took over from {failed}, as requested.",
-            "refused": f"{failed} stayed the master: the switch failed.",
+            "refused": f"The takeover failed: {failed} is still the master.",
         }
     elif recovery.recovery_type == NOT_MASTER_RECOVERY:
-        repaired = f"Its replicas replicate from {new}." if has_new else "That is repaired."
+        repaired = f"Its replicas replicate from {new}." if has_new else "The problem was repaired."
         texts = {
             "running": f"{failed} failed. Its replicas are being repaired.",
             "done": f"{failed} failed. {repaired}",

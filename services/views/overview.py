@@ -1,4 +1,4 @@
-"""All clusters with their states, kept until something changes: many pages and streams read the same one."""
+"""Builds the overview of all clusters. It is cached until an input changes, since many clients read it."""
 
 from __future__ import annotations
 
@@ -30,22 +30,22 @@ from services.views.words import Names
 
 __all__ = ["ClusterLine", "Overview", "Overviews", "holding_of", "names_of"]
 
-_STORE_SECONDS = 1.0
-"""What the store holds is read again after so long,"""
-_RUNNING_SECONDS = 0.2
-"""or after so long while a recovery runs."""
-_PATIENCE_SECONDS = 0.5
-"""An answer waits no longer for the store, and then shows what is known."""
-_TURN_SECONDS = 0.005
+_POLL_SECONDS = 1.0
+"""The interval at which the store is read again."""
+_FAST_POLL_SECONDS = 0.2
+"""The interval at which the store is read again while a recovery is running."""
+_STORE_TIMEOUT_SECONDS = 0.5
+"""The longest that a request waits for the store before it falls back to cached data."""
+_TIME_SLICE_SECONDS = 0.005
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterLine:
-    """A cluster as the page shows it."""
+    """The data that the page displays for one cluster."""
 
     cluster: Cluster
     servers: tuple[Instance, ...]
-    """With those that were left behind with an old master."""
+    """The cluster's servers, including those that a failover detached together with an old master."""
     old_masters: frozenset[InstanceKey]
     master: Instance | None
     statuses: Mapping[InstanceKey, ServerStatus]
@@ -57,22 +57,22 @@ class ClusterLine:
     lag_seconds: int | None
     lag_trend: Sequence[int | None]
     recoveries_off: RecoveriesOff | None
-    """Recoveries of this cluster alone are switched off."""
+    """Set if recoveries are disabled for this cluster specifically."""
     made_at: float
-    """In seconds since 1970."""
+    """The creation time, as a Unix timestamp."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Overview:
     lines: tuple[ClusterLine, ...]
-    """The worst first, then by alias."""
+    """The clusters, sorted by health with the worst first, then by alias."""
     names: Names
     holding: Holding
     unacknowledged: tuple[Recovery, ...] = ()
-    """The newest ones, of failures."""
+    """The most recent unacknowledged recoveries from failures."""
 
     def line_of(self, cluster: Cluster) -> ClusterLine | None:
-        """Also for a fragment, which is shown with its cluster."""
+        """Return the line of a cluster. For a fragment, return the line of the cluster that it belongs to."""
         for line in self.lines:
             if line.cluster.name == cluster.name:
                 return line
@@ -81,17 +81,15 @@ class Overview:
 
 
 @dataclass(frozen=True, slots=True)
-class _Stored:
-    """What the store holds about recoveries."""
-
+class _StoreData:
     holding: tuple[Recovery, ...] = ()
     unacknowledged: tuple[Recovery, ...] = ()
     found: Holding = field(default_factory=Holding)
 
 
 async def holding_of(node: Node) -> Holding:
-    """What could hold a recovery back now."""
-    holding = _holding(node, Holding())
+    """Read the node and store state that could currently block a recovery."""
+    holding = _with_node_state(node, Holding())
     try:
         recoveries = await node.store.recoveries.holding(utc_now())
         off = await node.store.registrations.recoveries_off(utc_now())
@@ -100,12 +98,12 @@ async def holding_of(node: Node) -> Holding:
     return replace(holding, recoveries=recoveries, off=off)
 
 
-def _holding(node: Node, stored: Holding) -> Holding:
+def _with_node_state(node: Node, stored: Holding) -> Holding:
     return replace(
         stored,
         acting=node.acting().node,
         enabled=node.global_recoveries_enabled,
-        not_acted_upon={one.analyzed_instance_key: one.obstacles for one in node.analysis},
+        not_acted_upon={finding.analyzed_instance_key: finding.obstacles for finding in node.analysis},
     )
 
 
@@ -119,68 +117,68 @@ def names_of(node: Node) -> Names:
 
 
 class Overviews:
-    """Of one process and one node."""
+    """Caches the overview of one node within one process."""
 
     def __init__(self, outlooks: Outlooks) -> None:
         self._outlooks = outlooks
         self._lock = asyncio.Lock()
-        self._stored, self._read_at, self._read_seq = _Stored(), 0.0, -1
+        self._stored, self._read_at, self._read_seq = _StoreData(), 0.0, -1
         self._reading: asyncio.Task[None] | None = None
-        self._made_of: tuple[object, ...] = ()
-        self._made: Overview | None = None
+        self._inputs: tuple[object, ...] = ()
+        self._cached: Overview | None = None
         self._names: tuple[object, Names] = (None, Names(()))
 
     async def of(self, node: Node) -> Overview:
-        """The present one. Others get their turn while it is made."""
+        """Return the current overview. A rebuild regularly yields to other tasks on the event loop."""
         async with self._lock:
-            stored = await self._stored_now(node)
+            stored = await self._current_store_data(node)
             topology, analysis, settings = node.topology, node.analysis, node.settings
             minute = int(time.time() // 60)
             enabled, acting = node.global_recoveries_enabled, node.acting().node
-            made_of = (topology, analysis, settings, stored, minute, enabled, acting)
-            if self._made is None or not _same(made_of, self._made_of):
-                self._made = await self._make(node, topology, analysis, stored)
-                self._made_of = made_of
-            return self._made
+            inputs = (topology, analysis, settings, stored, minute, enabled, acting)
+            if self._cached is None or not _same_inputs(inputs, self._inputs):
+                self._cached = await self._build(node, topology, analysis, stored)
+                self._inputs = inputs
+            return self._cached
 
-    async def _stored_now(self, node: Node) -> _Stored:
-        """The same object while nothing differs. A store that hangs delays one answer, and not for long."""
-        seconds = _RUNNING_SECONDS if any(one.is_running for one in self._stored.holding) else _STORE_SECONDS
+    async def _current_store_data(self, node: Node) -> _StoreData:
+        """Return the store data (the same object if unchanged). A hung store briefly delays one request."""
+        seconds = _FAST_POLL_SECONDS if any(r.is_running for r in self._stored.holding) else _POLL_SECONDS
         is_fresh = time.monotonic() - self._read_at < seconds and node.events.last_seq == self._read_seq
         if not is_fresh and (self._reading is None or self._reading.done()):
-            self._reading = asyncio.ensure_future(self._read(node))
-            await asyncio.wait({self._reading}, timeout=_PATIENCE_SECONDS)
+            self._reading = asyncio.ensure_future(self._read_store(node))
+            await asyncio.wait({self._reading}, timeout=_STORE_TIMEOUT_SECONDS)
         return self._stored
 
-    async def _read(self, node: Node) -> None:
-        seq, found = node.events.last_seq, await holding_of(node)
+    async def _read_store(self, node: Node) -> None:
+        seq, holding = node.events.last_seq, await holding_of(node)
         unacknowledged = self._stored.unacknowledged
-        if not found.store_error:
+        if not holding.store_error:
             try:
                 which = RecoveryFilter(unacknowledged=True, failures=True)
                 unacknowledged = await node.store.recoveries.page(which, now=utc_now())
             except StoreError as error:
-                found = replace(found, store_error=str(error))
-        stored = _Stored(tuple(found.recoveries), unacknowledged, replace(found, not_acted_upon={}))
+                holding = replace(holding, store_error=str(error))
+        stored = _StoreData(tuple(holding.recoveries), unacknowledged, replace(holding, not_acted_upon={}))
         if stored != self._stored:
             self._stored = stored
         self._read_at, self._read_seq = time.monotonic(), seq
 
-    def _names_of(self, node: Node, topology: Topology) -> Names:
-        made_of = (topology.clusters, node.settings)
-        if not isinstance(self._names[0], tuple) or not _same(made_of, self._names[0]):
-            self._names = made_of, names_of(node)
+    def _cached_names(self, node: Node, topology: Topology) -> Names:
+        inputs = (topology.clusters, node.settings)
+        if not isinstance(self._names[0], tuple) or not _same_inputs(inputs, self._names[0]):
+            self._names = inputs, names_of(node)
         return self._names[1]
 
-    async def _make(
-        self, node: Node, topology: Topology, analysis: Iterable[ReplicationAnalysis], stored: _Stored
+    async def _build(
+        self, node: Node, topology: Topology, analysis: Iterable[ReplicationAnalysis], stored: _StoreData
     ) -> Overview:
-        names = self._names_of(node, topology)
-        findings = {one.analyzed_instance_key: one for one in analysis}
-        holding = _holding(node, stored.found)
+        names = self._cached_names(node, topology)
+        findings = {finding.analyzed_instance_key: finding for finding in analysis}
+        holding = _with_node_state(node, stored.found)
         by_cluster: defaultdict[str, list[Recovery]] = defaultdict(list)
-        for one in _newest(stored):
-            by_cluster[one.analysis_entry.cluster_id].append(one)
+        for recovery in _recoveries_newest_first(stored):
+            by_cluster[recovery.analysis_entry.cluster_id].append(recovery)
         fragments: defaultdict[str, list[Cluster]] = defaultdict(list)
         whole = {cluster.id for cluster in topology.clusters if cluster.id and not cluster.is_fragment}
         for cluster in topology.clusters:
@@ -202,18 +200,18 @@ class Overviews:
             left = fragments[cluster.id] if cluster.id else []
             recoveries = by_cluster[cluster.id] if cluster.id else []
             lines.append(
-                _line(
+                _build_line(
                     outlook,
                     about,
                     topology=topology,
                     past=node.past,
                     fragments=left,
                     recoveries=recoveries,
-                    off=next((one for one in holding.off if one.cluster_id == cluster.id != ""), None),
+                    off=next((entry for entry in holding.off if entry.cluster_id == cluster.id != ""), None),
                     names=names,
                 )
             )
-            if time.monotonic() - began > _TURN_SECONDS:
+            if time.monotonic() - began > _TIME_SLICE_SECONDS:
                 await asyncio.sleep(0)
                 began = time.monotonic()
         lines.sort(key=lambda line: (line.state.health.rank, line.cluster.alias, line.cluster.name))
@@ -222,13 +220,13 @@ class Overviews:
         )
 
 
-def _newest(stored: _Stored) -> list[Recovery]:
-    """Of failures and takeovers, each once; the newest first."""
-    by_uid = {one.uid: one for one in (*stored.holding, *stored.unacknowledged)}
-    return sorted(by_uid.values(), key=lambda one: -one.id)
+def _recoveries_newest_first(stored: _StoreData) -> list[Recovery]:
+    """Return the stored recoveries and takeovers without duplicates, newest first."""
+    by_uid = {recovery.uid: recovery for recovery in (*stored.holding, *stored.unacknowledged)}
+    return sorted(by_uid.values(), key=lambda recovery: -recovery.id)
 
 
-def _line(
+def _build_line(
     outlook: Outlook,
     about: Context,
     *,
@@ -239,18 +237,18 @@ def _line(
     off: RecoveriesOff | None,
     names: Names,
 ) -> ClusterLine:
-    """``fragments``: servers that were left behind with old masters of the cluster."""
+    """Build a cluster's line. ``fragments`` hold the servers that were detached with its old masters."""
     cluster, master = outlook.supposed.cluster, outlook.supposed.master
-    running = next((one for one in recoveries if _replaces_master(one)), None)
+    running = next((recovery for recovery in recoveries if _replaces_master(recovery)), None)
     if running is not None:
         about = replace(about, held_by=running.analysis_entry.analyzed_instance_key)
-    old_masters = frozenset(one.master_key for one in fragments)
+    old_masters = frozenset(fragment.master_key for fragment in fragments)
     members = (
         *topology.instances_of(cluster),
-        *(one for each in fragments for one in topology.instances_of(each)),
+        *(server for fragment in fragments for server in topology.instances_of(fragment)),
     )
-    servers = tuple(sorted(members, key=lambda one: one.key)) if fragments else members
-    statuses = {one.key: status_of(one, about, is_old_master=one.key in old_masters) for one in servers}
+    servers = tuple(sorted(members, key=lambda server: server.key)) if fragments else members
+    statuses = {s.key: status_of(s, about, is_old_master=s.key in old_masters) for s in servers}
     succession = succession_of(outlook, topology, names, about.now)
     facts = ClusterFacts(
         cluster=cluster,
@@ -293,8 +291,8 @@ def _replaces_master(recovery: Recovery) -> bool:
     return recovery.recovery_type not in (OPERATION, NOT_MASTER_RECOVERY)
 
 
-def _same(one: tuple[object, ...], other: tuple[object, ...]) -> bool:
-    return len(one) == len(other) and all(
+def _same_inputs(current: tuple[object, ...], previous: tuple[object, ...]) -> bool:
+    return len(current) == len(previous) and all(
         new is old or (isinstance(new, (str, int)) and new == old)
-        for new, old in zip(one, other, strict=True)
+        for new, old in zip(current, previous, strict=True)
     )

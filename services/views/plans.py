@@ -1,4 +1,4 @@
-"""A planned operation for the dialog that asks for a confirmation: title, cost, way back, command."""
+"""Describes a planned operation for the confirmation dialog: title, impact, rollback and CLI command."""
 
 from __future__ import annotations
 
@@ -21,17 +21,17 @@ __all__ = ["PlanInWords", "in_words"]
 class PlanInWords:
     title: str
     verb: str
-    """On the button."""
+    """The label of the confirmation button."""
     is_destructive: bool
     cost: str
     undo: str
     command: str
-    """The same on a terminal."""
+    """The equivalent command line."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Words:
-    """``{one}`` is the server that it is about, ``{other}`` the second one."""
+class _DialogTexts:
+    """The dialog texts of an operation. ``{one}`` is the target server, and ``{other}`` the second server."""
 
     title: str
     verb: str
@@ -39,104 +39,96 @@ class _Words:
     destroys: bool = False
 
 
-_MOVE = "Writes continue. The replica keeps serving reads, with a brief lag."
-_MOVES = "Writes continue. The replicas move in parallel and keep serving reads."
-_WORDS: Mapping[str, _Words] = {
-    "relocate": _Words("Move {one} to replicate from {other}", "Move", _MOVE),
-    "repoint": _Words("Reconnect {one} to {other}", "Reconnect", _MOVE),
-    "move-up": _Words("Move {one} up by one level", "Move", _MOVE),
-    "move-below": _Words("Move {one} to replicate from {other}", "Move", _MOVE),
-    "relocate-replicas": _Words("Move {many} of {one} to replicate from {other}", "Move", _MOVES),
-    "move-up-replicas": _Words("Move {many} of {one} up by one level", "Move", _MOVES),
-    "repoint-replicas": _Words("Reconnect {many} of {one}", "Reconnect", _MOVES),
-    "regroup-replicas": _Words("Make {new} the source of the other replicas", "Regroup", _MOVES),
-    "take-siblings": _Words("Make {one} the source of its siblings", "Move", _MOVES),
-    "take-master": _Words("Swap {one} with its source", "Swap", _MOVE),
-    "make-local-master": _Words("Replace the source of {one} with {one}", "Move", _MOVES),
-    "make-co-master": _Words("Make {one} a co-master", "Make co-masters", "Writes continue."),
-    "rejoin": _Words("Rejoin the old master {one} as a replica", "Rejoin", "Writes continue."),
-    "rebuild": _Words(
+_MOVE_ONE = "Writes continue. The replica keeps serving reads, with a brief lag."
+_MOVE_MANY = "Writes continue. The replicas move in parallel and keep serving reads."
+_DIALOGS: Mapping[str, _DialogTexts] = {
+    "relocate": _DialogTexts("Move {one} to replicate from {other}", "Move", _MOVE_ONE),
+    "repoint": _DialogTexts("Reconnect {one} to {other}", "Reconnect", _MOVE_ONE),
+    "move-up": _DialogTexts("Move {one} up by one level", "Move", _MOVE_ONE),
+    "move-below": _DialogTexts("Move {one} to replicate from {other}", "Move", _MOVE_ONE),
+    "relocate-replicas": _DialogTexts("Move {many} of {one} to replicate from {other}", "Move", _MOVE_MANY),
+    "move-up-replicas": _DialogTexts("Move {many} of {one} up by one level", "Move", _MOVE_MANY),
+    "repoint-replicas": _DialogTexts("Reconnect {many} of {one}", "Reconnect", _MOVE_MANY),
+    "regroup-replicas": _DialogTexts("Make {new} the source of the other replicas", "Regroup", _MOVE_MANY),
+    "take-siblings": _DialogTexts("Make {one} the source of its siblings", "Move", _MOVE_MANY),
+    "take-master": _DialogTexts("Swap {one} with its source", "Swap", _MOVE_ONE),
+    "make-local-master": _DialogTexts("Replace the source of {one} with {one}", "Move", _MOVE_MANY),
+    "make-co-master": _DialogTexts("Make {one} a co-master", "Make co-masters", "Writes continue."),
+    "rejoin": _DialogTexts("Rejoin the old master {one} as a replica", "Rejoin", "Writes continue."),
+    "rebuild": _DialogTexts(
         "Rebuild {one} from {new}",
         "Delete its data and rebuild",
         "Writes continue. {one} is unavailable until the copy is complete.",
         True,
     ),
-    "start-replica": _Words("Start replication on {one}", "Start", "{queued}"),
-    "stop-replica": _Words(
-        "Stop replication on {one}", "Stop", "It falls behind from now on. It keeps what it has received."
+    "start-replica": _DialogTexts("Start replication on {one}", "Start", "{queued}"),
+    "stop-replica": _DialogTexts(
+        "Stop replication on {one}", "Stop", "It will fall behind, but keeps its relay log."
     ),
-    "stop-replica-nice": _Words(
-        "Stop replication on {one} after applying its relay log", "Stop", "It falls behind from now on."
+    "stop-replica-nice": _DialogTexts(
+        "Stop replication on {one} after applying its relay log", "Stop", "It will fall behind."
     ),
-    "restart-replica": _Words("Restart replication on {one}", "Restart"),
-    "reset-replica": _Words(
-        "Reset replication on {one}",
-        "Reset",
-        "It leaves the cluster and keeps its data.",
-        True,
+    "restart-replica": _DialogTexts("Restart replication on {one}", "Restart"),
+    "reset-replica": _DialogTexts(
+        "Reset replication on {one}", "Reset", "It leaves the cluster and keeps its data.", True
     ),
-    "detach-replica": _Words(
-        "Detach {one} from its source", "Detach", "It falls behind until it is attached."
+    "detach-replica": _DialogTexts(
+        "Detach {one} from its source", "Detach", "It falls behind until reattached."
     ),
-    "reattach-replica": _Words("Attach {one} to its source again", "Attach"),
-    "delay-replication": _Words("Delay replication on {one}", "Delay", "It becomes a delayed replica."),
-    "skip-query": _Words(
+    "reattach-replica": _DialogTexts("Attach {one} to its source again", "Attach"),
+    "delay-replication": _DialogTexts("Delay replication on {one}", "Delay", "It becomes a delayed replica."),
+    "skip-query": _DialogTexts(
         "Skip one transaction on {one}",
         "Skip it",
         "The replica continues without this transaction. Its data then differs from the master's.",
         True,
     ),
-    "gtid-errant-reset-master": _Words(
+    "gtid-errant-reset-master": _DialogTexts(
         "Remove the errant GTIDs of {one}",
         "Remove them",
-        "Its binary logs are deleted. What these transactions changed stays in its data.",
+        "Its binary logs are deleted. The changes made by the errant transactions remain in its data.",
         True,
     ),
-    "gtid-errant-inject-empty": _Words(
+    "gtid-errant-inject-empty": _DialogTexts(
         "Inject empty transactions for the errant GTIDs of {one}",
         "Inject them",
-        "Empty transactions are written to the master. What they changed stays there.",
+        "Empty transactions are written to the master. The errant changes remain on the replica.",
     ),
-    "purge-binary-logs": _Words(
+    "purge-binary-logs": _DialogTexts(
         "Delete old binary logs of {one}", "Delete them", "Replicas that still need them will break.", True
     ),
-    "flush-binary-logs": _Words("Rotate the binary log on {one}", "Rotate"),
-    "kill-query": _Words("Kill a query on {one}", "Kill it", "Its client gets an error.", True),
-    "set-read-only": _Words("Make {one} read-only", "Make it read-only", "{closing}"),
-    "set-writeable": _Words(
-        "Make {one} writable",
-        "Make it writable",
-        "{opening}",
-        True,
-    ),
+    "flush-binary-logs": _DialogTexts("Rotate the binary log on {one}", "Rotate"),
+    "kill-query": _DialogTexts("Kill a query on {one}", "Kill it", "Its client gets an error.", True),
+    "set-read-only": _DialogTexts("Make {one} read-only", "Make it read-only", "{closing}"),
+    "set-writeable": _DialogTexts("Make {one} writable", "Make it writable", "{opening}", True),
 }
 _ALIASES = {"relocate-below": "relocate", "move-equivalent": "relocate", "move-below-gtid": "relocate"}
-_TAKEOVER = _Words("Make {new} the master", "Switch master", "")
+_TAKEOVER = _DialogTexts("Make {new} the master", "Switch master", "")
 
 
 def in_words(
     request: OperationRequest, plan: Plan, servers: Mapping[InstanceKey, Instance], name: Names
 ) -> PlanInWords:
-    words = _WORDS.get(_ALIASES.get(plan.name, plan.name))
+    words = _DIALOGS.get(_ALIASES.get(plan.name, plan.name))
     is_takeover = kind_of(plan.name).is_takeover
     if is_takeover:
         words = _TAKEOVER
     subject = servers.get(plan.subject)
-    one, new = name(plan.subject), name(plan.successor)
+    target, new = name(plan.subject), name(plan.successor)
     moved = many(len({step.instance for step in plan.steps}), "replica")
     if words is None:
-        words = _Words(plan.name.replace("-", " ").capitalize() + " of {one}", "Run")
+        words = _DialogTexts(plan.name.replace("-", " ").capitalize() + " of {target}", "Run")
     texts = {
-        "one": one,
+        "one": target,
         "other": name(request.other),
         "new": new,
         "many": moved,
-        "queued": _queued(subject),
-        "closing": _closing(subject, one),
-        "opening": _opening(subject, one),
+        "queued": _backlog_text(subject),
+        "closing": _read_only_impact(subject, target),
+        "opening": _writable_impact(subject, target),
     }
     if is_takeover:
-        cost, destroys = _cost_of_takeover(plan, servers, one, request.force)
+        cost, destroys = _takeover_impact(plan, servers, target, request.force)
     else:
         cost, destroys = words.cost.format_map(texts), words.destroys
     return PlanInWords(
@@ -144,12 +136,12 @@ def in_words(
         verb="Force it, losing writes" if request.force and is_takeover else words.verb,
         is_destructive=destroys,
         cost=cost,
-        undo=_undo(plan, one),
-        command=_command(request, plan),
+        undo=_rollback_text(plan, target),
+        command=_cli_command(request, plan),
     )
 
 
-def _cost_of_takeover(
+def _takeover_impact(
     plan: Plan, servers: Mapping[InstanceKey, Instance], old: str, force: bool
 ) -> tuple[str, bool]:
     if plan.loss:
@@ -161,36 +153,34 @@ def _cost_of_takeover(
     new = servers.get(plan.successor)
     lag = (new.replication_lag_seconds or 0) if new is not None else 0
     first = f"It has to catch up first: {span(lag)}. " if lag > 1 else ""
-    return f"{first}No writes for a moment, usually less than a second. Nothing is lost.", False
+    return f"{first}Writes pause briefly, usually for less than a second. Nothing is lost.", False
 
 
-def _queued(server: Instance | None) -> str:
+def _backlog_text(server: Instance | None) -> str:
     queued = queued_transactions(server) if server is not None else None
-    return f"It has {many(queued, 'transaction')} to execute." if queued else "It catches up."
+    return f"It has {many(queued, 'transaction')} to apply." if queued else "It will catch up."
 
 
-def _closing(server: Instance | None, one: str) -> str:
+def _read_only_impact(server: Instance | None, name: str) -> str:
     if server is not None and not server.is_replica and not server.read_only:
-        return f"{one} is the master: all writes will fail."
+        return f"{name} is the master: all writes will fail."
     return "Clients can no longer write to it."
 
 
-def _opening(server: Instance | None, one: str) -> str:
+def _writable_impact(server: Instance | None, name: str) -> str:
     if server is not None and server.is_replica:
         return (
-            f"Clients could then write to {one}, which is a replica. Such writes exist nowhere else and keep "
-            "it from being promoted."
+            f"{name} is a replica. Client writes to it would be errant transactions, which prevent its "
+            "promotion."
         )
-    return f"Clients can write to {one} from then on."
+    return f"Clients can write to {name} from then on."
 
 
-def _undo(plan: Plan, one: str) -> str:
+def _rollback_text(plan: Plan, name: str) -> str:
     if plan.switch is not None:
-        return (
-            f"If it fails before the switch, {one} stays the master. After the switch it is always completed."
-        )
+        return f"On failure before the switch, {name} stays the master. After the switch it always completes."
     if plan.name == REBUILD:
-        return f"Once the copy has begun, the data of {one} cannot be restored."
+        return f"Once the copy has begun, the data of {name} cannot be restored."
     undone = [step for step in plan.steps if step.undo]
     if not undone:
         return ""
@@ -199,7 +189,7 @@ def _undo(plan: Plan, one: str) -> str:
     return "If a server fails to move, only that server is rolled back."
 
 
-def _command(request: OperationRequest, plan: Plan) -> str:
+def _cli_command(request: OperationRequest, plan: Plan) -> str:
     other = request.other if request.other != NO_KEY else NO_KEY
     if kind_of(plan.name).is_takeover:
         other = plan.successor

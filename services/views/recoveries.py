@@ -1,4 +1,4 @@
-"""Recoveries in a list: when, what happened, how long nobody could write, what was lost."""
+"""Builds the list of recoveries, with the time, outcome, write outage and data loss of each."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from services.views.words import Names
 
 __all__ = ["RecoveryLine", "RecoveryLines", "timeline_from"]
 
-_KEPT = 1000
+_CACHE_SIZE = 1000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,17 +44,17 @@ class RecoveryLine:
 
 
 async def timeline_from(store: StoreReads, recovery: Recovery, name: Names) -> Timeline:
-    """Raises StoreError."""
+    """Read a recovery's journal and build its timeline. Raise StoreError if the store cannot be read."""
     journal = await store.journal.entries(recovery.uid)
     try:
         explained = record_from(journal)
-    except (ValueError, KeyError, TypeError):  # of another version
+    except (ValueError, KeyError, TypeError):  # the record was written by another version
         explained = Explained()
     return timeline_of(recovery, explained, journal, await store.journal.steps(recovery.uid), name)
 
 
 class RecoveryLines:
-    """Remembers what cannot change any more: the times and losses of recoveries that have ended."""
+    """Builds list entries, and caches the times and losses of finished recoveries, which cannot change."""
 
     def __init__(self) -> None:
         self._ended: dict[str, tuple[int | None, str, str]] = {}
@@ -62,14 +62,14 @@ class RecoveryLines:
     async def of(
         self, store: StoreReads, recovery: Recovery, topology: Topology, name: Names
     ) -> RecoveryLine:
-        """Raises StoreError."""
+        """Return the list entry for a recovery. Raise StoreError if the store cannot be read."""
         known = self._ended.get(recovery.uid)
         if known is None:
             timeline = await timeline_from(store, recovery, name)
             known = timeline.no_writes_ms, timeline.lost, timeline.failed_at
             if not recovery.is_running:
                 self._ended[recovery.uid] = known
-                if len(self._ended) > _KEPT:
+                if len(self._ended) > _CACHE_SIZE:
                     del self._ended[next(iter(self._ended))]
         sequel = sequel_of(recovery, topology, name)
         state, tone = state_of(recovery, sequel)

@@ -1,4 +1,4 @@
-"""Why no replica is promoted, in the words of the page. The audit keeps the details."""
+"""Explains briefly, for the web page, why no replica is promoted. The audit log has the details."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ __all__ = ["in_short", "refusal_in_words"]
 
 
 def in_short(text: str, name: Names) -> str:
-    """With short server names, and without a full stop. Never cut off: the remedy comes last."""
+    """Shorten server names and drop the final period. Never truncate, because the remedy comes last."""
     return name.within(text).strip().removesuffix(".")
 
 

@@ -1,4 +1,4 @@
-"""What would happen if the master died now, alone or with others: the verdict, and what would be better."""
+"""Describes a simulated failure of the master, alone or with other servers, and suggests improvements."""
 
 from __future__ import annotations
 
@@ -27,25 +27,29 @@ class Better:
 
 
 def without(topology: Topology, dead: Iterable[InstanceKey]) -> Topology:
-    """As it would be if these servers did not answer either."""
-    gone = {
+    """Return a copy of the topology in which the given servers are unreachable."""
+    failed = {
         key: replace(
             topology.instances[key], last_check_outcome=CheckOutcome.REFUSED, is_last_check_valid=False
         )
         for key in dead
         if key in topology.instances
     }
-    return topology.after(TopologyChanges(now=topology.now, instances=gone)) if gone else topology
+    return topology.after(TopologyChanges(now=topology.now, instances=failed)) if failed else topology
 
 
 def verdict(found: Succession) -> str:
     if found.outcome == "none":
         return "No replica would be promoted."
-    return f"{found.name} would take over." if found.key.names_a_server else "The group would choose another."
+    return (
+        f"{found.name} would take over."
+        if found.key.names_a_server
+        else "The group would elect a new primary."
+    )
 
 
 def losing(outlook: Outlook, found: Succession) -> str:
-    """What would be lost, in a sentence; if nobody takes over, why."""
+    """Describe the data that a failover would lose or, if no replica would be promoted, the reason."""
     master, rehearsal = outlook.supposed.master, outlook.supposed.rehearsal
     if found.outcome == "none":
         return f"{found.reason[:1].upper()}{found.reason[1:]}."
@@ -69,8 +73,8 @@ def improvements(outlook: Outlook, found: Succession, topology: Topology, name: 
     if not master.semi_sync_master_enabled:
         yield Better("Lossless semi-sync", "Commits are confirmed only when a replica has them.")
     else:
-        for one in shortcomings(master):
-            yield Better(one.text, f"Run on {name(master.key)}: {one.fix}" if one.fix else "")
+        for issue in shortcomings(master):
+            yield Better(issue.text, f"Run on {name(master.key)}: {issue.fix}" if issue.fix else "")
     successor = topology.instances.get(found.key)
     lag = successor.replication_lag_seconds if successor is not None else None
     if successor is not None and lag and lag >= _SLOW_SECONDS:
@@ -79,9 +83,9 @@ def improvements(outlook: Outlook, found: Succession, topology: Topology, name: 
             f"It would need {span(lag)} to catch up before its promotion.",
         )
     if isinstance(rehearsal.decided, Refusal) and not any(
-        one.promotable for one in rehearsal.decided.ranking
+        candidate.promotable for candidate in rehearsal.decided.ranking
     ):
-        yield Better("A replica that may be promoted", "It must be reachable, not delayed, and not must_not.")
-    acknowledging = [one for one in topology.replicas_of(master.key) if one.semi_sync_replica_status]
+        yield Better("A promotable replica", "It must be reachable, not delayed, and not marked must_not.")
+    acknowledging = [r for r in topology.replicas_of(master.key) if r.semi_sync_replica_status]
     if master.awaited_acknowledgements == 1 and len(acknowledging) > 1:
-        yield Better("Wait for 2 acknowledgements", "Then a replica could die together with the master.")
+        yield Better("Wait for 2 acknowledgements", "Writes survive losing the master and a replica.")

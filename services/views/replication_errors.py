@@ -1,4 +1,4 @@
-"""Errors of replication in a few words; the server's own text is shown beside them."""
+"""Summarises replication errors in a few words. The page shows the server's full message next to them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from services.model.instance import Instance
 
 __all__ = ["applier_error", "receiver_error"]
 
-_APPLIER = {
+_APPLIER_ERRORS = {
     1007: "the database already exists",
     1008: "the database does not exist",
     1032: "a row is missing",
@@ -18,52 +18,52 @@ _APPLIER = {
     1054: "a column is missing",
     1062: "duplicate key",
     1146: "the table does not exist",
-    1205: "it waited too long for a lock",
-    1213: "a deadlock",
+    1205: "lock wait timeout",
+    1213: "deadlock",
     1236: "its source has purged the binary logs that it needs",
     1396: "a user already exists, or does not exist",
-    1451: "a foreign key forbids it",
-    1452: "a foreign key forbids it",
+    1451: "foreign key violation",
+    1452: "foreign key violation",
     1594: "its relay log cannot be read",
-    1677: "a column has another type",
-    1950: "the order of GTIDs is wrong",
-    3100: "a hook of replication failed",
+    1677: "column type mismatch",
+    1950: "out-of-order GTID",
+    3100: "a replication hook failed",
 }
-_RECEIVER = {
-    1045: "the account is refused",
+_RECEIVER_ERRORS = {
+    1045: "access denied for the replication account",
     1130: "the host is not allowed to connect",
-    1158: "the network failed",
+    1158: "network error",
     1236: "the source has purged the binary logs that it needs",
-    1593: "both have the same server id",
+    1593: "source and replica have the same server_id",
     2002: "the source is unreachable",
     2003: "the source is unreachable",
     2005: "the name of the source does not resolve",
     2013: "the connection was lost",
-    2026: "TLS fails",
+    2026: "TLS connection error",
     2061: "the account needs TLS or the source's public key",
     13114: "the source has purged the binary logs that it needs",
 }
 _TABLE = re.compile(r"on table [`'\"]?(?:[^\s.;`'\"]+[`'\"]?\.)?[`'\"]?([^\s.;`'\"]+)")
 _KEY_OF_TABLE = re.compile(r"for key '([^'.]+)\.[^']+'")
 _ERROR_CODE = re.compile(r"(?:Error_code: (?:MY-)?|error )0*(\d{4,5})")
-_OTHER = "an error"
+_UNKNOWN_ERROR = "an error"
 
 
 def applier_error(server: Instance | Channel) -> str:
-    """``duplicate key in line_items``; empty if there is no error."""
-    return _in_words(server.last_sql_error, server.last_sql_errno, _APPLIER)
+    """Summarise the SQL thread's error, such as ``duplicate key in line_items``, or return ""."""
+    return _summarize_error(server.last_sql_error, server.last_sql_errno, _APPLIER_ERRORS)
 
 
 def receiver_error(server: Instance | Channel) -> str:
-    return _in_words(server.last_io_error, server.last_io_errno, _RECEIVER)
+    return _summarize_error(server.last_io_error, server.last_io_errno, _RECEIVER_ERRORS)
 
 
-def _in_words(text: str, number: int | None, known: dict[int, str]) -> str:
+def _summarize_error(text: str, number: int | None, known: dict[int, str]) -> str:
     if not text:
         return ""
     if not number:
-        found = _ERROR_CODE.search(text)
-        number = int(found[1]) if found else 0
-    words = known.get(number, f"error {number}" if number else _OTHER)
+        match = _ERROR_CODE.search(text)
+        number = int(match[1]) if match else 0
+    words = known.get(number, f"error {number}" if number else _UNKNOWN_ERROR)
     table = _TABLE.search(text) or _KEY_OF_TABLE.search(text)
     return f"{words} in {table[1]}" if table and number in (1032, 1054, 1062, 1451, 1452, 1677) else words

@@ -1,4 +1,4 @@
-"""The state of one server: a tone, a few words for its card, a sentence for lists."""
+"""Determines the status of a server: a colour tone, a short label for its card, and a sentence for lists."""
 
 from __future__ import annotations
 
@@ -23,28 +23,28 @@ class ServerStatus:
     brief: str = ""
     sentence: str = ""
     stops: bool = False
-    """It does not answer or does not replicate: more than a lag."""
+    """Whether the server is unreachable or not replicating, which is more serious than lag."""
     is_lag: bool = False
     is_consequence: bool = False
-    """Of what is wrong with others, which say it better."""
+    """Whether the status results from problems on other servers, whose own statuses are more informative."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Context:
-    """What is known beside the server itself."""
+    """The information, apart from the server's own state, that is needed to determine its status."""
 
     name: Callable[[InstanceKey], str]
     now: str = ""
     reasonable_lag_seconds: int = 10
     findings: Mapping[InstanceKey, ReplicationAnalysis] = field(default_factory=dict)
     stopped_at: Callable[[InstanceKey], str] = lambda _key: ""
-    """Since when a server does not replicate; "" if that is not known."""
+    """Returns the time at which a server stopped replicating, or "" if it is unknown."""
     held_by: InstanceKey = NO_KEY
-    """The failed master of a recovery that runs: its replicas wait for the new one."""
+    """The failed master of a running recovery. Its replicas are waiting for the new master."""
 
 
-_FINE = ServerStatus("ok")
-_SERIOUS = tuple(
+_HEALTHY = ServerStatus("ok")
+_WARNING_LABELS = tuple(
     {
         AnalysisCode.COMMITS_BLOCKED: "Cannot commit: too few semi-sync replicas",
         AnalysisCode.MASTER_LOST_DATA: "Lacks transactions that its replicas have",
@@ -57,18 +57,18 @@ _SERIOUS = tuple(
         AnalysisCode.NO_WRITEABLE_MASTER: "Is a read-only master",
     }.items()
 )
-"""The structure findings with the severity of a warning."""
+"""The labels of the structure findings that have warning severity."""
 
 
 def status_of(server: Instance, about: Context, *, is_old_master: bool = False) -> ServerStatus:
-    """The worst that is known of it. In a downtime it is still said, in the colour of a downtime."""
-    found = _old_master(server, about) if is_old_master else next(_problems(server, about), _FINE)
-    if found.tone == "left" or not (server.is_downtimed or server.maintenance):
-        return found
-    return _left_alone(server, found, about)
+    """Return the server's most severe status. A downtime changes its tone, but does not hide a problem."""
+    status = _old_master_status(server, about) if is_old_master else next(_problems(server, about), _HEALTHY)
+    if status.tone == "left" or not (server.is_downtimed or server.maintenance):
+        return status
+    return _downtime_status(server, status, about)
 
 
-def _left_alone(server: Instance, found: ServerStatus, about: Context) -> ServerStatus:
+def _downtime_status(server: Instance, status: ServerStatus, about: Context) -> ServerStatus:
     if server.is_downtimed:
         until = clock(server.downtime_end_timestamp, about.now) if server.downtime_end_timestamp else ""
         why = f": {server.downtime_reason}" if server.downtime_reason else ""
@@ -76,12 +76,12 @@ def _left_alone(server: Instance, found: ServerStatus, about: Context) -> Server
         state = f"is in downtime{f' until {until}' if until else ''}{why}."
     else:
         brief, state = f"Maintenance: {server.maintenance}", f"is in maintenance: {server.maintenance}."
-    if found.brief:
-        return replace(found, tone="pause", sentence=f"{found.sentence} It {state}", stops=False)
+    if status.brief:
+        return replace(status, tone="pause", sentence=f"{status.sentence} It {state}", stops=False)
     return ServerStatus("pause", brief, f"{about.name(server.key)} {state}")
 
 
-def _old_master(server: Instance, about: Context) -> ServerStatus:
+def _old_master_status(server: Instance, about: Context) -> ServerStatus:
     name = about.name(server.key)
     if not server.last_check_outcome.is_answer:
         text = f"{name} is the old master. It will be set read-only if it returns."
@@ -93,38 +93,38 @@ def _old_master(server: Instance, about: Context) -> ServerStatus:
 
 
 def _problems(server: Instance, about: Context) -> Iterator[ServerStatus]:
-    """The worst first."""
+    """Yield the server's problems, most severe first."""
     name = about.name(server.key)
     if server.last_check_outcome is CheckOutcome.UNKNOWN:
-        yield ServerStatus("pause", "Not read yet", f"{name} has not been read yet.")
+        yield ServerStatus("pause", "Not polled yet", f"{name} has not been polled yet.")
         return
     if server.last_check_outcome is not CheckOutcome.OK:
-        yield _unread(server, name, about)
+        yield _failed_check_status(server, name, about)
         return
     if about.held_by != NO_KEY and server.master_key == about.held_by:
-        yield ServerStatus("pause", "Waiting for the new master", f"{name} waits for the new master.")
+        yield ServerStatus("pause", "Waiting for the new master", f"{name} is waiting for the new master.")
     if server.is_replica or server.source_channels:
-        yield from _replication(server, name, about)
+        yield from _replication_statuses(server, name, about)
     if server.replication_group_name and server.replication_group_member_state != "ONLINE":
         state = server.replication_group_member_state.lower() or "not online"
         yield ServerStatus("warn", f"Group member, {state}", f"{name} is {state} in its group.", stops=True)
-    yield from _findings(server, name, about)
+    yield from _finding_statuses(server, name, about)
     if server.gtid_errant:
-        count = _count(server.gtid_errant)
+        count = _count_gtids(server.gtid_errant)
         errant = many(count, "errant transaction") if count else "errant transactions"
         yield ServerStatus("warn", errant, f"{name} has {errant}.")
 
 
-def _unread(server: Instance, name: str, about: Context) -> ServerStatus:
+def _failed_check_status(server: Instance, name: str, about: Context) -> ServerStatus:
     outcome, seen = server.last_check_outcome, server.last_seen_timestamp
     if outcome.is_answer or outcome in (CheckOutcome.NOT_MYSQL, CheckOutcome.UNRESOLVED):
-        whats = {
+        problems = {
             CheckOutcome.DENIED: "refuses orchestray's login",
             CheckOutcome.NOT_MYSQL: "is not a MySQL server",
             CheckOutcome.UNRESOLVED: "has a name that does not resolve",
         }
-        what = whats.get(outcome, "is reachable, but cannot be read")
-        return ServerStatus("warn", capital(what), f"{name} {what}.", stops=True)
+        problem = problems.get(outcome, "is reachable, but cannot be read")
+        return ServerStatus("warn", capital(problem), f"{name} {problem}.", stops=True)
     since = f" since {clock(seen, about.now, seconds=True)}" if seen else ""
     return ServerStatus(
         "down",
@@ -134,18 +134,18 @@ def _unread(server: Instance, name: str, about: Context) -> ServerStatus:
     )
 
 
-def _replication(server: Instance, name: str, about: Context) -> Iterator[ServerStatus]:
+def _replication_statuses(server: Instance, name: str, about: Context) -> Iterator[ServerStatus]:
     at = about.stopped_at(server.key)
     since = f" at {clock(at, about.now)}" if at else ""
-    verb = "stopped replicating" if since else "does not replicate"
+    verb = "stopped replicating" if since else "is not replicating"
     for channel in server.source_channels or (server,):
         source = about.name(channel.master_key)
         of = f" from {source}" if server.has_several_sources else ""
         if why := applier_error(channel):
             yield ServerStatus("warn", f"Stopped: {why}", f"{name} {verb}{of}{since}: {why}.", stops=True)
         elif (why := receiver_error(channel)) and channel.receiver_state is not ThreadState.RUNNING:
-            text = f"{name} cannot receive from {source}: {why}."
-            yield ServerStatus("warn", f"Cannot receive: {why}", text, stops=True)
+            text = f"{name} cannot replicate from {source}: {why}."
+            yield ServerStatus("warn", f"IO thread error: {why}", text, stops=True)
         elif channel.receiver_state is ThreadState.OTHER:
             yield ServerStatus(
                 "warn", f"Cannot connect to {source}", f"{name} cannot connect to {source}.", stops=True
@@ -155,30 +155,30 @@ def _replication(server: Instance, name: str, about: Context) -> Iterator[Server
     lag = lag_of(server)
     if lag is not None and lag > about.reasonable_lag_seconds:
         queued = queued_transactions(server)
-        brief = f"{many(queued, 'transaction')} to execute" if queued else f"{span(lag)} behind"
+        brief = f"{many(queued, 'transaction')} to apply" if queued else f"{span(lag)} behind"
         yield ServerStatus("warn", brief, f"{name} is {span(lag)} behind.", is_lag=True)
 
 
-def _findings(server: Instance, name: str, about: Context) -> Iterator[ServerStatus]:
+def _finding_statuses(server: Instance, name: str, about: Context) -> Iterator[ServerStatus]:
     finding = about.findings.get(server.key)
     if finding is None:
         return
     if finding.severity >= Severity.ERROR:
         text = f"{name}: {finding.description[:1].lower()}{finding.description[1:]}."
         yield ServerStatus("warn", finding.description, text, stops=True, is_consequence=True)
-    for code, brief in _SERIOUS:
+    for code, brief in _WARNING_LABELS:
         if code in finding.structure_analysis:
             yield ServerStatus("warn", brief, f"{name} {brief[:1].lower()}{brief[1:]}.", stops=False)
 
 
 def lag_of(server: Instance) -> int | None:
-    """Seconds behind what it should have executed by now; None: not known."""
+    """Return the replication lag in seconds beyond the configured delay, or None if it is unknown."""
     lag = server.replication_lag_seconds
     return None if lag is None else max(0, lag - server.sql_delay_seconds)
 
 
 def queued_transactions(server: Instance) -> int | None:
-    """Received and not executed yet; None: not known."""
+    """Return the number of transactions that are retrieved but not yet executed, or None if unknown."""
     if not server.retrieved_gtid_set or not server.using_oracle_gtid:
         return None
     if not server.replication_lag_seconds and server.replication_running:
@@ -189,7 +189,7 @@ def queued_transactions(server: Instance) -> int | None:
         return None
 
 
-def _count(gtids: str) -> int:
+def _count_gtids(gtids: str) -> int:
     try:
         return GtidSet.parse(gtids).count
     except GtidSyntaxError:
@@ -197,7 +197,7 @@ def _count(gtids: str) -> int:
 
 
 def link_of(server: Instance, channel: Instance | Channel, about: Context) -> str:
-    """How the server is linked to the source of this channel."""
+    """Return the state of the replication link between the server and the channel's source."""
     lag = lag_of(server)
     runs = (channel.receiver_state, channel.applier_state) == (ThreadState.RUNNING, ThreadState.RUNNING)
     states = (

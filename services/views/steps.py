@@ -1,4 +1,4 @@
-"""The steps of a recovery in as few words as a chart has room for."""
+"""Short labels for the steps of a recovery, sized to fit the timeline chart."""
 
 from __future__ import annotations
 

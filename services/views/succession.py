@@ -1,4 +1,4 @@
-"""What would happen if the master died now, in the few words of the overview; and what protects writes."""
+"""Summarises, for the overview, the outcome of a master failure and the durability of committed writes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ __all__ = ["Protection", "Succession", "protection_of", "succession_of"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Succession:
-    """``outcome``: ``safe``, ``loss`` (writes may be lost) or ``none`` (nobody takes over)."""
+    """A predicted failover. ``outcome`` is ``safe``, ``loss`` (writes at risk) or ``none`` (no failover)."""
 
     outcome: str
     key: InstanceKey = NO_KEY
@@ -29,7 +29,7 @@ class Succession:
     loss: str = ""
     reason: str = ""
     is_able: bool = True
-    """False: no server could take over, whatever the settings."""
+    """False if no server could be promoted, regardless of the settings."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,24 +40,24 @@ class Protection:
     sentence: str
 
 
-_PREVENTED = {
+_NO_RECOVERY_TEXTS = {
     "disabled": "automatic recovery is switched off",
     "filter": "automatic recovery is not configured for it",
     "observe": "ObserveOnly is set",
     "downtime": "it is in downtime",
     "no-acting-node": "orchestray has no leader",
 }
-"""By the kind of `NoRecoveryReason`; the rehearsal has the whole reason, and the mend."""
-_GROUP_SECONDS = 5.0
-"""A group expels a member that is silent for so long."""
-_AT_LEAST = 1
+"""A short text for each kind of `NoRecoveryReason`. The rehearsal shows the full reason and the fix."""
+_EXPEL_SECONDS = 5.0
+"""The time after which Group Replication expels an unresponsive member."""
+_MIN_COUNTED_LOSS = 1
 
 
 def succession_of(outlook: Outlook, topology: Topology, name: Names, now: str) -> Succession:
     supposed = outlook.supposed
     master, rehearsal = supposed.master, supposed.rehearsal
     if master is not None and master.is_group_member:
-        return _of_group(master, supposed.cluster, topology, name)
+        return _group_succession(master, supposed.cluster, topology, name)
     if rehearsal is None:
         reason = "it has no replica" if master is not None else "the master is not known"
         return Succession(outcome="none", reason=reason, is_able=False)
@@ -67,20 +67,20 @@ def succession_of(outlook: Outlook, topology: Topology, name: Names, now: str) -
             reason=refusal_in_words(rehearsal.decided.cause, rehearsal.decided.ranking, name),
             is_able=False,
         )
-    blocked = next((one for one in outlook.hindrances if one.why.kind == "blocked" and one.until), None)
+    blocked = next((item for item in outlook.hindrances if item.why.kind == "blocked" and item.until), None)
     if blocked is not None:
         until = clock(blocked.until, now)
         reason = "the last failover has not been acknowledged"
         return Succession(outcome="none", name=f"None until {until}", reason=reason)
     if outlook.prevented_by:
         why = outlook.prevented_by[0]
-        return Succession(outcome="none", reason=_PREVENTED.get(why.kind, in_short(str(why), name)))
+        return Succession(outcome="none", reason=_NO_RECOVERY_TEXTS.get(why.kind, in_short(str(why), name)))
     assert isinstance(rehearsal.decided, FailoverPlan)
     loss = rehearsal.loss
     is_safe = not loss.unprotected and not loss.at_least
     if is_safe:
         text = "nothing lost"
-    elif loss.at_least >= _AT_LEAST:
+    elif loss.at_least >= _MIN_COUNTED_LOSS:
         text = f"{many(loss.at_least, 'transaction')} lost, or more"
     elif master is not None and master.semi_sync_master_enabled:
         text = "writes may be lost"
@@ -96,25 +96,25 @@ def succession_of(outlook: Outlook, topology: Topology, name: Names, now: str) -
     )
 
 
-def _of_group(master: Instance, cluster: Cluster, topology: Topology, name: Names) -> Succession:
-    """The group chooses by itself, while more than half of its members are left."""
+def _group_succession(master: Instance, cluster: Cluster, topology: Topology, name: Names) -> Succession:
+    """Predict the primary election in Group Replication, which needs a majority of the members to survive."""
     members = [
-        one
-        for one in topology.instances_of(cluster)
-        if one.replication_group_name == master.replication_group_name
+        server
+        for server in topology.instances_of(cluster)
+        if server.replication_group_name == master.replication_group_name
     ]
-    online = [one for one in members if one.replication_group_member_state == "ONLINE" and one is not master]
-    left = [one for one in online if one.is_last_check_valid]
-    if len(left) * 2 <= len(members):
+    online = [m for m in members if m.replication_group_member_state == "ONLINE" and m is not master]
+    survivors = [member for member in online if member.is_last_check_valid]
+    if len(survivors) * 2 <= len(members):
         return Succession(outcome="none", reason="the group would have no majority", is_able=False)
-    chosen = name(left[0].key) if len(left) == 1 else "The group chooses"
-    return Succession(outcome="safe", name=chosen, seconds=_GROUP_SECONDS, loss="nothing lost")
+    chosen = name(survivors[0].key) if len(survivors) == 1 else "Elected by the group"
+    return Succession(outcome="safe", name=chosen, seconds=_EXPEL_SECONDS, loss="nothing lost")
 
 
 def protection_of(master: Instance | None, replicas: Sequence[Instance]) -> Protection:
-    """What keeps a write that a client was told is committed, if the master dies."""
+    """Describe the mechanism, if any, that preserves committed writes when the master fails."""
     if master is None or not master.seen_at:
-        return Protection("unknown", "Not known", "", "The master has not been read yet.")
+        return Protection("unknown", "Unknown", "", "The master has not been polled yet.")
     if master.is_group_member:
         sentence = "A commit is confirmed only after a majority of the group has received it."
         return Protection("group", "Group", "majority", sentence)

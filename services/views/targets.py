@@ -1,4 +1,4 @@
-"""Where a server can be moved to, with the reason for each refusal: what the drag of the page shows."""
+"""Lists the drag-and-drop targets for moving a server on the page, with the reason for each refusal."""
 
 from __future__ import annotations
 
@@ -20,40 +20,39 @@ from services.views.words import Names
 
 __all__ = ["Target", "targets_of"]
 
-_REPLICAS_TRIED = 5
-"""Of many replicas: one that can be moved is enough, and the plan says which stay."""
-_TURN_SECONDS = 0.005
+_MAX_REPLICAS_CHECKED = 5
+"""The number of replicas that are checked. One movable replica is enough; the plan lists any that stay."""
+_TIME_SLICE_SECONDS = 0.005
 
 
 @dataclass(frozen=True, slots=True)
 class Target:
     instance_key: InstanceKey
     act: str
-    """``move``, ``take over`` or ``no``."""
+    """The action on a drop: ``move``, ``take over`` or ``no``."""
     reason: str = ""
 
 
 async def targets_of(
     server: Instance, line: ClusterLine, settings: Settings, name: Names, *, replicas: bool
 ) -> tuple[Target, ...]:
-    """Of the server, or of its ``replicas``. All other servers of its cluster, the possible ones first."""
-    of_cluster = settings_for(settings, line.cluster.name, line.cluster.alias)
-    policy = operation_policy(of_cluster, "graceful-master-takeover")
+    """List the cluster's servers as targets for ``server`` or its ``replicas``, with valid targets first."""
+    cluster_settings = settings_for(settings, line.cluster.name, line.cluster.alias)
+    policy = operation_policy(cluster_settings, "graceful-master-takeover")
     servers = policy.servers(line.servers)
-    moved = servers.replicas_of(server.key)[:_REPLICAS_TRIED] if replicas else (server,)
+    moved = servers.replicas_of(server.key)[:_MAX_REPLICAS_CHECKED] if replicas else (server,)
     running = (
         ""
         if line.state.health is not Health.RECOVERING
         else "A recovery is running in this cluster: wait for it to finish"
     )
 
-    def takes_over() -> str:
-        """Why it cannot."""
+    def why_no_takeover() -> str:
         assert line.master is not None
-        found = plan_takeover(line.master, line.servers, policy.takeover, server.key)
-        return found.reason if isinstance(found, Refusal) else ""
+        plan = plan_takeover(line.master, line.servers, policy.takeover, server.key)
+        return plan.reason if isinstance(plan, Refusal) else ""
 
-    found, began = list[Target](), time.monotonic()
+    targets, began = list[Target](), time.monotonic()
     for other in line.servers:
         if other.key == server.key and not replicas:
             continue
@@ -61,31 +60,31 @@ async def targets_of(
         if running:
             target = Target(other.key, "no", running)
         elif is_master and not replicas and server.master_key == other.key:
-            why = takes_over()
+            why = why_no_takeover()
             target = Target(other.key, "no" if why else "take over", name.within(why))
         else:
-            why = _why_not_below(moved, other, servers, name)
+            why = _why_cannot_move(moved, other, servers, name)
             target = Target(other.key, "no" if why else "move", name.within(why))
-        found.append(target)
-        if time.monotonic() - began > _TURN_SECONDS:
+        targets.append(target)
+        if time.monotonic() - began > _TIME_SLICE_SECONDS:
             await asyncio.sleep(0)
             began = time.monotonic()
-    return tuple(sorted(found, key=lambda one: one.act == "no"))
+    return tuple(sorted(targets, key=lambda target: target.act == "no"))
 
 
-def _why_not_below(
+def _why_cannot_move(
     moved: Sequence[Instance], target: Instance, servers: Servers, name: Callable[[InstanceKey], str]
 ) -> str:
-    """Why none of these can replicate from the target; "" if one can."""
+    """Explain why none of the moved servers can replicate from the target. Return "" if at least one can."""
     why = "it has no replicas"
-    for one in moved:
-        if one.key == target.key:
+    for replica in moved:
+        if replica.key == target.key:
             continue
-        if one.master_key == target.key:
-            why = f"{name(one.key)} replicates from {name(target.key)} already"
+        if replica.master_key == target.key:
+            why = f"{name(replica.key)} already replicates from {name(target.key)}"
             continue
         try:
-            servers.how(one, target)
+            servers.how(replica, target)
         except MoveRefusedError as error:
             why = str(error)
         else:

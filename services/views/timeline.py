@@ -1,4 +1,4 @@
-"""A recovery in time, from its registration, its journal and its record: for people who were not there."""
+"""Builds the timeline of a recovery for later review, from its registration, journal and decision record."""
 
 from __future__ import annotations
 
@@ -56,8 +56,8 @@ _PHASES = {
         "Re-point",
     ),
 }  # fmt: skip
-_PREPARES = "Prepare"
-_OUTPUT_CHARS = 2000
+_DEFAULT_PHASE = "Prepare"
+_OUTPUT_LIMIT = 2000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -137,23 +137,23 @@ def timeline_of(
     *,
     sequel: str = "",
 ) -> Timeline:
-    """``sequel``: as `sequel_of` gives it."""
+    """Build the timeline of a recovery. ``sequel`` is the text returned by `sequel_of`."""
     facts = facts_in(recovery, journal, messages)
     decision = explained.decisions[-1] if explained.decisions else None
-    steps = tuple(_recorded(explained, name)) or tuple(_journalled(recovery, journal, name))
-    ranking = next((_milliseconds(one.after) for one in facts if one.code == NoteCode.RANKED), None)
+    steps = tuple(_recorded_steps(explained, name)) or tuple(_journal_steps(recovery, journal, name))
+    ranking = next((_milliseconds(fact.after) for fact in facts if fact.code == NoteCode.RANKED), None)
     if ranking is not None:
         steps = _with_ranking(steps, ranking, decision, name)
     state, tone = state_of(recovery, sequel)
     started, is_forced = recovery.recovery_start_timestamp, _is_forced(recovery, decision)
     outage = outage_seconds(started, explained, facts) if recovery.is_successful else None
-    lost, is_lossless = _lost(recovery, decision)
-    before, after = _trees(recovery, decision, name)
+    lost, is_lossless = _describe_loss(recovery, decision)
+    before, after = _before_and_after(recovery, decision, name)
     return Timeline(
         state=state,
         tone=tone,
         sentence=f"{sentence_of(recovery, name)} {sequel}".strip(),
-        reason=_reason(recovery, decision, name) if state == "refused" else "",
+        reason=_failure_reason(recovery, decision, name) if state == "refused" else "",
         is_planned=is_planned(recovery),
         node=recovery.processing_node_hostname,
         term=recovery.term,
@@ -166,13 +166,13 @@ def timeline_of(
         is_forced=is_forced,
         is_over=is_over(recovery, sequel),
         steps=steps,
-        evidence=tuple(_evidence(one, name) for one in facts if one.code == NoteCode.EVIDENCE),
-        hooks=tuple(_hook_run(one) for one in facts if one.code == NoteCode.HOOK_ENDED),
+        evidence=tuple(_to_evidence(fact, name) for fact in facts if fact.code == NoteCode.EVIDENCE),
+        hooks=tuple(_to_hook_run(fact) for fact in facts if fact.code == NoteCode.HOOK_ENDED),
         before=before,
         after=after,
         acknowledgement=acknowledgement_of(recovery),
         blocked_until=recovery.blocked_until,
-        ways_out=tuple(_ways_out(recovery, decision, name))
+        ways_out=tuple(_remedies(recovery, decision, name))
         if state == "refused" and not is_over(recovery, sequel)
         else (),
     )
@@ -182,17 +182,17 @@ def _milliseconds(seconds: float) -> int:
     return round(seconds * 1000)
 
 
-def _reason(recovery: Recovery, decision: RecordedDecision | None, name: Names) -> str:
+def _failure_reason(recovery: Recovery, decision: RecordedDecision | None, name: Names) -> str:
     if decision is not None and decision.cause is not None:
         return capital(refusal_in_words(decision.cause, decision.ranking, name)) + "."
     error = next(filter(None, recovery.all_errors), "")
     return capital(in_short(error, name)) + "." if error else ""
 
 
-def _recorded(explained: Explained, name: Names) -> Iterator[TimelineStep]:
+def _recorded_steps(explained: Explained, name: Names) -> Iterator[TimelineStep]:
     for run in explained.steps:
         yield TimelineStep(
-            phase=_PHASES.get(run.step.kind, _PREPARES),
+            phase=_PHASES.get(run.step.kind, _DEFAULT_PHASE),
             instance_key=run.step.instance,
             name=name(run.step.instance),
             text=in_brief(run.step, name),
@@ -203,9 +203,11 @@ def _recorded(explained: Explained, name: Names) -> Iterator[TimelineStep]:
         )
 
 
-def _journalled(recovery: Recovery, journal: Sequence[JournalEntry], name: Names) -> Iterator[TimelineStep]:
-    """While it runs, and where there is no record. The journal has no times below a second."""
-    latest = {entry.step_no: entry for entry in journal if entry.kind in _KINDS}
+def _journal_steps(
+    recovery: Recovery, journal: Sequence[JournalEntry], name: Names
+) -> Iterator[TimelineStep]:
+    """Yield the steps from the journal, for a running or unrecorded recovery. It has no sub-second times."""
+    latest = {entry.step_no: entry for entry in journal if entry.kind in _STEP_KINDS}
     for step in _planned_steps(journal):
         entry = latest.get(step.number)
         has_failed = entry is not None and entry.phase is JournalPhase.FAILED
@@ -216,7 +218,7 @@ def _journalled(recovery: Recovery, journal: Sequence[JournalEntry], name: Names
         else:
             state = "now" if entry.phase is JournalPhase.INTENT and recovery.is_running else "past"
         yield TimelineStep(
-            phase=_PHASES.get(step.kind, _PREPARES),
+            phase=_PHASES.get(step.kind, _DEFAULT_PHASE),
             instance_key=step.instance,
             name=name(step.instance),
             text=in_brief(step, name),
@@ -225,7 +227,7 @@ def _journalled(recovery: Recovery, journal: Sequence[JournalEntry], name: Names
         )
 
 
-_KINDS = frozenset(kind.value for kind in StepKind)
+_STEP_KINDS = frozenset(kind.value for kind in StepKind)
 
 
 def _planned_steps(journal: Sequence[JournalEntry]) -> list[Step]:
@@ -239,24 +241,24 @@ def _planned_steps(journal: Sequence[JournalEntry]) -> list[Step]:
 def _with_ranking(
     steps: tuple[TimelineStep, ...], at: int, decision: RecordedDecision | None, name: Names
 ) -> tuple[TimelineStep, ...]:
-    """The decision, between the steps before it and those that follow from it."""
+    """Insert the ranking decision between the steps that preceded it and the steps that resulted from it."""
     chosen = decision.candidate if decision is not None else NO_KEY
-    text = f"{name(chosen)} comes first" if chosen != NO_KEY else "Compare the replicas"
+    text = f"{name(chosen)} ranks first" if chosen != NO_KEY else "Compare the replicas"
     if decision is not None and decision.refusal:
         text = "No replica may be promoted"
     ranked = TimelineStep(phase="Rank", text=text, state="past", begin_ms=at, end_ms=at)
-    frozen = [one for one in steps if one.phase == "Freeze" or ((one.begin_ms or at) < at)]
-    return (*frozen, ranked, *(one for one in steps if one not in frozen))
+    frozen = [step for step in steps if step.phase == "Freeze" or ((step.begin_ms or at) < at)]
+    return (*frozen, ranked, *(step for step in steps if step not in frozen))
 
 
 def _is_forced(recovery: Recovery, decision: RecordedDecision | None) -> bool:
     return kind_of(recovery.type).is_forced_takeover or (decision is not None and decision.policy.forced)
 
 
-def _lost(recovery: Recovery, decision: RecordedDecision | None) -> tuple[str, bool]:
-    """In words, and whether it is proven that nothing was lost."""
+def _describe_loss(recovery: Recovery, decision: RecordedDecision | None) -> tuple[str, bool]:
+    """Return a description of the data loss, and whether it is proven that nothing was lost."""
     if is_planned(recovery) or recovery.recovery_type == NOT_MASTER_RECOVERY:
-        return "None", True  # a takeover waits until the new master has everything
+        return "None", True  # a takeover waits until the new master has caught up
     if not recovery.successor_key.names_a_server:
         return "No promotion", False
     lost = lost_by(decision) if decision is not None else Lost()
@@ -265,20 +267,20 @@ def _lost(recovery: Recovery, decision: RecordedDecision | None) -> tuple[str, b
     return ("None", True) if lost.is_none else ("Unknown", False)
 
 
-def _evidence(fact: Fact, name: Names) -> Evidence:
+def _to_evidence(fact: Fact, name: Names) -> Evidence:
     return Evidence(_milliseconds(fact.after), capital(name.within(fact.fields["text"])))
 
 
-def _hook_run(fact: Fact) -> HookRun:
+def _to_hook_run(fact: Fact) -> HookRun:
     ended = fact.fields
     output = ended["output"] if ended["exit_code"] is not None else f"{ended['failure']}; {ended['output']}"
-    return HookRun(ended["name"], ended["exit_code"], _milliseconds(ended["seconds"]), output[:_OUTPUT_CHARS])
+    return HookRun(ended["name"], ended["exit_code"], _milliseconds(ended["seconds"]), output[:_OUTPUT_LIMIT])
 
 
-def _trees(
+def _before_and_after(
     recovery: Recovery, decision: RecordedDecision | None, name: Names
 ) -> tuple[tuple[PlacedServer, ...], tuple[PlacedServer, ...]]:
-    """Of the failed server and its replicas, before and after."""
+    """Return the topology of the failed server and its replicas before and after the recovery."""
     entry = recovery.analysis_entry
     failed, new = entry.analyzed_instance_key, recovery.successor_key
     if not entry.replicas or recovery.recovery_type == OPERATION:
@@ -296,18 +298,18 @@ def _trees(
     for key in others:
         source, note = (NO_KEY, "lost") if key in lost else (new, "")
         after.append(PlacedServer(key, name(key), source, note))
-    is_left = not is_planned(recovery)
-    after.append(replace(top, source_key=NO_KEY if is_left else new, note="deposed" if is_left else ""))
+    is_deposed = not is_planned(recovery)
+    after.append(replace(top, source_key=NO_KEY if is_deposed else new, note="deposed" if is_deposed else ""))
     return before, tuple(after)
 
 
-def _ways_out(recovery: Recovery, decision: RecordedDecision | None, name: Names) -> Iterator[WayOut]:
+def _remedies(recovery: Recovery, decision: RecordedDecision | None, name: Names) -> Iterator[WayOut]:
     failed = recovery.analysis_entry.analyzed_instance_key
-    silent = [failed, *(one.key for one in decision.frozen.unreachable)] if decision is not None else [failed]
-    names = listed([name(key) for key in silent]).replace(" and ", " or ")
+    down = [failed, *(r.key for r in decision.frozen.unreachable)] if decision is not None else [failed]
+    names = listed([name(key) for key in down]).replace(" and ", " or ")
     detail = "The recovery then continues automatically, and nothing is lost."
-    yield WayOut(f"Bring {names} back.", f"Either may be enough. {detail}" if len(silent) > 1 else detail)
-    best = next((one.key for one in decision.ranking), NO_KEY) if decision is not None else NO_KEY
+    yield WayOut(f"Bring {names} back.", f"Either may be enough. {detail}" if len(down) > 1 else detail)
+    best = next((ranked.key for ranked in decision.ranking), NO_KEY) if decision is not None else NO_KEY
     if best != NO_KEY:
         detail = "Writes resume at once. Transactions held only by unreachable servers will be lost."
-        yield WayOut(f"Force {name(best)}.", detail, best)
+        yield WayOut(f"Force a failover to {name(best)}.", detail, best)

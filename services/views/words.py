@@ -1,4 +1,4 @@
-"""How the page writes numbers, times, lists and the names of servers."""
+"""Formats numbers, times, lists and server names for the web page."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ _MINUTE, _HOUR, _DAY = 60, 3600, 86_400
 
 
 def listed(words: Sequence[str], *, most: int = 3) -> str:
-    """``a, b and c``; of more than ``most`` the first ones, and how many more there are."""
+    """Join words as ``a, b and c``. Beyond the first ``most`` words, only give the number of the rest."""
     if len(words) > most:
         return f"{', '.join(words[:most])} and {len(words) - most} more"
     return " and ".join(filter(None, (", ".join(words[:-1]), *words[-1:])))
 
 
 def span(seconds: float) -> str:
-    """A duration in one unit: ``12 s``, ``13 min``, ``4 h``, ``3 days``."""
+    """Format a duration in a single unit, such as ``12 s``, ``13 min``, ``4 h`` or ``3 days``."""
     if seconds < 0.95:
         return f"{seconds * 1000:.0f} ms"
     if seconds < 100:
@@ -38,55 +38,55 @@ def span(seconds: float) -> str:
 
 
 def clock(at: str, now: str = "", *, seconds: bool = False) -> str:
-    """The time of day of a stored time, ``02:03``; with the date if that is not the one of ``now``."""
+    """Format a stored timestamp as a time of day, ``02:03``. Add the date if it differs from ``now``."""
     date, _, time = at.removesuffix("Z").replace(" ", "T").partition("T")
     short = time if seconds else time[:5]
     return short if not now or now.startswith(date) else f"{short} on {date}"
 
 
 def capital(text: str) -> str:
-    """With a capital letter at the begin, unless the name of a server seems to stand there."""
+    """Capitalise the first letter, unless the text appears to begin with a server name."""
     return text[:1].upper() + text[1:] if text.partition(" ")[0].isalpha() else text
 
 
 class Names:
-    """Short names of servers: without domain where that leaves no doubt, and without the usual port."""
+    """Shortens server names by omitting the default port and, where that is unambiguous, the domain."""
 
     def __init__(self, keys: Iterable[InstanceKey], *, without: str = "", default_port: int = 3306) -> None:
-        """``without`` is cut from all host names (RemoveTextFromHostnameDisplay)."""
+        """Index the known servers. ``without`` is removed from host names (RemoveTextFromHostnameDisplay)."""
         self._without, self._port = without, default_port
         self._hosts = {key.hostname for key in keys}
-        self._labels = Counter(map(_label, self._hosts))
+        self._labels = Counter(map(_strip_domain, self._hosts))
 
-        self._known: dict[InstanceKey, str] = {}
+        self._cache: dict[InstanceKey, str] = {}
 
     def __call__(self, key: InstanceKey) -> str:
-        name = self._known.get(key)
+        name = self._cache.get(key)
         if name is None:
-            name = self._known[key] = self._name(key)
+            name = self._cache[key] = self._shorten(key)
         return name
 
     def within(self, text: str) -> str:
-        """The text with short names in place of ``host:port``, of the servers that are known."""
-        return _SERVER.sub(self._found, text)
+        """Replace the ``host:port`` of each known server in the text with its short name."""
+        return _SERVER.sub(self._replace_match, text)
 
-    def _found(self, found: re.Match[str]) -> str:
-        host, port = found[1], int(found[2])
-        return self(InstanceKey(host, port)) if host in self._hosts else found[0]
+    def _replace_match(self, match: re.Match[str]) -> str:
+        host, port = match[1], int(match[2])
+        return self(InstanceKey(host, port)) if host in self._hosts else match[0]
 
-    def _name(self, key: InstanceKey) -> str:
+    def _shorten(self, key: InstanceKey) -> str:
         host = key.hostname
         short = host.replace(self._without, "") or host if self._without else host
-        if short == host and self._labels[_label(host)] <= 1:
-            short = _label(host)
+        if short == host and self._labels[_strip_domain(host)] <= 1:
+            short = _strip_domain(host)
         if key.port in (self._port, 0):
             return short
         return f"[{short}]:{key.port}" if ":" in short else f"{short}:{key.port}"
 
 
 @lru_cache(maxsize=16_384)
-def _label(host: str) -> str:
-    """The host name without its domain; an address stays as it is."""
+def _strip_domain(host: str) -> str:
+    """Return the host name without its domain. An IP address is returned unchanged."""
     try:
         ip_address(host)
     except ValueError:
