@@ -1,4 +1,4 @@
-"""What operators request of servers that work: planned takeovers, moves of replicas, control of replication.
+"""Runs requested operations on working servers: takeovers, replica moves and replication control.
 
 ``service`` is the entry point. ``services.planning`` makes the plans, and ``services.changes`` runs them.
 """

@@ -1,4 +1,4 @@
-"""A forced takeover of a master that does not answer: it is replaced as a dead one."""
+"""Handles a forced takeover of an unreachable master by recovering it as a dead master."""
 
 from __future__ import annotations
 
@@ -23,11 +23,14 @@ from services.recovery.recovery_change import RecoveryRequest
 __all__ = ["is_failover", "rehearsed", "replace_dead_master"]
 
 _ATTEMPTS = 5
-"""An automatic recovery that is being refused may be running at each attempt."""
+"""The number of attempts. Each one may collide with an automatic recovery that is being refused."""
 
 
 def is_failover(request: OperationRequest, master: Instance) -> bool:
-    """The command that a refusal names must also work on a master that is read-only or has lost data."""
+    """Return whether a forced takeover must run as a failover.
+
+    This includes a master that is read-only or has lost data, so that the command named in a refusal works.
+    """
     takes_no_writes = not master.is_last_check_valid or (
         request.force and (master.read_only or left_ahead(master.membership)[1])
     )
@@ -37,20 +40,20 @@ def is_failover(request: OperationRequest, master: Instance) -> bool:
 async def replace_dead_master(
     request: OperationRequest, view: ClusterView, coordinator: Coordinator
 ) -> OperationResult:
-    """Even if others still reach it. Raises ChangeRefusedError."""
-    finding = next((one for one in view.findings if one.analyzed_instance_key == request.key), None)
+    """Fail over the master, even if other servers can still reach it. Raises ChangeRefusedError."""
+    finding = next((entry for entry in view.findings if entry.analyzed_instance_key == request.key), None)
     if finding is None:
-        raise ChangeRefusedError(f"{request.key} was not polled often enough yet: try again")
+        raise ChangeRefusedError(f"{request.key} has not been polled often enough yet: try again")
     imposed = replace(finding, analysis=AnalysisCode.DEAD_MASTER, actionable=True, command_hint=request.name)
-    recovery = await _recovered(request, view, imposed, coordinator)
+    recovery = await _recover_with_retries(request, view, imposed, coordinator)
     plan = Plan(name=request.name, subject=request.key, successor=recovery.successor_key, steps=())
     return OperationResult(plan=plan, recovery=recovery)
 
 
 def rehearsed(request: OperationRequest, view: ClusterView, policy: PromotionPolicy) -> OperationResult:
-    """What would be done, as far as that is known: a recovery decides once nothing is received any more.
+    """Return the expected plan of a forced failover, or raise ChangeRefusedError.
 
-    Raises ChangeRefusedError.
+    The actual failover may differ, because it decides only after the replicas have stopped receiving.
     """
     master = view.instance(request.key)
     if master is None or view.cluster.is_fragment:
@@ -65,27 +68,27 @@ def rehearsed(request: OperationRequest, view: ClusterView, policy: PromotionPol
         side_replicas=view.side_replicas,
         strays=view.strays,
     )
-    found = rehearsal.decided
-    if isinstance(found, Refusal):
-        raise ChangeRefusedError(str(found))
-    stages = sorted({step.stage for step in found.steps})
+    decision = rehearsal.decided
+    if isinstance(decision, Refusal):
+        raise ChangeRefusedError(str(decision))
+    stages = sorted({step.stage for step in decision.steps})
     steps = (
         replace(step, number=number, stage=1 + stages.index(step.stage))
-        for number, step in enumerate(found.steps, 1)
+        for number, step in enumerate(decision.steps, 1)
     )
-    left = (f"{key} is lost: {why}" for key, why in found.left_out.items())
+    lost = (f"{key} is lost: {why}" for key, why in decision.left_out.items())
     plan = Plan(
         name=request.name,
         subject=request.key,
-        successor=found.successor,
+        successor=decision.successor,
         steps=tuple(steps),
         loss=rehearsal.loss.at_least,
-        notes=(f"{request.key} takes no writes: it is recovered as a dead master", *left, *found.notes),
+        notes=(f"{request.key} accepts no writes, so it is treated as a dead master", *lost, *decision.notes),
     )
     return OperationResult(plan=plan)
 
 
-async def _recovered(
+async def _recover_with_retries(
     request: OperationRequest, view: ClusterView, finding: ReplicationAnalysis, coordinator: Coordinator
 ) -> Recovery:
     wanted = RecoveryRequest(designated=request.other, accept_loss=request.force)

@@ -1,4 +1,4 @@
-"""A requested operation, as a change for the runner."""
+"""Adapts a requested operation to the `Change` interface that the runner executes."""
 
 from __future__ import annotations
 
@@ -44,8 +44,7 @@ __all__ = [
 ]
 
 ViewOf = Callable[[tuple[InstanceKey, ...]], Awaitable[ClusterView]]
-"""Gives the cluster of the server that a request is about, once that one, its replicas, and these others were
-polled again."""
+"""Polls the request's server, its replicas and the given servers, then returns a view of its cluster."""
 _HOOKS_BEFORE = {
     Hooks.GRACEFUL_TAKEOVER: (HookKind.PRE_GRACEFUL_TAKEOVER, HookKind.DETECTION, HookKind.PRE_FAILOVER),
     Hooks.FORCED_TAKEOVER: (HookKind.DETECTION, HookKind.PRE_FAILOVER),
@@ -58,7 +57,7 @@ def hooks_before(kind: OperationKind) -> Sequence[HookKind]:
 
 
 class AlreadyDoneError(Exception):
-    """Nothing was left to do once the operation had the lock."""
+    """Raised when an operation finds nothing left to do after acquiring the cluster lock."""
 
 
 class OperationChange(Change):
@@ -76,19 +75,19 @@ class OperationChange(Change):
 
     @property
     def cluster_ids(self) -> Sequence[str]:
-        """Also that of the other server, if it is in another cluster."""
+        """The clusters to lock: the target's, and the second server's if that is a different cluster."""
         other, own = self.view.instance(self._request.other), name_of(self.view.cluster)
         return [own] if other is None or other.cluster_id in ("", own) else [own, other.cluster_id]
 
     @property
     def _servers(self) -> tuple[Instance, ...]:
         side = self.view.side_replicas if self._kind.is_takeover else ()
-        return tuple({one.key: one for one in (*self.view.with_strays, *side)}.values())
+        return tuple({server.key: server for server in (*self.view.with_strays, *side)}.values())
 
     async def make_plan(self, polled: Iterable[InstanceKey], *, is_draft: bool = False) -> None:
-        """Only for servers that were polled just now. ``polled`` are those of which the view shows that.
+        """Plan the operation, first polling any server that it depends on and that is not in ``polled``.
 
-        A draft is made again under the lock. Raises ChangeRefusedError only once all servers were polled.
+        A draft is planned again under the lock. Raises ChangeRefusedError only after polling all servers.
         """
         request, known = self._request, set(polled)
         while True:
@@ -100,7 +99,7 @@ class OperationChange(Change):
                 self._runner.settings_of(self.view), request.name, await self._runner.deposed_masters()
             )
             plan = plan_operation(request, self._servers, policy)
-            needed = set(plan.servers) if is_draft and isinstance(plan, Plan) else self._relevant_to(plan)
+            needed = set(plan.servers) if is_draft and isinstance(plan, Plan) else self._servers_to_poll(plan)
             if needed <= known:
                 break
             known |= needed
@@ -109,23 +108,23 @@ class OperationChange(Change):
             raise ChangeRefusedError(plan.reason)
         self.plan, self.successor, self.failures = plan, plan.successor, tuple(plan.left_out.items())
 
-    def _relevant_to(self, plan: Plan | Refusal) -> set[InstanceKey]:
-        """Under semi-sync, the master and its acknowledging replicas decide whether a step is safe."""
+    def _servers_to_poll(self, plan: Plan | Refusal) -> set[InstanceKey]:
+        """Return the servers to poll for a plan, including the semi-sync servers that decide its safety."""
         if isinstance(plan, Refusal):
-            return {one.key for one in self._servers}
-        if any(step.kind is StepKind.OPEN for step in plan.steps):  # the write gate judges all members
-            return {one.key for one in self._servers if not one.last_check_outcome.is_unanswered}
+            return {server.key for server in self._servers}
+        if any(step.kind is StepKind.OPEN for step in plan.steps):  # The write gate checks all members.
+            return {server.key for server in self._servers if not server.last_check_outcome.is_unanswered}
         master = self.view.instance(self.view.cluster.master_key)
         if master is None or not master.semi_sync_master_enabled:
             return set(plan.servers)
-        clients = [one for one in self.view.replicas_of(master.key) if one.semi_sync_replica_enabled]
-        return {*plan.servers, *(one.key for one in (master, *clients) if one.is_last_check_valid)}
+        clients = [server for server in self.view.replicas_of(master.key) if server.semi_sync_replica_enabled]
+        return {*plan.servers, *(server.key for server in (master, *clients) if server.is_last_check_valid)}
 
     async def check(self, env: Environment, *, dry_run: bool) -> None:
-        """Try the plan's preconditions on the live servers. Raises ChangeRefusedError."""
+        """Verify the plan's preconditions on the live servers. Raises ChangeRefusedError."""
         plan = self.plan
         forecast = await preflight(env, plan, self._servers, dry_run=dry_run)
-        # A graceful takeover that cannot complete its steps on either master is not begun.
+        # Do not start a graceful takeover if any step on the old or the new master would fail.
         vital = (plan.subject, plan.successor) if self._kind.hooks is Hooks.GRACEFUL_TAKEOVER else ()
         all_fail = len(forecast.failures) == len(plan.steps)
         fatal = [
@@ -143,7 +142,7 @@ class OperationChange(Change):
         try:
             yield
         finally:
-            with suppress(NodeError):  # under the lock: a failover that waits for it sees the result
+            with suppress(NodeError):  # Poll under the lock, so that a waiting failover sees the result.
                 self.view = await self._view_of(self.plan.servers)
 
     async def confirm(self) -> Registration:
@@ -151,10 +150,10 @@ class OperationChange(Change):
         if not self.plan.steps:
             raise AlreadyDoneError
         cluster, name = self.view.cluster, self._request.name
-        replicas = tuple(one.key for one in self.view.replicas_of(self.subject))
+        replicas = tuple(replica.key for replica in self.view.replicas_of(self.subject))
         entry = AnalysisEntry(
             analyzed_instance_key=self.subject,
-            # As orchestrator registers a planned takeover: as the recovery of a dead master.
+            # Like orchestrator, register a planned takeover as the recovery of a dead master.
             analysis="DeadMaster" if self._kind.is_takeover else name,
             cluster_name=cluster.name,
             cluster_alias=cluster.alias,
@@ -174,13 +173,13 @@ class OperationChange(Change):
         await self._runner.store.journal.write(request_entry(run.recovery, self.plan, self._request.by))
 
     async def refresh(self, run: ChangeRun, hook_seconds: float) -> None:
-        self._request = replace(self._request, other=self.successor)  # the hooks were told of this one
+        self._request = replace(self._request, other=self.successor)  # Keep the server named to the hooks.
         await self._replan()
 
     async def execute(self, run: ChangeRun) -> Conclusion:
         if self._kind.restores_channel:
             await recall_channels(self._runner.store, run, self.view.cluster.id)
-        if self.plan.switch is not None:  # other operations fail early, or can be rolled back at any step
+        if self.plan.switch is not None:  # Other operations fail early or can be rolled back at any step.
             try:
                 await self.check(run.env, dry_run=False)
             except ChangeRefusedError as error:
@@ -195,7 +194,7 @@ class OperationChange(Change):
         return conclusion_of(self._runner.store, run, self.plan, ChangeResult(errors=(why,)))
 
     async def _replan(self) -> None:
-        polled = tuple(self._relevant_to(self.plan))
+        polled = tuple(self._servers_to_poll(self.plan))
         self.view = await self._view_of(polled)
         await self.make_plan(polled)
 
@@ -210,7 +209,7 @@ async def resume_operation(store: Store, run: ChangeRun, entries: Sequence[Journ
 
 
 async def recall_channels(store: Store, run: ChangeRun, cluster_id: str) -> None:
-    """For a rejoin: the successor's former channel is in the journal of its promotion."""
+    """Load the successor's former channel settings for a rejoin, from the journal of its promotion."""
     for deposed in await store.clusters.deposed_masters():
         if deposed.cluster_id == cluster_id:
             run.env.state.channels.update(channels_in(await store.journal.entries(deposed.recovery_uid)))
@@ -218,7 +217,7 @@ async def recall_channels(store: Store, run: ChangeRun, cluster_id: str) -> None
 
 
 def conclusion_of(store: Store, run: ChangeRun, plan: Plan, outcome: ChangeResult) -> Conclusion:
-    """It blocks no recovery: a new master that fails has to be replaced, however young it is."""
+    """Build an operation's conclusion. It does not block recoveries, because the new master may fail too."""
     left_out = {} if outcome.error else plan.left_out
     failures = [f"{key}: {why}" for key, why in (*left_out.items(), *outcome.failures.items())]
     errors = tuple(failures)
@@ -249,14 +248,14 @@ def conclusion_of(store: Store, run: ChangeRun, plan: Plan, outcome: ChangeResul
 
 
 def _summary_of(plan: Plan, outcome: ChangeResult, failures: str, took: float) -> str:
-    """The result in one line, for the audit and the events."""
+    """Summarize the result in one line, for the audit log and for events."""
     if outcome.error:
         message = f"{plan.name} of {plan.subject} was not done: {outcome.error}"
     elif outcome.successor != NO_KEY:
         message = f"{outcome.successor} replaced {plan.subject} in {took:.3f} s"
         failures = "; ".join(filter(None, (failures, plan.warning)))
     elif kind_of(plan.name).is_policy_change:
-        main = next((one for one in plan.steps if one.instance != plan.subject), plan.steps[-1])
+        main = next((step for step in plan.steps if step.instance != plan.subject), plan.steps[-1])
         message = f"{plan.name} of {main.instance} done in {took:.3f} s: {main.what}"
     else:
         message = f"{plan.name} of {plan.subject} done in {took:.3f} s"

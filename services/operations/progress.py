@@ -1,7 +1,7 @@
-"""How far a requested operation has come, as its registration and its journal show it. Pure.
+"""Derives the progress of a requested operation from its record and its journal, without any I/O.
 
-Any node can show it, because both are in the store. An operation that waits for hooks has no journalled plan
-yet: the entry of its request has the steps that were planned.
+Both are in the store, so any node can report progress. While an operation waits for hooks, its plan is not
+yet in the journal, so the steps are taken from the request entry.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ __all__ = [
 ]
 
 REQUEST_KIND = "request"
-"""Kind of the first journal entry: the person or program that requested the operation, and its steps."""
+"""The kind of the first journal entry, which holds the requester and the planned steps."""
 
 
 class StepState(str, Enum):
@@ -43,13 +43,12 @@ class StepProgress:
     step: Step
     state: StepState
     message: str
-    """What it does; if it failed, the reason; if it was undone, what was put back."""
+    """The step's description, the reason for its failure, or a description of its rollback."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperationProgress:
     recovery: Recovery
-    """Its registration."""
     requested_by: str
     steps: tuple[StepProgress, ...]
 
@@ -68,24 +67,24 @@ def request_entry(recovery: Recovery, plan: Plan, by: str) -> JournalEntry:
 
 
 def requested_by(journal: Sequence[JournalEntry]) -> str | None:
-    """Return None if the operation has only just been registered."""
+    """Return the requester's name, or None if the request is not in the journal yet."""
     return next((json.loads(entry.detail)["by"] for entry in journal if entry.kind == REQUEST_KIND), None)
 
 
 def progress_of(found: OpenRecovery) -> OperationProgress:
-    texts = {entry.kind: json.loads(entry.detail) for entry in found.journal if entry.kind in _WITH_STEPS}
+    texts = {entry.kind: json.loads(entry.detail) for entry in found.journal if entry.kind in _PLAN_KINDS}
     plan = texts.get(OPERATION_KIND) or texts.get(REQUEST_KIND) or {"steps": []}
-    latest = {entry.step_no: entry for entry in found.journal if entry.kind in _OF_STEPS}
+    latest = {entry.step_no: entry for entry in found.journal if entry.kind in _STEP_KINDS}
     steps = decode_steps(plan["steps"])
     return OperationProgress(
         recovery=found.recovery,
         requested_by=texts.get(REQUEST_KIND, {}).get("by", ""),
-        steps=tuple(_progress(step, latest.get(step.number)) for step in steps),
+        steps=tuple(_step_progress(step, latest.get(step.number)) for step in steps),
     )
 
 
-_WITH_STEPS: Sequence[str] = (OPERATION_KIND, REQUEST_KIND)
-_OF_STEPS = frozenset(kind.value for kind in StepKind)
+_PLAN_KINDS: Sequence[str] = (OPERATION_KIND, REQUEST_KIND)
+_STEP_KINDS = frozenset(kind.value for kind in StepKind)
 _STATES = {
     JournalPhase.INTENT: StepState.RUNNING,
     JournalPhase.DONE: StepState.DONE,
@@ -93,7 +92,7 @@ _STATES = {
 }
 
 
-def _progress(step: Step, entry: JournalEntry | None) -> StepProgress:
+def _step_progress(step: Step, entry: JournalEntry | None) -> StepProgress:
     if entry is None:
         return StepProgress(step, StepState.WAITING, step.what)
     return StepProgress(step, _STATES.get(entry.phase, StepState.FAILED), entry.detail)

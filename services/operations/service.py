@@ -24,12 +24,12 @@ from services.recovery.coordinator import Coordinator
 __all__ = ["OperationService"]
 
 _LOCK_SECONDS = 5.0
-"""How long an operation waits for its cluster before it is refused."""
+"""How long an operation waits for the cluster lock before it is refused."""
 _POLL_SECONDS = 0.05
 
 
 class OperationService:
-    """Belongs to the leader's event loop."""
+    """Runs requested operations. It must be used only from the leader's event loop."""
 
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator, self._runner = coordinator, coordinator.runner
@@ -38,13 +38,13 @@ class OperationService:
     async def run(
         self, request: OperationRequest, mandate: Mandate, view_of: ViewOf, *, dry_run: bool = False
     ) -> OperationResult:
-        """Raises ChangeRefusedError."""
+        """Plan an operation and run it, or only check it in a dry run. Raises ChangeRefusedError."""
         view = await view_of(())
         master = view.instance(request.key)
         if master is not None and is_failover(request, master):
             return await self._fail_over(request, view, dry_run=dry_run)
         change = OperationChange(self._runner, request, view, view_of)
-        polled = request.key, request.other, *(one.key for one in view.replicas_of(request.key))
+        polled = request.key, request.other, *(replica.key for replica in view.replicas_of(request.key))
         await change.make_plan(polled, is_draft=not dry_run)
         if dry_run:
             env = dry_run_environment(self._runner.settings_of(view), mandate)
@@ -54,29 +54,24 @@ class OperationService:
                 await env.sessions.close()
         elif change.plan.steps:
             with suppress(AlreadyDoneError):
-                recovery = await (await self._start(change, mandate)).result()
+                recovery = await (await self._start_when_unlocked(change, mandate)).result()
                 shown = {request.key, *change.plan.servers}
-                instances = tuple(one for one in change.view.instances if one.key in shown)
+                instances = tuple(server for server in change.view.instances if server.key in shown)
                 return OperationResult(
                     plan=change.plan, recovery=recovery, failures=change.failures, instances=instances
                 )
         return OperationResult(plan=change.plan, failures=change.failures)
 
     async def run_planned(
-        self,
-        request: OperationRequest,
-        draft: Plan,
-        view: ClusterView,
-        view_of: ViewOf,
-        mandate: Mandate,
+        self, request: OperationRequest, draft: Plan, view: ClusterView, view_of: ViewOf, mandate: Mandate
     ) -> None:
-        """For automatic operations, which do not wait for the cluster. Raises ChangeRefusedError."""
+        """Run an automatic operation without waiting for the cluster lock. Raises ChangeRefusedError."""
         change = OperationChange(self._runner, request, view, view_of)
         change.plan = draft
         with suppress(AlreadyDoneError):
             await self._runner.start(change, mandate).result()
 
-    async def _start(self, change: OperationChange, mandate: Mandate) -> ActiveChange:
+    async def _start_when_unlocked(self, change: OperationChange, mandate: Mandate) -> ActiveChange:
         deadline = time.monotonic() + _LOCK_SECONDS
         while time.monotonic() < deadline:
             with suppress(ClusterHeldError):

@@ -1,7 +1,7 @@
-"""The facts for the hooks around a planned takeover, and after take-master.
+"""Builds the hook context for planned takeovers and for take-master.
 
-All that run before it are waited for, while the master takes writes, and any of them can refuse it. Those
-after it are the ones of a failover, and ``PostGracefulTakeoverProcesses``. Before take-master none run.
+The hooks before a takeover run synchronously while the master is writable, and any of them can veto it.
+Afterwards, the post-failover hooks and ``PostGracefulTakeoverProcesses`` run. take-master has no pre-hooks.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ __all__ = ["context_of", "result_of"]
 
 
 def context_of(plan: Plan, view: ClusterView, *, uid: str, hostname: str) -> HookContext:
-    """As orchestrator has it: the failure of a dead master, and the command that caused it."""
-    old, new = _roles(plan, view)
+    """Describe a takeover to hooks as orchestrator does: as a DeadMaster failure caused by a command."""
+    old, new = _old_and_new_master(plan, view)
     cluster, replicas = view.cluster, view.replicas_of(old)
     return HookContext(
         failure_type="DeadMaster",
@@ -33,8 +33,8 @@ def context_of(plan: Plan, view: ClusterView, *, uid: str, hostname: str) -> Hoo
         failure_cluster_alias=cluster.alias,
         failure_cluster_domain=cluster.domain,
         count_replicas=len(replicas),
-        replica_hosts=tuple(str(one.key) for one in replicas),
-        aliases={str(one.key): one.instance_alias for one in view.instances if one.instance_alias},
+        replica_hosts=tuple(str(replica.key) for replica in replicas),
+        aliases={str(peer.key): peer.instance_alias for peer in view.instances if peer.instance_alias},
         is_downtimed=False,
         auto_master_recovery=True,
         auto_intermediate_master_recovery=True,
@@ -43,14 +43,13 @@ def context_of(plan: Plan, view: ClusterView, *, uid: str, hostname: str) -> Hoo
     )
 
 
-def _roles(plan: Plan, view: ClusterView) -> tuple[InstanceKey, InstanceKey]:
-    """The server whose place another one takes, and that one."""
+def _old_and_new_master(plan: Plan, view: ClusterView) -> tuple[InstanceKey, InstanceKey]:
     replica = view.instance(plan.subject) if kind_of(plan.name).hooks is Hooks.TAKE_MASTER else None
     return (plan.subject, plan.successor) if replica is None else (replica.master_key, replica.key)
 
 
 def result_of(plan: Plan, outcome: ChangeResult) -> ChangeResult:
-    """The takeover as the hooks after a recovery know one."""
+    """Convert a takeover's result to the form that post-recovery hooks expect."""
     if kind_of(plan.name).hooks is Hooks.TAKE_MASTER:
         return ChangeResult(successor=NO_KEY if outcome.error else plan.subject)
     lost = {key: why for key, why in outcome.failures.items() if key != outcome.successor}

@@ -1,4 +1,4 @@
-"""From the configuration to the small policies that other packages take.
+"""Converts the configuration into the small policy objects that other packages accept.
 
-Those packages know nothing of configuration keys; here is the one place where keys and policies meet.
+Those packages do not know the configuration keys. This is the only place that maps keys to policies.
 """

@@ -1,6 +1,6 @@
-"""Policies for analysing and showing a topology.
+"""Builds the policies for analysing and displaying a topology.
 
-Imports only pure packages and the configuration, so that ``orchestray analyze`` starts in an instant.
+This module imports only pure packages and the configuration, so that ``orchestray analyze`` starts quickly.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def tree_policy(settings: Settings) -> TreePolicy:
 
 
 def analysis_policy(settings: Settings, hostname: str = "", token: str = "") -> AnalysisPolicy:
-    """``hostname`` and ``token`` are shown as the node that made an analysis."""
+    """Build the analysis policy. ``hostname`` and ``token`` identify this node in analysis results."""
     return AnalysisPolicy(
         instance_poll_seconds=settings.InstancePollSeconds,
         reasonable_instance_check_seconds=settings.ReasonableInstanceCheckSeconds,
@@ -45,7 +45,7 @@ def analysis_policy(settings: Settings, hostname: str = "", token: str = "") -> 
         reduce_analysis_count=settings.ReduceReplicationAnalysisCount,
         enforce_exact_semi_sync=settings.EnforceExactSemiSyncReplicas,
         recover_non_writeable_master=settings.RecoverNonWriteableMaster,
-        # partial, not a closure: policies travel between processes
+        # Use partial rather than closures, because policies are sent to other processes.
         ignores_hostname=partial(hostname_matches, settings.RecoveryIgnoreHostnameFilters),
         recovers_master=partial(cluster_matches, settings.RecoverMasterClusterFilters),
         recovers_intermediate_master=partial(
@@ -65,7 +65,7 @@ _ByCluster = FrozenMap[FrozenMap[Any]]
 
 
 def _overrides(by_cluster: _ByCluster, name: str, alias: str) -> dict[str, Any]:
-    """As `settings_for`, which would take passwords along."""
+    """Return a cluster's overrides. Using `settings_for` instead would put passwords into the policy."""
     entries = matching_filters(by_cluster, name, alias)
     return {key: value for entry in entries for key, value in by_cluster[entry].items()}
 
@@ -75,16 +75,16 @@ def _reports_deposed(policy: str, by_cluster: _ByCluster, name: str, alias: str)
 
 
 def _durability(default: DurabilityPolicy, by_cluster: _ByCluster, name: str, alias: str) -> DurabilityPolicy:
-    own = _overrides(by_cluster, name, alias)
-    if not own:
+    overrides = _overrides(by_cluster, name, alias)
+    if not overrides:
         return default
     return replace(
         default,
-        name=own.get("DurabilityPolicy", default.name),
-        may_continue=own["OnLastReplicaLost"] == "continue"
-        if "OnLastReplicaLost" in own
+        name=overrides.get("DurabilityPolicy", default.name),
+        may_continue=overrides["OnLastReplicaLost"] == "continue"
+        if "OnLastReplicaLost" in overrides
         else default.may_continue,
-        moves_events=own.get("MoveScheduledEvents", default.moves_events),
+        moves_events=overrides.get("MoveScheduledEvents", default.moves_events),
     )
 
 

@@ -1,4 +1,4 @@
-"""The key-value stores that the configuration names."""
+"""Builds the configured key-value store clients and the webhook policy."""
 
 from __future__ import annotations
 
@@ -22,26 +22,26 @@ def publishes_masters(settings: Settings) -> bool:
 
 
 def key_value_stores(settings: Settings) -> list[KeyValueStore]:
-    """Nothing is connected yet."""
-    found: list[KeyValueStore] = []
+    """Create a client for each configured key-value store, without connecting to it."""
+    stores: list[KeyValueStore] = []
     if settings.ObserveOnly:
-        return found
+        return stores
     if settings.ConsulAddress:
         url = _with_scheme(settings.ConsulAddress, settings.ConsulScheme)
         token, tls = (
             settings.ConsulAclToken.reveal() or os.environ.get("CONSUL_HTTP_TOKEN", ""),
             _tls(settings, "Consul"),
         )
-        found.append(Consul(url, token, tls=tls))
+        stores.append(Consul(url, token, tls=tls))
         if settings.ConsulCrossDataCenterDistribution:
-            found.append(OtherDataCenters(url, token, tls))
+            stores.append(OtherDataCenters(url, token, tls))
     if settings.EtcdAddress:
         scheme = "https" if settings.EtcdSSLCAFile or settings.EtcdSSLCertFile else "http"
-        urls = [_with_scheme(one.strip(), scheme) for one in settings.EtcdAddress.split(",") if one.strip()]
-        found.append(Etcd(urls, settings.EtcdUser, settings.EtcdPassword.reveal(), _tls(settings, "Etcd")))
+        urls = [_with_scheme(url.strip(), scheme) for url in settings.EtcdAddress.split(",") if url.strip()]
+        stores.append(Etcd(urls, settings.EtcdUser, settings.EtcdPassword.reveal(), _tls(settings, "Etcd")))
     if settings.ZkAddress:
-        found.append(ZooKeeper(settings.ZkAddress))
-    return found
+        stores.append(ZooKeeper(settings.ZkAddress))
+    return stores
 
 
 def _with_scheme(address: str, scheme: str) -> str:

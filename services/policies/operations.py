@@ -1,4 +1,4 @@
-"""Policies for operations that somebody requests."""
+"""Builds the policies for requested operations."""
 
 from __future__ import annotations
 
@@ -17,8 +17,7 @@ __all__ = ["operation_policy", "replication_policy"]
 def operation_policy(
     settings: EffectiveSettings, name: str, deposed: frozenset[InstanceKey] = frozenset()
 ) -> OperationPolicy:
-    """``name`` is the operation's: some choose a server where others want it named. ``deposed`` are the
-    former masters that another server has replaced."""
+    """Build the policy for the named operation. ``deposed`` are the former masters that were replaced."""
     takeover = TakeoverPolicy(
         replication=replication_policy(settings),
         promotion=promotion_policy(settings),

@@ -1,4 +1,4 @@
-"""Policies for polling servers: the login, what a probe reads, and what the inventory takes in."""
+"""Builds the policies for polling servers: login, probe queries and inventory filters."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ __all__ = ["inventory_policy", "login", "watch_policy"]
 
 
 def login(settings: Settings) -> Login:
-    """How to log in to topology servers."""
+    """Return the credentials and TLS settings for connecting to topology servers."""
     files = None
     if settings.MySQLTopologyUseMutualTLS or settings.MySQLTopologyUseMixedTLS:
         files = TlsFiles(
@@ -48,13 +48,13 @@ def watch_policy(settings: Settings) -> WatchPolicy:
         dead_factor=settings.DeadInstancePollSecondsMultiplyFactor,
         dead_max=float(settings.DeadInstancePollSecondsMax),
         dead_at_once=settings.DeadInstanceDiscoveryMaxConcurrency,
-        queries=_queries(settings),
-        names=_names(settings),
-        discovery=_discovery(settings),
+        queries=_classifying_queries(settings),
+        names=_name_policy(settings),
+        discovery=_discovery_policy(settings),
     )
 
 
-def _discovery(settings: Settings) -> DiscoveryPolicy:
+def _discovery_policy(settings: Settings) -> DiscoveryPolicy:
     return DiscoveryPolicy(
         ignored_users=settings.DiscoveryIgnoreReplicationUsernameFilters,
         has_credentials=bool(settings.ReplicationCredentialsQuery),
@@ -63,7 +63,7 @@ def _discovery(settings: Settings) -> DiscoveryPolicy:
     )
 
 
-def _names(settings: Settings) -> NamePolicy:
+def _name_policy(settings: Settings) -> NamePolicy:
     return NamePolicy(
         method=settings.HostnameResolveMethod,
         own_method=settings.MySQLHostnameResolveMethod,
@@ -72,7 +72,7 @@ def _names(settings: Settings) -> NamePolicy:
     )
 
 
-def _queries(settings: Settings) -> ClassifyingQueries:
+def _classifying_queries(settings: Settings) -> ClassifyingQueries:
     return ClassifyingQueries(
         replication_lag_seconds=settings.ReplicationLagQuery,
         data_center=settings.DetectDataCenterQuery,
@@ -88,17 +88,17 @@ def _queries(settings: Settings) -> ClassifyingQueries:
 
 
 def inventory_policy(settings: Settings, hostname: str = "", token: str = "") -> InventoryPolicy:
-    # partial, not closures: policies travel between processes
+    # Use partial rather than closures, because policies are sent to other processes.
     return InventoryPolicy(
         tree=tree_policy(settings),
         analysis=analysis_policy(settings, hostname, token),
-        classification=_classification(settings),
+        classification=_classification_policy(settings),
         poll_seconds=float(settings.InstancePollSeconds),
         ignores_host=partial(endpoint_matches, settings.DiscoveryIgnoreHostnameFilters),
         ignores_replica=partial(endpoint_matches, settings.DiscoveryIgnoreReplicaHostnameFilters),
         ignores_master=partial(endpoint_matches, settings.DiscoveryIgnoreMasterHostnameFilters),
-        names=_names(settings),
-        ignores_user=_discovery(settings).ignores_user,
+        names=_name_policy(settings),
+        ignores_user=_discovery_policy(settings).ignores_user,
         logs_ignored_users=settings.EnableDiscoveryFiltersLogs,
         absent_seconds=partial(_absent_seconds, settings),
     )
@@ -108,10 +108,10 @@ def _absent_seconds(settings: Settings, name: str, alias: str) -> float:
     return float(settings_for(settings, name, alias).AbsentReplicaSeconds)
 
 
-def _classification(settings: Settings) -> ClassificationPolicy:
+def _classification_policy(settings: Settings) -> ClassificationPolicy:
     return ClassificationPolicy(
         data_center=settings.DataCenterPattern,
         region=settings.RegionPattern,
         physical_environment=settings.PhysicalEnvironmentPattern,
-        queried=frozenset(_queries(settings).classes),
+        queried=frozenset(_classifying_queries(settings).classes),
     )

@@ -1,4 +1,4 @@
-"""Policies for recovering: which replica may be promoted, which hooks run, and how long steps may take."""
+"""Builds the policies for recoveries: promotion rules, hooks and step timeouts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Plans for operations on one server: its replication, its binary logs, its transactions, its writes."""
+"""Plans single-server operations on replication, binary logs, GTIDs and ``read_only``."""
 
 from __future__ import annotations
 
@@ -26,22 +26,22 @@ def _no_notes(_subject: Subject) -> tuple[str, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Control:
-    """One operation: what it is for, what it needs, and its steps."""
+    """The description, preconditions and steps of a single-server operation."""
 
     what: str
     why_not: Callable[[Subject], str]
     steps: Callable[[Subject], tuple[Step, ...]]
     checks: tuple[str, ...] = ()
-    """What holds if ``why_not`` has no reason."""
+    """The preconditions that are known to hold when ``why_not`` returns an empty string."""
     notes: Callable[[Subject], tuple[str, ...]] = _no_notes
     warning: Callable[[Subject], str] = _no_warning
 
 
 def plan_control(name: str, subject: Subject) -> Plan | Refusal:
-    """``name`` is one of CONTROLS."""
+    """Plan a single-server operation. ``name`` must be a key of CONTROLS."""
     control, instance = CONTROLS[name], subject.instance
     unblocks = name == "disable-semi-sync-master" and instance.may_await_acknowledgement
-    reason = "" if unblocks else _why_no_answer(instance) or control.why_not(subject)
+    reason = "" if unblocks else _why_unreachable(instance) or control.why_not(subject)
     if reason:
         return Refusal.because(f"{instance.key}: {reason}")
     steps = in_sequence(control.steps(subject))
@@ -57,18 +57,18 @@ def plan_control(name: str, subject: Subject) -> Plan | Refusal:
     )
 
 
-def _why_no_answer(instance: Instance) -> str:
+def _why_unreachable(instance: Instance) -> str:
     if instance.is_last_check_valid:
         return ""
     words = instance.last_check_outcome.compared_words
     return f"it is unreachable{f' ({words})' if words else ''}: {instance.last_check_error}"
 
 
-def _anything(_subject: Subject) -> str:
+def _no_precondition(_subject: Subject) -> str:
     return ""
 
 
-def _close(subject: Subject) -> tuple[Step, ...]:
+def _read_only_steps(subject: Subject) -> tuple[Step, ...]:
     instance, all_accounts = subject.instance, subject.policy.use_super_read_only
     what = "set read-only, for privileged accounts too" if all_accounts else "set read-only"
     steps = [step(instance, StepKind.CLOSE, what, options=ReadOnlyOptions(all_accounts=all_accounts))]
@@ -78,26 +78,26 @@ def _close(subject: Subject) -> tuple[Step, ...]:
     return tuple(steps)
 
 
-def _why_not_open(subject: Subject) -> str:
+def _why_fenced(subject: Subject) -> str:
     key = subject.instance.key
     if key not in subject.policy.deposed:
         return ""
     return (
-        "another server took its place as master, so it would be made read-only again at once; to use it "
-        f"for something else, end that first: /api/end-deposal/{key.hostname}/{key.port}"
+        "it is a deposed master and would be set read-only again immediately; to reuse the server, "
+        f"stop fencing it first: /api/end-deposal/{key.hostname}/{key.port}"
     )
 
 
-def _gate(subject: Subject) -> Verdict:
+def _write_gate_verdict(subject: Subject) -> Verdict:
     return write_gate(Claim.REQUEST, subject.instance, subject.instance, subject.cluster, override=True)
 
 
-def _open(subject: Subject) -> tuple[Step, ...]:
-    return opening_steps(subject.instance, _gate(subject))
+def _writable_steps(subject: Subject) -> tuple[Step, ...]:
+    return opening_steps(subject.instance, _write_gate_verdict(subject))
 
 
-def _overridden(subject: Subject) -> str:
-    return _gate(subject).warning if subject.instance.read_only else ""
+def _gate_warning(subject: Subject) -> str:
+    return _write_gate_verdict(subject).warning if subject.instance.read_only else ""
 
 
 def opening_steps(instance: Instance, gate: Verdict) -> tuple[Step, ...]:
@@ -108,7 +108,7 @@ def opening_steps(instance: Instance, gate: Verdict) -> tuple[Step, ...]:
     return tuple(steps)
 
 
-def _why_no_query(subject: Subject) -> str:
+def _why_invalid_connection_id(subject: Subject) -> str:
     return "" if subject.number else f"{subject.argument!r} is not a connection id"
 
 
@@ -117,28 +117,24 @@ def _kill_query(subject: Subject) -> tuple[Step, ...]:
     return (step(subject.instance, StepKind.KILL_QUERY, what, options=KillOptions(subject.number or 0)),)
 
 
-_replica, _replication = control_replication.why_not_replica, control_replication
+_why_not_replica, _replication = control_replication.why_not_replica, control_replication
 _DETACH = Control(
-    "Detach a replica by making its source host invalid",
-    _replication.why_not_detach,
-    _replication.detach,
+    "Detach a replica by making its source host invalid", _replication.why_not_detach, _replication.detach
 )
 _REATTACH = Control(
-    "Restore the source host of a detached replica",
-    _replication.why_not_reattach,
-    _replication.reattach,
+    "Restore the source host of a detached replica", _replication.why_not_reattach, _replication.reattach
 )
 
 CONTROLS: Mapping[str, Control] = {
-    "start-replica": Control("Start replication", _replica, _replication.start),
-    "stop-replica": Control("Stop replication", _replica, _replication.stop),
-    "restart-replica": Control("Restart replication", _replica, _replication.restart),
+    "start-replica": Control("Start replication", _why_not_replica, _replication.start),
+    "stop-replica": Control("Stop replication", _why_not_replica, _replication.stop),
+    "restart-replica": Control("Restart replication", _why_not_replica, _replication.restart),
     "stop-replica-nice": Control(
-        "Stop replication after applying the relay log", _replica, _replication.stop_nicely
+        "Stop replication after applying the relay log", _why_not_replica, _replication.stop_nicely
     ),
     "reset-replica": Control(
         "Reset the replication settings of an instance",
-        _anything,
+        _no_precondition,
         _replication.reset,
         notes=_replication.note_on_reset,
     ),
@@ -147,34 +143,28 @@ CONTROLS: Mapping[str, Control] = {
     "reattach-replica": _REATTACH,
     "reattach-replica-master-host": _REATTACH,
     "delay-replication": Control(
-        "Set the delay of a replica",
-        _replication.why_not_delay,
-        _replication.delay,
+        "Set the delay of a replica", _replication.why_not_delay, _replication.delay
     ),
     "change-master-credentials": Control(
-        "Set the replication credentials of a replica again",
-        _replica,
-        _replication.change_credentials,
+        "Reapply the replication credentials of a replica", _why_not_replica, _replication.change_credentials
     ),
     "enable-semi-sync-master": Control(
-        "Enable source-side semi-sync", _anything, _replication.semi_sync_source_on
+        "Enable source-side semi-sync", _no_precondition, _replication.semi_sync_source_on
     ),
     "disable-semi-sync-master": Control(
-        "Disable source-side semi-sync", _anything, _replication.semi_sync_source_off
+        "Disable source-side semi-sync", _no_precondition, _replication.semi_sync_source_off
     ),
     "enable-semi-sync-replica": Control(
-        "Enable replica-side semi-sync", _anything, _replication.semi_sync_replica_on
+        "Enable replica-side semi-sync", _no_precondition, _replication.semi_sync_replica_on
     ),
     "disable-semi-sync-replica": Control(
-        "Disable replica-side semi-sync",
-        _anything,
-        _replication.semi_sync_replica_off,
+        "Disable replica-side semi-sync", _no_precondition, _replication.semi_sync_replica_off
     ),
     "enable-gtid": Control(
         "Switch a replica to GTID",
         control_gtid.why_not_enable,
         control_gtid.enable,
-        ("its source still has every transaction that it lacks",),
+        ("its source has not purged any transaction that the replica needs",),
     ),
     "disable-gtid": Control(
         "Switch a replica to file and position", control_gtid.why_not_disable, control_gtid.disable
@@ -186,28 +176,30 @@ CONTROLS: Mapping[str, Control] = {
         ("its SQL thread stopped with an error",),
     ),
     "gtid-errant-reset-master": Control(
-        "Forget errant transactions: wipe the binary logs, and keep the other transactions",
+        "Remove errant transactions from the executed GTID set, and delete the binary logs",
         control_gtid.why_not_reset,
         control_gtid.reset,
-        ("it has errant transactions", "no server replicates from it", "it takes no writes"),
+        ("it has errant transactions", "no server replicates from it", "it is read-only"),
         notes=control_gtid.note_on_data,
     ),
     "gtid-errant-inject-empty": Control(
-        "Put empty transactions on the master in place of the errant ones of an instance",
+        "Inject empty transactions on the master for the errant GTIDs of an instance",
         control_gtid.why_not_inject,
         control_gtid.inject,
-        ("it has errant transactions", "its cluster has a master that takes writes"),
+        ("it has errant transactions", "its cluster has a writable master"),
         notes=control_gtid.note_on_data,
     ),
     "flush-binary-logs": Control("Rotate the binary log", control_logs.why_no_log, control_logs.flush),
     "purge-binary-logs": Control(
-        "Delete the binary logs before a file",
+        "Purge the binary logs before a given file",
         control_logs.why_not_purge,
         control_logs.purge,
         notes=control_logs.note_on_purge,
     ),
-    "kill-query": Control("Kill the query of a connection", _why_no_query, _kill_query),
-    "set-read-only": Control("Set an instance read-only", _anything, _close),
-    "set-writeable": Control("Make an instance writable", _why_not_open, _open, warning=_overridden),
+    "kill-query": Control("Kill the query of a connection", _why_invalid_connection_id, _kill_query),
+    "set-read-only": Control("Set an instance read-only", _no_precondition, _read_only_steps),
+    "set-writeable": Control(
+        "Make an instance writable", _why_fenced, _writable_steps, warning=_gate_warning
+    ),
 }
-"""By the name that the API has for it."""
+"""The single-server operations, keyed by API name."""

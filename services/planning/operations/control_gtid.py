@@ -1,4 +1,4 @@
-"""Plans that concern single transactions of one server, or how it finds its place in its source."""
+"""Plans GTID operations on one server: switching auto-positioning, skipping, and fixing errant GTIDs."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ __all__ = [
     "why_not_skip",
 ]
 
-_INJECTED_AT_MOST = 10_000
+_MAX_INJECTED = 10_000
 _Steps = tuple[Step, ...]
 
 
@@ -41,18 +41,18 @@ def why_not_enable(subject: Subject) -> str:
     if _uses_gtid(instance):
         return f"{instance.key} already uses GTID"
     if source is None:
-        return f"its source {instance.master_key} is not known"
+        return f"its source {instance.master_key} has not been discovered"
     if instance.is_mariadb != source.is_mariadb:
-        return f"its source {source.key} has GTIDs of another kind"
+        return f"its source {source.key} uses an incompatible GTID format (MySQL versus MariaDB)"
     return "" if instance.is_mariadb else _why_no_auto_position(instance, source)
 
 
 def _why_no_auto_position(instance: Instance, source: Instance) -> str:
-    for one in (instance, source):
-        if one.gtid_mode != "ON":
-            return f"gtid_mode is {one.gtid_mode or 'OFF'} on {one.key}: it has to be ON"
+    for server in (instance, source):
+        if server.gtid_mode != "ON":
+            return f"gtid_mode is {server.gtid_mode or 'OFF'} on {server.key}, but must be ON"
     lacking = GtidSet.parse(source.gtid_purged) - GtidSet.parse(instance.executed_gtid_set)
-    return f"{source.key} has purged transactions that it does not have: {lacking}" if lacking else ""
+    return f"{source.key} has purged transactions that the replica needs: {lacking}" if lacking else ""
 
 
 def enable(subject: Subject) -> _Steps:
@@ -71,7 +71,7 @@ def why_not_disable(subject: Subject) -> str:
 
 def disable(subject: Subject) -> _Steps:
     instance = subject.instance
-    what = f"replicate from {instance.master_key} by file and position, from where it has executed"
+    what = f"replicate from {instance.master_key} by file and position, starting at the executed position"
     threads = running_threads(instance)
     return (step(instance, StepKind.USE_POSITION, what, source=instance.master_key, threads=threads),)
 
@@ -88,78 +88,78 @@ def why_not_skip(subject: Subject) -> str:
 
 def skip(subject: Subject) -> _Steps:
     instance = subject.instance
-    what = f"skip the transaction that failed, and only that one: {instance.last_sql_error}"
+    what = f"skip only the failed transaction: {instance.last_sql_error}"
     return (
         step(instance, StepKind.SKIP_TRANSACTION, what),
         step(instance, StepKind.START_REPLICATION, "start replication"),
     )
 
 
-def _errant(subject: Subject) -> str:
-    """Of a deposed master: all that its successor has not. Raises GtidSyntaxError."""
+def _errant_gtids(subject: Subject) -> str:
+    """Return the errant GTIDs: for a deposed master, those the new master lacks. Raises GtidSyntaxError."""
     if subject.successor is None:
         return subject.instance.gtid_errant
     return str(own_transactions(subject.instance, subject.successor))
 
 
-def _why_nothing_errant(subject: Subject) -> str:
+def _why_no_errant_gtids(subject: Subject) -> str:
     instance, successor = subject.instance, subject.successor
     if instance.is_mariadb:
-        return "MariaDB has positions, not sets: no transaction can be told from the others"
+        return "MariaDB tracks GTID positions rather than sets, so errant transactions cannot be isolated"
     if not instance.supports_oracle_gtid:
         return f"gtid requested for operation, but gtid is not supported by {instance.key}"
     reason = why_not_comparable(instance, successor) if successor is not None else ""
     try:
-        if reason or _errant(subject):
+        if reason or _errant_gtids(subject):
             return reason
     except GtidSyntaxError as error:
         return str(error)
     if successor is None:
         return "it has no errant transactions"
-    return f"it has no transaction that {successor.key} lacks: `orchestray -c rejoin -i {instance.key}`"
+    return f"{successor.key} already has all its transactions: run `orchestray -c rejoin -i {instance.key}`"
 
 
 def note_on_data(subject: Subject) -> tuple[str, ...]:
-    """Of a deposed master, which is to replicate next."""
+    """Return a warning, for a deposed master, that the errant changes to its data are not reverted."""
     if subject.successor is None:
         return ()
     return (
-        f"what these transactions changed stays in the data of {subject.instance.key}: undo it there before "
+        f"the changes made by these transactions remain on {subject.instance.key}: revert them there before "
         "`orchestray -c rejoin`, or clone the server",
     )
 
 
-def _will_not_operate(command: str, subject: Subject, reason: str) -> str:
-    """Scripts compare the words before the reason."""
+def _with_refusal_prefix(command: str, subject: Subject, reason: str) -> str:
+    """Prefix a refusal with the fixed wording that scripts match on."""
     return f"{command} will not operate on {subject.instance.key}: {reason}" if reason else ""
 
 
 def why_not_reset(subject: Subject) -> str:
-    return _will_not_operate("gtid-errant-reset-master", subject, _why_not_reset(subject))
+    return _with_refusal_prefix("gtid-errant-reset-master", subject, _why_not_reset(subject))
 
 
 def _why_not_reset(subject: Subject) -> str:
-    """Its binary logs are wiped: nobody may need them, and nothing else may execute meanwhile."""
+    """Return why the binary logs cannot be reset: a replica needs them, or a write could interfere."""
     instance = subject.instance
-    reason = _why_nothing_errant(subject)
+    reason = _why_no_errant_gtids(subject)
     if reason:
         return reason
     replicas = sorted(
-        {*instance.replicas, *(one.key for one in subject.cluster if one.master_key == instance.key)}
+        {*instance.replicas, *(server.key for server in subject.cluster if server.master_key == instance.key)}
     )
     if replicas:
-        return f"its binary logs would be wiped, and {', '.join(map(str, replicas))} replicate from it"
+        return f"its binary logs would be deleted, but it has replicas: {', '.join(map(str, replicas))}"
     if not instance.read_only:
-        return "it takes writes, which could come while its binary logs are wiped: make it read-only first"
+        return "it is writable, so a write could arrive during the binary log reset: set it read-only first"
     if instance.has_several_sources:
-        return "it has several sources, and what the others send could be executed meanwhile"
+        return "it is a multi-source replica, so another channel could apply transactions during the reset"
     return ""
 
 
 def reset(subject: Subject) -> _Steps:
     instance = subject.instance
-    errant, threads = _errant(subject), running_threads(instance)
-    what = f"reset the binary logs, and remove from the executed GTID set: {errant}"
+    errant, threads = _errant_gtids(subject), running_threads(instance)
+    what = f"reset the binary logs, and remove these GTIDs from the executed set: {errant}"
     steps = [step(instance, StepKind.FORGET_ERRANT, what, gtid_set=errant, threads=threads)]
     if instance.is_replica:
         stop = step(instance, StepKind.STOP_REPLICATION, "stop replication", threads=threads)
@@ -170,40 +170,39 @@ def reset(subject: Subject) -> _Steps:
 
 
 def _writable_master(subject: Subject) -> Instance | None:
-    """The cluster's; of two co-masters the one that takes writes."""
     candidates = subject.cluster if subject.successor is None else (subject.successor,)
     return next(
         (
-            one
-            for one in sorted(candidates, key=lambda one: (one.replication_depth, one.key))
-            if one.is_last_check_valid and not one.read_only and (one.is_co_master or not one.is_replica)
+            peer
+            for peer in sorted(candidates, key=lambda peer: (peer.replication_depth, peer.key))
+            if peer.is_last_check_valid and not peer.read_only and (peer.is_co_master or not peer.is_replica)
         ),
         None,
     )
 
 
 def why_not_inject(subject: Subject) -> str:
-    return _will_not_operate("gtid-errant-inject-empty", subject, _why_not_inject(subject))
+    return _with_refusal_prefix("gtid-errant-inject-empty", subject, _why_not_inject(subject))
 
 
 def _why_not_inject(subject: Subject) -> str:
-    reason = _why_nothing_errant(subject)
+    reason = _why_no_errant_gtids(subject)
     if reason:
         return reason
-    number = GtidSet.parse(_errant(subject)).count
-    if number > _INJECTED_AT_MOST:
+    number = GtidSet.parse(_errant_gtids(subject)).count
+    if number > _MAX_INJECTED:
         return (
-            f"it has {number} errant transactions, and at most {_INJECTED_AT_MOST} are injected: "
-            "gtid-errant-reset-master, or a new copy of the data, takes less time"
+            f"it has {number} errant transactions, but at most {_MAX_INJECTED} can be injected: "
+            "use gtid-errant-reset-master or rebuild the server, which is faster"
         )
     master = _writable_master(subject)
     if master is None:
-        return "its cluster has no master that takes writes"
+        return "its cluster has no writable master"
     return "" if master.supports_oracle_gtid else f"gtid_mode is OFF on the master {master.key}"
 
 
 def inject(subject: Subject) -> _Steps:
-    master, errant = _writable_master(subject), _errant(subject)
+    master, errant = _writable_master(subject), _errant_gtids(subject)
     assert master is not None
     number = GtidSet.parse(errant).count
     what = f"commit {number} empty transactions in place of {errant}"

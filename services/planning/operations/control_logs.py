@@ -1,4 +1,4 @@
-"""Plans for the binary logs of one server."""
+"""Plans the rotation and purging of a server's binary logs."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _LATEST = "latest"
 
 
 def why_no_log(subject: Subject) -> str:
-    return "" if subject.instance.log_bin_enabled else "it has no binary log"
+    return "" if subject.instance.log_bin_enabled else "binary logging is disabled"
 
 
 def flush(subject: Subject) -> tuple[Step, ...]:
@@ -24,15 +24,17 @@ def flush(subject: Subject) -> tuple[Step, ...]:
 
 
 def why_not_purge(subject: Subject) -> str:
-    """What a replica has not executed must stay, also if that replica was not seen."""
-    reason = why_no_log(subject) or _why_no_file(subject)
+    """Return why purging is unsafe. A replica that was never polled is assumed to need the logs."""
+    reason = why_no_log(subject) or _why_log_missing(subject)
     if reason or subject.force:
         return reason
-    instance, first = subject.instance, _first_kept(subject)
+    instance, first = subject.instance, _first_log_to_keep(subject)
     names = (instance.key, *instance.also_known_as)
-    known = {one.key: one for one in subject.cluster if one.key != instance.key}
-    for key in sorted({*instance.replicas, *(one.key for one in known.values() if _reads(one, names))}):
-        reason = _why_needed(key, known.get(key), names, first)
+    known = {peer.key: peer for peer in subject.cluster if peer.key != instance.key}
+    for key in sorted(
+        {*instance.replicas, *(peer.key for peer in known.values() if _is_replica_of(peer, names))}
+    ):
+        reason = _why_replica_needs_logs(key, known.get(key), names, first)
         if reason:
             return (
                 f"unsafe to purge the binary logs before {first.log_file}: {reason} (?force=true purges them)"
@@ -41,7 +43,7 @@ def why_not_purge(subject: Subject) -> str:
 
 
 def purge(subject: Subject) -> tuple[Step, ...]:
-    file = _first_kept(subject).log_file
+    file = _first_log_to_keep(subject).log_file
     what = f"delete the binary logs before {file}"
     return (step(subject.instance, StepKind.PURGE_LOGS, what, options=PurgeOptions(file)),)
 
@@ -52,45 +54,45 @@ def note_on_purge(subject: Subject) -> tuple[str, ...]:
     return ("all known replicas have applied the purged logs",)
 
 
-def _first_kept(subject: Subject) -> BinlogCoordinates:
+def _first_log_to_keep(subject: Subject) -> BinlogCoordinates:
     latest = subject.instance.self_coordinates.log_file
     return BinlogCoordinates(latest if subject.argument == _LATEST else subject.argument, 0)
 
 
-def _why_no_file(subject: Subject) -> str:
+def _why_log_missing(subject: Subject) -> str:
     try:
-        exists = _first_kept(subject) <= subject.instance.self_coordinates
+        exists = _first_log_to_keep(subject) <= subject.instance.self_coordinates
     except IncomparableCoordinatesError:
         exists = False
     return "" if exists else f"it has no binary log {subject.argument!r}"
 
 
-def _sources(replica: Instance) -> list[tuple[InstanceKey, BinlogCoordinates]]:
-    """Each server that it reads from, with the place up to which it has executed."""
-    channels = [(one.master_key, one.exec_coordinates) for one in replica.channels]
+def _source_positions(replica: Instance) -> list[tuple[InstanceKey, BinlogCoordinates]]:
+    """Return the source and the executed position of each of the replica's channels."""
+    channels = [(channel.master_key, channel.exec_coordinates) for channel in replica.channels]
     return [(replica.master_key, replica.exec_coordinates), *channels]
 
 
-def _is_named(source: InstanceKey, names: tuple[InstanceKey, ...]) -> bool:
-    """A detached replica still needs the logs: it goes on there once it is attached again."""
+def _source_is_in(source: InstanceKey, names: tuple[InstanceKey, ...]) -> bool:
+    """Return whether the source is one of ``names``, even if detached, as a reattach needs the logs."""
     return InstanceKey(source.hostname.lstrip("/"), source.port) in names
 
 
-def _reads(replica: Instance, names: tuple[InstanceKey, ...]) -> bool:
-    return any(_is_named(source, names) for source, _ in _sources(replica))
+def _is_replica_of(replica: Instance, names: tuple[InstanceKey, ...]) -> bool:
+    return any(_source_is_in(source, names) for source, _ in _source_positions(replica))
 
 
-def _why_needed(
+def _why_replica_needs_logs(
     key: InstanceKey, replica: Instance | None, names: tuple[InstanceKey, ...], first: BinlogCoordinates
 ) -> str:
     if replica is None or not replica.seen_at:
-        return f"what its replica {key} has executed is not known, as it was never polled"
-    places = [place for source, place in _sources(replica) if _is_named(source, names)]
-    for place in places:
+        return f"the position of its replica {key} is unknown, because that replica was never polled"
+    positions = [position for source, position in _source_positions(replica) if _source_is_in(source, names)]
+    for position in positions:
         try:
-            if place >= first:
+            if position >= first:
                 continue
         except IncomparableCoordinatesError:
             pass
-        return f"its replica {key} has only applied up to {place}"
-    return "" if places else f"what its replica {key} has executed is not known"
+        return f"its replica {key} has only applied up to {position}"
+    return "" if positions else f"the position of its replica {key} is unknown"

@@ -1,4 +1,4 @@
-"""Plans for the replication of one server: its threads, its source, its delay, semi-sync."""
+"""Plans changes to a server's replication threads, source, delay and semi-sync settings."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def why_not_replica(subject: Subject) -> str:
 
 
 def running_threads(instance: Instance) -> Threads:
-    """For ``Step.threads``: what runs is to run again afterwards. A receiver that tries to connect runs."""
+    """Return the running threads, for a step to restart. A connecting IO thread counts as running."""
     stopped = (ThreadState.STOPPED, ThreadState.NO_THREAD)
     receives = instance.receiver_state not in stopped
     if instance.applier_state in stopped:
@@ -49,7 +49,7 @@ def running_threads(instance: Instance) -> Threads:
 
 
 def threads_to_keep(replica: Instance) -> Threads:
-    """The same for a takeover. An IO thread that failed on the old source is started on the new one."""
+    """Return the threads to start after a move: the running ones, and an IO thread stopped by an error."""
     receives = replica.receiver_state is not ThreadState.STOPPED or bool(replica.last_io_errno)
     if replica.applier_state is ThreadState.STOPPED:
         return Threads.RECEIVER if receives else Threads.NONE
@@ -57,13 +57,13 @@ def threads_to_keep(replica: Instance) -> Threads:
 
 
 def start(subject: Subject) -> _Steps:
-    """A replica with a semi-sync priority acknowledges, and does not wait for acknowledgements itself."""
+    """Plan START REPLICA. A replica with a semi-sync priority gets replica-side semi-sync only."""
     instance = subject.instance
     steps = [step(instance, StepKind.START_REPLICATION, "start replication")]
     if instance.semi_sync_priority > 0 and instance.semi_sync_available:
         on = instance.promotion_rule != "must_not"
         if on != instance.semi_sync_replica_enabled:
-            steps.insert(0, _semi_sync_replica(instance, on=on))
+            steps.insert(0, _semi_sync_replica_step(instance, on=on))
         if instance.semi_sync_master_enabled:
             what = "disable source-side semi-sync"
             steps.insert(0, step(instance, StepKind.SEMI_SYNC_SOURCE_OFF, what))
@@ -75,7 +75,7 @@ def stop(subject: Subject) -> _Steps:
 
 
 def restart(subject: Subject) -> _Steps:
-    """MariaDB by GTID discards the relay log at a start with both threads stopped, so one always runs."""
+    """Plan a restart. With MariaDB GTID, restart the threads in turn: stopping both loses the relay log."""
     instance = subject.instance
     if instance.using_mariadb_gtid and instance.replication_running:
         return (
@@ -86,14 +86,14 @@ def restart(subject: Subject) -> _Steps:
 
 
 def stop_nicely(subject: Subject) -> _Steps:
-    """What a delayed replica has retrieved is not waited for, as in orchestrator."""
+    """Plan a stop after the relay log is applied. As in orchestrator, a delayed replica stops at once."""
     instance = subject.instance
     if instance.sql_delay_seconds:
         return stop(subject)
-    return (_execute_retrieved(instance, applies_all=True), *stop(subject))
+    return (_apply_relay_log_step(instance, applies_all=True), *stop(subject))
 
 
-def _execute_retrieved(instance: Instance, *, applies_all: bool = False) -> Step:
+def _apply_relay_log_step(instance: Instance, *, applies_all: bool = False) -> Step:
     what = "stop the IO thread, and apply the relay log"
     threads = running_threads(instance)
     undo = "start the IO thread again" if threads.has_receiver else ""
@@ -108,11 +108,11 @@ def reset(subject: Subject) -> _Steps:
     forget = step(instance, StepKind.FORGET_SOURCE, "reset its replication settings and credentials")
     if not instance.is_replica:
         return (forget,)
-    return (_execute_retrieved(instance), forget)
+    return (_apply_relay_log_step(instance), forget)
 
 
 def note_on_reset(subject: Subject) -> tuple[str, ...]:
-    lost = "the account and the TLS settings for its source are lost; detach-replica keeps them"
+    lost = "the replication account and TLS settings will be lost; use detach-replica to keep them"
     return (lost,) if subject.instance.is_replica else ()
 
 
@@ -126,10 +126,8 @@ def detach(subject: Subject) -> _Steps:
     instance = subject.instance
     source = instance.master_key
     return (
-        *_keeping_relay_log(instance),
-        step(
-            instance, StepKind.DETACH, f"name its source //{source}, where it cannot connect", source=source
-        ),
+        *_preserve_relay_log_steps(instance),
+        step(instance, StepKind.DETACH, f"set its source to the invalid host //{source}", source=source),
     )
 
 
@@ -147,11 +145,11 @@ def reattach(subject: Subject) -> _Steps:
     return (step(instance, StepKind.REATTACH, what, source=source, threads=Threads.BOTH),)
 
 
-def _keeping_relay_log(instance: Instance) -> _Steps:
-    """MySQL keeps it if it replicates by GTID and its applier runs; else it has to be executed before."""
+def _preserve_relay_log_steps(instance: Instance) -> _Steps:
+    """Return a step that applies the relay log, unless MySQL keeps it (GTID with a running SQL thread)."""
     if instance.using_oracle_gtid and instance.applier_state is ThreadState.RUNNING:
         return ()
-    return (_execute_retrieved(instance),)
+    return (_apply_relay_log_step(instance),)
 
 
 def why_not_delay(subject: Subject) -> str:
@@ -181,7 +179,7 @@ def change_credentials(subject: Subject) -> _Steps:
 
 
 def semi_sync_source_on(subject: Subject) -> _Steps:
-    what = "wait for acknowledgements of replicas at each commit"
+    what = "enable source-side semi-sync"
     return (step(subject.instance, StepKind.SEMI_SYNC_SOURCE_ON, what),)
 
 
@@ -191,21 +189,21 @@ def semi_sync_source_off(subject: Subject) -> _Steps:
 
 
 def semi_sync_replica_on(subject: Subject) -> _Steps:
-    return _switch_replica_side(subject.instance, on=True)
+    return _set_replica_semi_sync(subject.instance, on=True)
 
 
 def semi_sync_replica_off(subject: Subject) -> _Steps:
-    return _switch_replica_side(subject.instance, on=False)
+    return _set_replica_semi_sync(subject.instance, on=False)
 
 
-def _switch_replica_side(instance: Instance, *, on: bool) -> _Steps:
-    switch = _semi_sync_replica(instance, on=on)
+def _set_replica_semi_sync(instance: Instance, *, on: bool) -> _Steps:
+    switch = _semi_sync_replica_step(instance, on=on)
     if instance.receiver_state in (ThreadState.STOPPED, ThreadState.NO_THREAD):
         return (switch,)
-    what = "restart the IO thread: it reads the setting when it connects"
+    what = "restart the IO thread so that the setting takes effect"
     return (switch, step(instance, StepKind.RESTART_RECEIVER, what))
 
 
-def _semi_sync_replica(instance: Instance, *, on: bool) -> Step:
+def _semi_sync_replica_step(instance: Instance, *, on: bool) -> Step:
     what = f"turn replica-side semi-sync {'on' if on else 'off'}"
     return step(instance, StepKind.SEMI_SYNC_REPLICA, what, options=SemiSyncOptions(enabled=on))

@@ -1,4 +1,4 @@
-"""What a plan for an operation on one server is made from."""
+"""The inputs for planning a single-server operation."""
 
 from __future__ import annotations
 
@@ -18,26 +18,24 @@ _NUMBER = re.compile(r"[0-9]{1,18}")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ControlPolicy:
-    """The settings that these operations depend on, and the deposed masters."""
-
     use_super_read_only: bool = False
-    """``set-read-only`` binds privileged accounts too."""
+    """Whether ``set-read-only`` also blocks privileged accounts."""
     deposed: frozenset[InstanceKey] = frozenset()
-    """Former masters, which are made read-only whenever they accept writes."""
+    """Former masters, which are set read-only whenever they are found writable."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Subject:
-    """The server of an operation, with all servers of its cluster."""
+    """The target server of an operation, together with its cluster and the request's arguments."""
 
     instance: Instance
     cluster: tuple[Instance, ...] = ()
     policy: ControlPolicy = ControlPolicy()
     argument: str = ""
-    """A number or the name of a file, where the operation takes one."""
+    """The operation's argument, if it takes one: a number or a file name."""
     force: bool = False
     successor: Instance | None = None
-    """Of a deposed master: the server that took its place."""
+    """The new master, if the target is a deposed master."""
 
     @property
     def number(self) -> int | None:
@@ -45,10 +43,9 @@ class Subject:
 
     @property
     def source(self) -> Instance | None:
-        """The server that it replicates from, if that is known."""
-        return next((one for one in self.cluster if one.key == self.instance.master_key), None)
+        return next((server for server in self.cluster if server.key == self.instance.master_key), None)
 
 
 def step(instance: Instance, kind: StepKind, what: str, **more: Any) -> Step:
-    """One that ``plan_control`` gives its number."""
+    """Create an unnumbered step. It is numbered when it is added to a plan."""
     return Step(number=0, stage=0, kind=kind, instance=instance.key, what=what, **more)

@@ -1,4 +1,4 @@
-"""The table of operation kinds: how each is planned, hooked, rolled back and resumed."""
+"""Defines how each kind of operation is planned, rolled back and resumed, and which hooks it runs."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Planner = Callable[[OperationRequest, Instance, tuple[Instance, ...], OperationP
 
 
 class Hooks(Enum):
-    """Which hooks run around an operation."""
+    """The set of hooks that runs before and after an operation."""
 
     NONE = auto()
     GRACEFUL_TAKEOVER = auto()
@@ -35,7 +35,7 @@ class Hooks(Enum):
 
 
 class Driver(Enum):
-    """What executes an operation, and resumes it after an interruption."""
+    """The component that executes an operation and resumes it after an interruption."""
 
     OPERATION = auto()
     REBUILD = auto()
@@ -44,21 +44,21 @@ class Driver(Enum):
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperationKind:
     planner: Planner | None = None
-    """None if the driver plans the operation itself."""
+    """The planning function, or None if the driver plans the operation itself."""
     checks: tuple[str, ...] = ()
-    """The preconditions that the planner verifies, as a dry run shows them."""
+    """The preconditions that the planner verifies, as listed in a dry run."""
     hooks: Hooks = Hooks.NONE
     driver: Driver = Driver.OPERATION
     is_policy_change: bool = False
-    """A durability policy planned it. Every prefix of such a plan is safe, so it is neither reviewed nor rolled
-    back. After an interruption, only half-done steps are completed, and the policy plans again."""
+    """Whether a durability policy made the plan. It is safe to stop after any step, so it is not reviewed or
+    rolled back. After an interruption, only steps in progress are completed, and the policy plans again."""
     accepts_force: bool = False
     may_block_commits: bool = False
-    """The user asked for something that can block semi-sync commits, so the plan warns instead of refusing."""
+    """Whether the plan only warns about blocking semi-sync commits, because the user asked for the change."""
     chooses_successor: bool = False
-    """The takeover picks the best replica if the request names none."""
+    """Whether the takeover picks the best replica when the request does not name one."""
     restores_channel: bool = False
-    """The server gets the channel settings that its successor had before the promotion."""
+    """Whether the server gets the channel settings that its successor had before being promoted."""
 
     @property
     def is_takeover(self) -> bool:
@@ -69,7 +69,7 @@ class OperationKind:
         return self.hooks is Hooks.FORCED_TAKEOVER
 
 
-def _takeover(
+def _takeover_plan(
     request: OperationRequest, master: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
 ) -> Plan | Refusal:
     if master.key in policy.control.deposed:
@@ -81,7 +81,7 @@ def _takeover(
     )
 
 
-def _control(
+def _control_plan(
     request: OperationRequest, instance: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
 ) -> Plan | Refusal:
     subject = Subject(
@@ -90,19 +90,19 @@ def _control(
         policy=policy.control,
         argument=request.argument,
         force=request.force,
-        successor=next((one for one in instances if one.key == request.other), None),
+        successor=next((server for server in instances if server.key == request.other), None),
     )
     return plan_control(request.name, subject)
 
 
-def _move(
+def _move_plan(
     request: OperationRequest, _instance: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
 ) -> Plan | Refusal:
     move = MoveRequest(request.name, request.key, request.other, request.argument)
     return plan_move(move, instances, policy.takeover.replication, policy.takeover.promotion.ignores)
 
 
-def _rejoin(
+def _rejoin_plan(
     request: OperationRequest, instance: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
 ) -> Plan | Refusal:
     servers = Servers(instances, policy.takeover.replication)
@@ -113,39 +113,41 @@ def _rejoin(
     return plan_return(instance.key, request.other, servers, policy.rejoin, request.argument)
 
 
-def _if_still_due(
+def _policy_change_plan(
     request: OperationRequest, instance: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
 ) -> Plan | Refusal:
-    """``request.argument`` is the id of a plan of the durability policy."""
+    """Return the policy's plan with the id ``request.argument``, or an empty plan if it is not due."""
     if instance.key in policy.control.deposed:
         return Refusal.because(f"{instance.key} is a deposed master")
     is_needed = request.name == Transition.HOLD
     durability = replace(policy.takeover.promotion.durability, is_paused=request.is_paused)
     plans = due_plans(instance, instances, durability, is_needed=is_needed)
-    due = (one for one in plans if one.id == request.argument)
+    due = (plan for plan in plans if plan.id == request.argument)
     return next(due, Plan(name=request.name, subject=request.key, steps=()))
 
 
 _TAKEOVER = OperationKind(
-    planner=_takeover,
+    planner=_takeover_plan,
     checks=(
-        "the new master replicates without errors, lag, delay or filters, and wrote nothing itself",
-        "the other replicas that are not downtimed can follow it",
+        "the new master replicates without errors, lag, delay or filters, and has no errant transactions",
+        "all other replicas that are not downtimed can replicate from the new master",
     ),
     hooks=Hooks.GRACEFUL_TAKEOVER,
 )
 _CONTROL = OperationKind(
-    planner=_control, checks=("the server is reachable and in the required state",), may_block_commits=True
+    planner=_control_plan,
+    checks=("the server is reachable and in the required state",),
+    may_block_commits=True,
 )
 _MOVE = OperationKind(
-    planner=_move,
+    planner=_move_plan,
     checks=(
-        "each replica can replicate from its new source: its binary log, version, format, filters, server id "
-        "and delay allow it, and the place in it is known",
+        "each replica can replicate from its new source: binary logging, version, format, filters, server id "
+        "and delay are compatible, and the start position is known",
     ),
     accepts_force=True,
 )
-_POLICY_CHANGE = OperationKind(planner=_if_still_due, is_policy_change=True)
+_POLICY_CHANGE = OperationKind(planner=_policy_change_plan, is_policy_change=True)
 _NO_OPERATION = OperationKind()
 
 OPERATION_KINDS: Mapping[str, OperationKind] = {
@@ -160,15 +162,13 @@ OPERATION_KINDS: Mapping[str, OperationKind] = {
     "take-master": replace(_MOVE, hooks=Hooks.TAKE_MASTER),
     **dict.fromkeys((transition.value for transition in Transition), _POLICY_CHANGE),
     REJOIN: OperationKind(
-        planner=_rejoin,
-        checks=(
-            "the new master has all transactions of the old one, and its binary logs what that one lacks",
-        ),
+        planner=_rejoin_plan,
+        checks=("the new master has all transactions of the old master, and the binary logs that it needs",),
         restores_channel=True,
     ),
     REBUILD: OperationKind(hooks=Hooks.REBUILD, driver=Driver.REBUILD),
 }
-"""By the operation's name in the API, which is also its type in the store."""
+"""The operation kinds, keyed by API name. The store uses the same name as the operation's type."""
 TAKEOVERS = frozenset(name for name, kind in OPERATION_KINDS.items() if kind.is_takeover)
 
 
@@ -180,7 +180,7 @@ def kind_of(name: str) -> OperationKind:
 def plan_operation(
     request: OperationRequest, instances: tuple[Instance, ...], policy: OperationPolicy
 ) -> Plan | Refusal:
-    """Plan a request. ``instances`` are all servers of the cluster, freshly polled."""
+    """Plan a requested operation. ``instances`` must be all servers of the cluster, freshly polled."""
     instance = next((server for server in instances if server.key == request.key), None)
     if instance is None:
         return Refusal.because(f"Cannot read instance: {request.key}")

@@ -1,7 +1,7 @@
-"""How a replica can be moved below another server, and the rules that forbid it.
+"""Checks whether a replica can be moved to another source, and selects the method.
 
-By GTID a replica finds its place in any source by itself. By file and position its place is known in two
-cases only: below a sibling that has executed exactly as much, and in the source of its source.
+With GTID, a replica finds its position on any source. With file and position, the new position is known only
+for a sibling that has executed exactly the same transactions, and for the source of the replica's source.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ def nobody(_key: InstanceKey) -> bool:
 
 
 class MoveRefusedError(Exception):
-    """The text is the reason."""
+    """Raised when a move is not allowed. The message gives the reason."""
 
 
 class Servers:
-    """The servers of a cluster, by their names.
+    """The servers of a cluster, indexed by key. A failed lookup or check raises MoveRefusedError.
 
-    ``ignores``: whether ``PromotionIgnoreHostnameFilters`` has a server.
+    ``ignores`` returns whether a server matches ``PromotionIgnoreHostnameFilters``.
     """
 
     def __init__(
@@ -46,7 +46,7 @@ class Servers:
         policy: ReplicationPolicy,
         ignores: Callable[[InstanceKey], bool] = nobody,
     ) -> None:
-        self._instances = {one.key: one for one in instances}
+        self._instances = {server.key: server for server in instances}
         self.policy = policy
         self.ignores = ignores
 
@@ -54,27 +54,27 @@ class Servers:
         return iter(self._instances.values())
 
     def known(self, key: InstanceKey) -> Instance:
-        """It may be dead."""
-        found = self._instances.get(key)
-        if found is None:
+        """Return the server with this key, even if it is unreachable."""
+        instance = self._instances.get(key)
+        if instance is None:
             raise MoveRefusedError(f"Cannot read instance: {key}")
-        return found
+        return instance
 
     def server(self, key: InstanceKey) -> Instance:
-        """It answers."""
-        found = self.known(key)
-        if not found.is_last_check_valid:
-            raise MoveRefusedError(f"{key} is unreachable: {found.last_check_error or 'not polled yet'}")
-        return found
+        """Return the server with this key, which must be reachable."""
+        instance = self.known(key)
+        if not instance.is_last_check_valid:
+            raise MoveRefusedError(f"{key} is unreachable: {instance.last_check_error or 'not polled yet'}")
+        return instance
 
     def source_of(self, replica: Instance) -> Instance:
-        """It may be dead."""
+        """Return the replica's source, even if it is unreachable."""
         if not replica.is_replica:
             raise MoveRefusedError(f"instance is not a replica: {replica.key}")
         return self.known(replica.master_key)
 
     def above(self, replica: Instance) -> Instance:
-        """The source of its source, which answers."""
+        """Return the source of the replica's source, which must be reachable."""
         source = self.source_of(replica)
         if not source.is_replica:
             raise MoveRefusedError(f"master is not a replica itself: {source.key}")
@@ -85,12 +85,12 @@ class Servers:
             wanted = re.compile(pattern)
         except re.error as error:
             raise MoveRefusedError(f"the pattern {pattern!r} is not a regular expression: {error}") from None
-        replicas = (one for one in self._instances.values() if one.master_key == key and one.key != key)
+        replicas = (peer for peer in self._instances.values() if peer.master_key == key and peer.key != key)
         return tuple(
-            sorted((one for one in replicas if wanted.search(str(one.key))), key=lambda one: one.key)
+            sorted((peer for peer in replicas if wanted.search(str(peer.key))), key=lambda peer: peer.key)
         )
 
-    def _is_below(self, key: InstanceKey, ancestor: InstanceKey) -> bool:
+    def _is_descendant(self, key: InstanceKey, ancestor: InstanceKey) -> bool:
         seen: set[InstanceKey] = set()
         while key in self._instances and key not in seen:
             if key == ancestor:
@@ -100,26 +100,26 @@ class Servers:
         return False
 
     def how(self, replica: Instance, source: Instance, *, by_gtid: bool = False) -> StepKind:
-        """How ``replica`` can be moved below ``source``; ``by_gtid``: in no other way than by GTID.
+        """Return the kind of step that moves ``replica`` to ``source``. ``by_gtid`` allows only GTID.
 
-        Raises MoveRefusedError with the rule against it.
+        Raises MoveRefusedError with the reason if the move is not allowed.
         """
         self.server(replica.key)
-        _check_group(replica, source)
+        _check_group_replication(replica, source)
         if not replica.is_replica:
             raise MoveRefusedError(f"instance is not a replica: {replica.key}")
-        if replica.key == source.key or self._is_below(source.key, replica.key):
-            raise MoveRefusedError(f"{source.key} is {replica.key} or one of its replicas")
+        if replica.key == source.key or self._is_descendant(source.key, replica.key):
+            raise MoveRefusedError(f"{source.key} is either {replica.key} itself or one of its replicas")
         self.check_can_follow(replica, source)
         if by_gtid and not uses_gtid(replica):
             raise MoveRefusedError(why_not_replicate_by_gtid(replica, source))
         if uses_gtid(replica):
             if source.key != replica.master_key:
-                self._check_nothing_is_left_behind(replica, source)
+                self._check_no_extra_transactions(replica, source)
             return StepKind.MOVE
         if source.key == replica.master_key:
             return StepKind.MOVE
-        return self._by_position(replica, source)
+        return self._positional_move_kind(replica, source)
 
     def check_can_follow(
         self, replica: Instance, source: Instance, in_place_of: Instance | None = None
@@ -127,82 +127,84 @@ class Servers:
         if reason := why_not_follow(replica, source, self.policy, in_place_of=in_place_of):
             raise MoveRefusedError(reason)
 
-    def _by_position(self, replica: Instance, source: Instance) -> StepKind:
+    def _positional_move_kind(self, replica: Instance, source: Instance) -> StepKind:
         if source.master_key == replica.master_key:
             if source.is_co_master and not source.read_only:
                 raise MoveRefusedError(f"{source.key} is a writable co-master: make it read-only first")
-            if self._answers(replica.master_key):
-                self._check_replicates(replica, source)
+            if self._is_reachable(replica.master_key):
+                self._check_replicating(replica, source)
             else:
-                _check_same_place(replica, source)
+                _check_same_position(replica, source)
             return StepKind.MOVE_BELOW
-        present = self.server(replica.master_key)
-        if source.key == present.master_key:
-            self._check_replicates(replica, present)
+        old_source = self.server(replica.master_key)
+        if source.key == old_source.master_key:
+            self._check_replicating(replica, old_source)
             return StepKind.MOVE_UP
         raise MoveRefusedError(
-            f"{replica.key} does not replicate by GTID: it can only follow a sibling or the source "
+            f"{replica.key} does not use GTID, so it can only be moved to a sibling or to the source "
             f"of its source, and {source.key} is neither"
         )
 
     def with_source(self, replica: Instance, source: Instance) -> Servers:
-        """As they will be once ``replica`` follows ``source``."""
+        """Return a copy in which ``replica`` replicates from ``source``."""
         moved = replace(replica, master_key=source.key)
         return Servers({**self._instances, replica.key: moved}.values(), self.policy, self.ignores)
 
-    def _answers(self, key: InstanceKey) -> bool:
+    def _is_reachable(self, key: InstanceKey) -> bool:
         return key in self._instances and self._instances[key].is_last_check_valid
 
-    def _check_nothing_is_left_behind(self, replica: Instance, source: Instance) -> None:
-        """What only the replica has may be needed where it is, and is of no use in another cluster."""
+    def _check_no_extra_transactions(self, replica: Instance, source: Instance) -> None:
+        """Refuse to move an orphaned replica, or to change its cluster, if it has extra transactions.
+
+        Its own cluster may need those transactions, and they are useless in another cluster.
+        """
         elsewhere = replica.cluster_name != source.cluster_name
         if elsewhere and replica.has_several_sources:
             raise MoveRefusedError(
-                f"{replica.key} has several sources: it is moved only within {replica.cluster_name}"
+                f"{replica.key} is a multi-source replica and can only be moved within {replica.cluster_name}"
             )
-        is_orphan = replica.master_key in self._instances and not self._answers(replica.master_key)
+        is_orphan = replica.master_key in self._instances and not self._is_reachable(replica.master_key)
         if not elsewhere and not is_orphan:
             return
         try:
-            more = _held(replica) - _held(source)
+            extra = _executed_or_retrieved(replica) - _executed_or_retrieved(source)
         except GtidSyntaxError as error:
             raise MoveRefusedError(f"{replica.key} and {source.key} cannot be compared: {error}") from None
-        if more:
-            of = f" of {replica.master_key}, which is unreachable," if is_orphan else ""
-            raise MoveRefusedError(f"{replica.key} has transactions{of} that {source.key} lacks: {more}")
+        if extra:
+            origin = f" from its unreachable source {replica.master_key}" if is_orphan else ""
+            raise MoveRefusedError(f"{replica.key} has transactions{origin} that {source.key} lacks: {extra}")
 
-    def _check_replicates(self, *replicas: Instance) -> None:
-        """Both have to reach the same place soon."""
-        most = self.policy.reasonable_maintenance_lag_seconds
-        for one in replicas:
-            if not one.replication_running:
-                why = one.last_io_error or one.last_sql_error or "start its replication first"
-                raise MoveRefusedError(f"instance is not replicating: {one.key}: {why}")
-            lag = one.replication_lag_seconds
+    def _check_replicating(self, *replicas: Instance) -> None:
+        """Require running replication and low lag, so that the servers can reach the same position soon."""
+        max_lag = self.policy.reasonable_maintenance_lag_seconds
+        for replica in replicas:
+            if not replica.replication_running:
+                why = replica.last_io_error or replica.last_sql_error or "start its replication first"
+                raise MoveRefusedError(f"instance is not replicating: {replica.key}: {why}")
+            lag = replica.replication_lag_seconds
             if lag is None:
-                raise MoveRefusedError(f"cannot determine replication lag: {one.key}")
-            if abs(lag - one.sql_delay_seconds) > most:
-                raise MoveRefusedError(f"lags too much: {one.key}: {lag} s")
+                raise MoveRefusedError(f"cannot determine replication lag: {replica.key}")
+            if abs(lag - replica.sql_delay_seconds) > max_lag:
+                raise MoveRefusedError(f"lags too much: {replica.key}: {lag} s")
 
 
-def _held(instance: Instance) -> TransactionSet:
-    """All that it has executed or retrieved."""
+def _executed_or_retrieved(instance: Instance) -> TransactionSet:
     retrieved = instance.retrieved_gtid_set or instance.gtid_io_pos
     return parse_gtids(instance.executed, mariadb=instance.is_mariadb) | parse_gtids(
         retrieved, mariadb=instance.is_mariadb
     )
 
 
-def _check_same_place(replica: Instance, sibling: Instance) -> None:
-    """Their source is dead: neither can receive what only the other one has."""
-    for one in (replica, sibling):
-        if one.applier_state is not ThreadState.RUNNING:
+def _check_same_position(replica: Instance, sibling: Instance) -> None:
+    """Require two siblings to have received the same binary log position from their dead source."""
+    for server in (replica, sibling):
+        if server.applier_state is not ThreadState.RUNNING:
             raise MoveRefusedError(
-                f"instance is not replicating: {one.key}: {one.last_sql_error or 'stopped'}"
+                f"instance is not replicating: {server.key}: {server.last_sql_error or 'stopped'}"
             )
     if replica.read_coordinates != sibling.read_coordinates:
         raise MoveRefusedError(
-            f"{replica.master_key} is unreachable, and of its binary log {replica.key} has received up to "
+            f"{replica.master_key} is unreachable, and its replicas differ: {replica.key} has received up to "
             f"{replica.read_coordinates}, {sibling.key} up to {sibling.read_coordinates}"
         )
 
@@ -214,7 +216,7 @@ def _check_not_secondary(replica: Instance) -> None:
         )
 
 
-def _check_group(replica: Instance, source: Instance) -> None:
+def _check_group_replication(replica: Instance, source: Instance) -> None:
     if not replica.is_group_member:
         return
     _check_not_secondary(replica)
@@ -223,10 +225,10 @@ def _check_group(replica: Instance, source: Instance) -> None:
 
 
 def check_co_master(servers: Servers, replica: Instance, master: Instance) -> None:
-    """Whether ``master`` may replicate from its own replica. Raises MoveRefusedError.
+    """Raise MoveRefusedError unless ``master`` can replicate from its own replica.
 
-    Without GTID it begins where the replica's binary log ends: everything before is the master's own. A
-    master that replicates from another one has to end that first, because its place there would be lost.
+    Without GTID, the master starts at the end of the replica's binary log, since all earlier events came from
+    the master. If the master already has a source, it must be reset first, as that position would be lost.
     """
     _check_not_secondary(replica)
     if master.master_key == replica.key:
@@ -246,5 +248,5 @@ def check_co_master(servers: Servers, replica: Instance, master: Instance) -> No
     if master.is_replica and not uses_gtid(replica):
         raise MoveRefusedError(
             f"{replica.key} does not replicate by GTID, and {master.key} replicates from "
-            f"{master.master_key}: end that first (`orchestray -c reset-replica -i {master.key}`)"
+            f"{master.master_key}: first run `orchestray -c reset-replica -i {master.key}`"
         )

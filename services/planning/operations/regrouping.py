@@ -1,4 +1,4 @@
-"""Which of a server's replicas can become the source of the others."""
+"""Chooses the replica that becomes the source of its siblings when replicas are regrouped."""
 
 from __future__ import annotations
 
@@ -17,22 +17,24 @@ __all__ = ["fullest"]
 def fullest(
     source: Instance, replicas: Sequence[Instance], ignores: Callable[[InstanceKey], bool]
 ) -> Instance:
-    """The one that holds most of those that may be promoted, ranked as for the recovery of ``source``.
+    """Return the promotable replica with the most transactions. Ties are ranked as in a failover.
 
-    Raises MoveRefusedError if there is none.
+    Raises MoveRefusedError if no replica of ``source`` is promotable.
     """
     policy = PromotionPolicy(ignores=ignores)
     candidates = assess(source, replicas, policy)
     options = rank(source, candidates, policy)
-    fit = [
-        one.candidate
-        for one in options
-        if not one.candidate.bans and one.candidate.stall is not Stall.TRAPPED
+    eligible = [
+        option.candidate
+        for option in options
+        if not option.candidate.bans and option.candidate.stall is not Stall.TRAPPED
     ]
-    if not fit:
-        reasons = "; ".join(f"{one.candidate.key} {', '.join(one.ranked(source).reasons)}" for one in options)
+    if not eligible:
+        reasons = "; ".join(
+            f"{option.candidate.key} {', '.join(option.ranked(source).reasons)}" for option in options
+        )
         raise MoveRefusedError(f"no replica of {source.key} can become the source of the others: {reasons}")
-    everything = fit[0].holds
+    combined = eligible[0].holds
     for candidate in candidates:
-        everything = everything | candidate.holds
-    return min(fit, key=lambda candidate: (everything - candidate.holds).count).instance
+        combined = combined | candidate.holds
+    return min(eligible, key=lambda candidate: (combined - candidate.holds).count).instance

@@ -17,23 +17,23 @@ __all__ = ["OperationPolicy", "OperationRequest"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperationRequest:
-    """``name`` is that of the route: ``stop-replica``."""
+    """A request to run an operation. ``name`` is the API route's name, such as ``stop-replica``."""
 
     name: str
     key: InstanceKey
-    """The server that it is about; of a takeover, the master."""
+    """The server to operate on. For a takeover, this is the current master."""
     other: InstanceKey = NO_KEY
-    """The server that it is to follow, or that is to take its place."""
+    """The new source of that server, or the server that replaces it."""
     argument: str = ""
     force: bool = False
-    """Do it although a precondition fails that protects others; of a forced takeover: accept a loss."""
+    """Whether to override checks that protect other servers or, in a forced takeover, to accept data loss."""
     by: str = ""
-    """Who requests it, as the audit shows it."""
+    """The requester's name, as shown in the audit log."""
     plan: str = ""
-    """The id of the plan that was confirmed: with another one the operation is refused."""
+    """The id of the plan that the user confirmed. The operation is refused if its plan has changed."""
 
     is_paused: bool = False
-    """Of a durability policy: the cluster's recoveries are switched off."""
+    """Whether recoveries are disabled for the cluster. Only durability policy changes use this."""
 
     def __str__(self) -> str:
         other = f" {self.other}" if self.other != NO_KEY else ""

@@ -1,4 +1,4 @@
-"""The result of a requested operation, as its caller receives it."""
+"""The result that a requested operation returns to its caller."""
 
 from __future__ import annotations
 
@@ -14,12 +14,10 @@ __all__ = ["OperationResult"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperationResult:
-    """What became of a request."""
-
     plan: Plan
     recovery: Recovery | None = None
-    """As it is registered; None for a dry run."""
+    """The operation's record in the store, or None for a dry run."""
     failures: tuple[tuple[InstanceKey, str], ...] = ()
-    """Of several servers those for which it was not done, with the reasons."""
+    """The servers that were skipped or failed in a multi-server operation, each with the reason."""
     instances: tuple[Instance, ...] = ()
-    """The changed servers as they are now."""
+    """The state of the changed servers after the operation."""

@@ -1,4 +1,4 @@
-"""The last pass over the plan of every operation and repair: acknowledgements, and stopped threads."""
+"""The final review of every operation and repair plan, for blocked commits and stopped threads."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from services.planning.step_options import NO_OPTIONS
 
 __all__ = ["reviewed"]
 
-_CONNECTING = MOVING | {
+_RECONNECTING_KINDS = MOVING | {
     StepKind.START_REPLICATION,
     StepKind.RESTART_RECEIVER,
     StepKind.REATTACH,
@@ -23,64 +23,64 @@ _CONNECTING = MOVING | {
     StepKind.USE_GTID,
     StepKind.USE_POSITION,
 }
-_FORCE = "or accept that with --force (?force=true)"
+_FORCE_HINT = "or override with --force (?force=true)"
 
 
 def reviewed(
     plan: Plan, cluster: Sequence[Instance], deposed: Collection[InstanceKey], *, may_block: bool
 ) -> Plan | Refusal:
-    """``may_block``: stopping a replica or changing semi-sync is what was asked for, so it only warns."""
-    servers = {one.key: one for one in cluster}
+    """Refuse a plan that would block commits, or only warn if the user asked for that (``may_block``)."""
+    servers = {server.key: server for server in cluster}
     before, after = shortages_after((), cluster), shortages_after(plan.steps, cluster)
-    interrupted = set(_interrupted(plan, servers)) - after.keys()
-    # MySQL's thread for acknowledgements notices a new connection only after its one-second timeout.
+    interrupted = set(_interrupted_masters(plan, servers)) - after.keys()
+    # MySQL's ack receiver thread notices a new connection only after its one-second timeout.
     pauses = [
-        f"commits on {key} pause for a second while a replica that it needs for semi-sync reconnects"
+        f"commits on {key} will pause for a second while a required semi-sync replica reconnects"
         for key in sorted(interrupted)
         if not servers[key].is_mariadb
     ]
     if not may_block and pauses:
         return Refusal.because(
-            f"{pauses[0]}: run enable-semi-sync-replica on another direct replica, {_FORCE}"
+            f"{pauses[0]}: run enable-semi-sync-replica on another direct replica, {_FORCE_HINT}"
         )
-    # Unless it may block, a plan that stops a replica starts it again: that is judged as a reconnect.
+    # Without may_block, a plan restarts every replica that it stops. That was checked above as a reconnect.
     lasting = [step for step in plan.steps if step.kind is not StepKind.STOP_REPLICATION]
     if not may_block and (
         shortage := first_shortage(lasting, cluster)
-        or first_shortage(_undone(plan, lasting, servers), cluster)
+        or first_shortage(_with_rollback(plan, lasting, servers), cluster)
     ):
         return Refusal.because(str(shortage))
-    shortages = (str(found) for key, found in after.items() if key not in before)
+    shortages = (str(shortage) for key, shortage in after.items() if key not in before)
     warning = "; ".join(filter(None, (plan.warning, *pauses, *shortages)))
     relieved = sorted((before.keys() | interrupted) - after.keys() - set(deposed))
     return replace(
         plan,
-        steps=(*plan.steps, *_releases(plan, relieved, servers)),
+        steps=(*plan.steps, *_release_steps(plan, relieved, servers)),
         notes=(*filter(None, [warning]), *plan.notes, *_thread_notes(plan, cluster)),
         warning=warning,
     )
 
 
-def _connects(step: Step, replica: Instance) -> bool:
-    return step.kind in _CONNECTING or (step.kind is StepKind.SET_DELAY and replica.is_mariadb)
+def _reconnects(step: Step, replica: Instance) -> bool:
+    return step.kind in _RECONNECTING_KINDS or (step.kind is StepKind.SET_DELAY and replica.is_mariadb)
 
 
-def _interrupted(plan: Plan, servers: Mapping[InstanceKey, Instance]) -> Iterator[InstanceKey]:
-    """Masters that lack an acknowledging replica while it reconnects to them."""
+def _interrupted_masters(plan: Plan, servers: Mapping[InstanceKey, Instance]) -> Iterator[InstanceKey]:
+    """Yield the masters that have too few semi-sync replicas while the plan reconnects a replica."""
     for stage in stages_of(plan.steps):
         stops = [
             replace(step, kind=StepKind.STOP_RECEIVER, options=NO_OPTIONS)
             for step in stage
             if step.source in (NO_KEY, servers[step.instance].master_key)
             and step.kind is not StepKind.START_REPLICATION
-            and (step.kind is StepKind.STOP_REPLICATION or _connects(step, servers[step.instance]))
+            and (step.kind is StepKind.STOP_REPLICATION or _reconnects(step, servers[step.instance]))
         ]
         if stops and (shortage := first_shortage(stops, list(servers.values()))):
             yield shortage.master
 
 
-def _undone(plan: Plan, steps: Sequence[Step], servers: Mapping[InstanceKey, Instance]) -> list[Step]:
-    """The longest part of the plan that can be rolled back, followed by its rollback."""
+def _with_rollback(plan: Plan, steps: Sequence[Step], servers: Mapping[InstanceKey, Instance]) -> list[Step]:
+    """Return the longest part of the plan that can be rolled back, followed by its rollback steps."""
     switch = plan.switch
     begun = [step for step in steps if switch is None or step.stage < switch.stage]
     if not any(step.required for step in begun):
@@ -92,21 +92,21 @@ def _undone(plan: Plan, steps: Sequence[Step], servers: Mapping[InstanceKey, Ins
     ]
 
 
-def _releases(
+def _release_steps(
     plan: Plan, masters: Sequence[InstanceKey], servers: Mapping[InstanceKey, Instance]
 ) -> Iterator[Step]:
-    """A replica does not acknowledge what it received before it connected, so commits may still wait."""
+    """Yield steps to release waiting commits. A reconnected replica does not acknowledge earlier events."""
     joining = [
         step.instance
         for step in plan.steps
         if step.kind is StepKind.SEMI_SYNC_REPLICA
-        or (_connects(step, servers[step.instance]) and servers[step.instance].semi_sync_replica_enabled)
+        or (_reconnects(step, servers[step.instance]) and servers[step.instance].semi_sync_replica_enabled)
     ]
     if not joining or any(step.kind in (StepKind.RELEASE_WRITES, StepKind.SWITCH) for step in plan.steps):
         return
     last = plan.steps[-1]
     for number, master in enumerate(masters, last.number + 1):
-        what = "release commits that wait for an acknowledgement"
+        what = "release commits that are waiting for an acknowledgement"
         yield Step(
             number=number,
             stage=last.stage + 1,
@@ -120,13 +120,13 @@ def _releases(
 
 def _thread_notes(plan: Plan, cluster: Sequence[Instance]) -> Iterator[str]:
     moves = {step.instance: step for step in plan.steps if step.kind in MOVING}
-    for one in cluster:
-        if (move := moves.get(one.key)) is None:
+    for server in cluster:
+        if (move := moves.get(server.key)) is None:
             continue
         for label, starts, state in (
-            ("IO", move.starts_receiver, one.receiver_state),
-            ("SQL", move.starts_applier, one.applier_state),
+            ("IO", move.starts_receiver, server.receiver_state),
+            ("SQL", move.starts_applier, server.applier_state),
         ):
             if state is ThreadState.STOPPED:
                 outcome = "will be started" if starts else "stays stopped"
-                yield f"the {label} thread of {one.key} is stopped and {outcome}"
+                yield f"the {label} thread of {server.key} is stopped and {outcome}"

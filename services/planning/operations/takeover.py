@@ -1,10 +1,10 @@
-"""Plans a takeover: a replica takes the place of a master that is up.
+"""Plans a takeover, in which a replica replaces a running master.
 
-All that can be checked or prepared is done while the master takes writes. The write pause is one step,
-``SWITCH``: set the old master read-only, wait for the new one to catch up, make it writable. Other steps of
-its stage run within the pause. Everything before it can be rolled back; everything after can be repeated.
+All possible checks and preparations happen while the master is writable. Writes pause for a single step,
+``SWITCH``, which sets the old master read-only, waits for the new one to catch up, and makes it writable.
+Steps in the same stage run during the pause. Earlier steps can be rolled back; later ones are idempotent.
 
-A forced takeover leaves behind replicas that cannot follow, and kills connections that block the switch.
+A forced takeover skips replicas that cannot be moved, and kills connections that block the switch.
 """
 
 from __future__ import annotations
@@ -31,21 +31,19 @@ from services.planning.write_gate import Claim, Condition, Verdict, write_gate
 __all__ = ["ACCEPT_LOSS", "END_TRANSACTIONS", "TakeoverPolicy", "plan_takeover"]
 
 END_TRANSACTIONS = "end-transactions"
-"""As the argument of a request: kill connections that block the switch."""
+"""The request argument that allows killing connections that block the switch."""
 ACCEPT_LOSS = "accept-loss"
-"""A parameter of forced takeovers: fail over even if transactions are lost."""
+"""The parameter that lets a forced takeover proceed even if transactions are lost."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TakeoverPolicy:
-    """The settings that a takeover depends on."""
-
     promotion: PromotionPolicy = field(default_factory=PromotionPolicy)
     replication: ReplicationPolicy = field(default_factory=ReplicationPolicy)
     queries_account: bool = True
-    """There is a ``ReplicationCredentialsQuery``."""
+    """Whether ``ReplicationCredentialsQuery`` is configured."""
     may_choose: bool = False
-    """Without a designated server, choose one of several."""
+    """Whether to choose among several replicas when the request does not name one."""
     forced: bool = False
 
 
@@ -58,26 +56,28 @@ def plan_takeover(
     name: str = "graceful-master-takeover",
     argument: str = "",
 ) -> Plan | Refusal:
-    """For the best direct replica of ``master`` with which it is possible, or the reason against the best.
+    """Plan a takeover by the best eligible direct replica, or return why the best one cannot take over.
 
     ``instances`` are the cluster's servers and side replicas. ``argument`` is "" or END_TRANSACTIONS.
     """
-    replicas = [one for one in instances if one.master_key == master.key and one.key != master.key]
-    members = [one for one in replicas if not _is_side_replica(one, master)]
-    if reason := _why_no_choice(master, members, policy, designated) or _why_not_master(master, policy):
+    replicas = [peer for peer in instances if peer.master_key == master.key and peer.key != master.key]
+    members = [replica for replica in replicas if not _is_side_replica(replica, master)]
+    if reason := _why_no_candidate(master, members, policy, designated) or _why_cannot_demote(master, policy):
         return Refusal.because(reason)
     promotion = replace(policy.promotion, is_takeover=True)
     ranked = rank(master, assess(master, members, promotion), promotion)
-    options = [one for one in ranked if designated in (NO_KEY, one.candidate.key)]
+    options = [option for option in ranked if designated in (NO_KEY, option.candidate.key)]
     refusal = None
-    for chosen in (one.candidate.instance for one in options if not one.bans):
-        made = _plan_for(master, chosen, instances, policy, policy.forced or argument == END_TRANSACTIONS)
-        if isinstance(made, Plan):
-            return replace(made, name=name)
-        refusal = refusal or made
-    bans = "; ".join(f"{one.candidate.key} cannot be promoted: {', '.join(one.bans)}" for one in options)
+    for chosen in (entry.candidate.instance for entry in options if not entry.bans):
+        plan = _plan_for(master, chosen, instances, policy, policy.forced or argument == END_TRANSACTIONS)
+        if isinstance(plan, Plan):
+            return replace(plan, name=name)
+        refusal = refusal or plan
+    bans = "; ".join(
+        f"{entry.candidate.key} cannot be promoted: {', '.join(entry.bans)}" for entry in options
+    )
     return refusal or Refusal.because(
-        bans if designated != NO_KEY else f"no replica can take the place of {master.key}: {bans}"
+        bans if designated != NO_KEY else f"no replica can replace {master.key}: {bans}"
     )
 
 
@@ -85,12 +85,12 @@ def _is_side_replica(replica: Instance, master: Instance) -> bool:
     return replica.has_several_sources and replica.cluster_name != master.cluster_name
 
 
-def _why_no_choice(
+def _why_no_candidate(
     master: Instance, replicas: Sequence[Instance], policy: TakeoverPolicy, designated: InstanceKey
 ) -> str:
-    keys = [one.key for one in replicas]
+    keys = [replica.key for replica in replicas]
     if not keys:
-        return f"{master.key} has no replica that could take its place"
+        return f"{master.key} has no replica to promote"
     if designated != NO_KEY:
         return (
             ""
@@ -105,15 +105,15 @@ def _why_no_choice(
     return ""
 
 
-def _why_not_master(master: Instance, policy: TakeoverPolicy) -> str:
+def _why_cannot_demote(master: Instance, policy: TakeoverPolicy) -> str:
     if not master.is_last_check_valid:
         return f"{master.key} is unreachable: use recover to replace a dead master"
     if master.holds_backend:
         return ": ".join(backend_warning(master))
     if master.is_mariadb and not master.is_replica and not policy.queries_account:
         return (
-            f"{master.key} could not replicate from its successor, because MariaDB keeps the account for "
-            "that in no table: set ReplicationCredentialsQuery"
+            f"{master.key} could not replicate from the new master, because MariaDB does not store the "
+            "replication account in a table: set ReplicationCredentialsQuery"
         )
     return ""
 
@@ -126,34 +126,38 @@ def _plan_for(
     kills_blockers: bool,
 ) -> Plan | Refusal:
     gate = write_gate(Claim.TAKEOVER, chosen, master, instances, override=True)
-    # Nothing sets a group read-only, so it would keep taking writes beside the successor.
-    if group := next((one for one in gate.objections if one.condition is Condition.NO_GROUP), None):
+    # A group is never set read-only, so it would keep accepting writes alongside the new master.
+    if group := next((item for item in gate.objections if item.condition is Condition.NO_GROUP), None):
         return Refusal.because(
             f"{chosen.key} cannot take over: {group.text}; change the writer within the group instead"
         )
     siblings = [
-        one for one in instances if one.master_key == master.key and one.key not in (master.key, chosen.key)
+        peer
+        for peer in instances
+        if peer.master_key == master.key and peer.key not in (master.key, chosen.key)
     ]
-    left = {}
-    for one in siblings:
-        if why := "" if one.is_downtimed else _why_not_sibling(one, chosen, policy):
-            if not policy.forced and not _is_side_replica(one, master):
+    skipped = {}
+    for sibling in siblings:
+        if why := "" if sibling.is_downtimed else _why_cannot_move(sibling, chosen, policy):
+            if not policy.forced and not _is_side_replica(sibling, master):
                 return Refusal.because(
-                    f"{one.key} could not follow {chosen.key}: {why}; downtime it to leave it behind "
-                    f"(`orchestray -c begin-downtime -i {one.key} -r takeover`)"
+                    f"{sibling.key} cannot replicate from {chosen.key}: {why}; downtime it to skip it "
+                    f"(`orchestray -c begin-downtime -i {sibling.key} -r takeover`)"
                 )
-            left[one.key] = f"it stays a replica of {master.key}: {why}"
+            skipped[sibling.key] = f"it stays a replica of {master.key}: {why}"
     if why := why_not_follow(master, chosen, policy.replication) if not master.is_replica else "":
-        left[master.key] = f"it stays read-only and does not become a replica: {why}"
-    followers = [one for one in siblings if not one.is_downtimed and one.key not in left]
-    order = _Takeover(
-        master, chosen, followers, instances, old_follows=master.key not in left, forced=policy.forced
+        skipped[master.key] = f"it stays read-only and does not become a replica: {why}"
+    followers = [peer for peer in siblings if not peer.is_downtimed and peer.key not in skipped]
+    planner = _TakeoverPlanner(
+        master, chosen, followers, instances, old_follows=master.key not in skipped, forced=policy.forced
     )
-    steps = order.steps(gate, kills_blockers, moving_events(master, chosen, policy.promotion.durability))
+    steps = planner.steps(gate, kills_blockers, moving_events(master, chosen, policy.promotion.durability))
     if shortage := first_shortage(steps, instances):
-        return Refusal.because("; ".join((str(shortage), *(f"{key}: {why}" for key, why in left.items()))))
+        return Refusal.because("; ".join((str(shortage), *(f"{key}: {why}" for key, why in skipped.items()))))
     downtimed = (
-        f"{one.key} is downtimed, and stays a replica of {master.key}" for one in siblings if one.is_downtimed
+        f"{peer.key} is downtimed and stays a replica of {master.key}"
+        for peer in siblings
+        if peer.is_downtimed
     )
     unchecked = [f"without GTID it is unknown whether {chosen.key} has errant transactions"]
     return Plan(
@@ -161,17 +165,17 @@ def _plan_for(
         subject=master.key,
         successor=chosen.key,
         steps=steps,
-        left_out=left,
+        left_out=skipped,
         warning="; ".join(filter(None, (gate.warning, events_warning(master, policy.promotion.durability)))),
         notes=(
-            *(f"{key}: {why}" for key, why in left.items()),
+            *(f"{key}: {why}" for key, why in skipped.items()),
             *downtimed,
             *([] if replicates_by_gtid(chosen) else unchecked),
         ),
     )
 
 
-def _why_not_sibling(sibling: Instance, chosen: Instance, policy: TakeoverPolicy) -> str:
+def _why_cannot_move(sibling: Instance, chosen: Instance, policy: TakeoverPolicy) -> str:
     if not sibling.is_last_check_valid:
         return f"it is unreachable: {sibling.last_check_error}"
     if not _moves_by_gtid(sibling, chosen) and (not sibling.replication_running or sibling.sql_delay_seconds):
@@ -183,8 +187,8 @@ def _moves_by_gtid(sibling: Instance, chosen: Instance) -> bool:
     return replicates_by_gtid(sibling) and replicates_by_gtid(chosen)
 
 
-class _Takeover:
-    """Orders the steps so that each master has its acknowledging replicas while it is writable."""
+class _TakeoverPlanner:
+    """Orders a takeover's steps so that each master has enough semi-sync replicas while it is writable."""
 
     def __init__(
         self,
@@ -201,86 +205,86 @@ class _Takeover:
         self._needs_channel = old_follows and not old.is_replica
         is_connected = self._needs_channel or old.receiver_state is ThreadState.RUNNING
         self._old_acknowledges = is_connected and old.semi_sync_available
-        self._awaited = max(1, old.semi_sync_master_wait_count) if old.semi_sync_master_enabled else 0
+        self._wait_count = max(1, old.semi_sync_master_wait_count) if old.semi_sync_master_enabled else 0
         self._by_position = not replicates_by_gtid(new)
 
     def steps(self, gate: Verdict, kills_blockers: bool, last: Sequence[Step]) -> tuple[Step, ...]:
-        old, new, made = self._old, self._new, StepList()
-        before, during, after = self._schedule()
-        check = self._of_both(
+        old, new, steps = self._old, self._new, StepList()
+        before, during, after = self._schedule_moves()
+        check = self._step_on_new_master(
             StepKind.CHECK_TAKEOVER,
-            f"catch up with {old.key}, and wait for long writes there",
+            f"catch up with {old.key}, and wait for long-running writes on it to finish",
             options=TakeoverOptions(kills_blockers=kills_blockers),
         )
-        made.add_stage([check])  # also first, so that no replica is moved below a lagging candidate
-        for one in self._co_master_steps():
-            made.add_stage([one])
-        for one in before:
-            if one.kind is StepKind.MOVE_BELOW:  # which stops the SQL thread of the candidate too
-                made.add_stage([one])
-        made.add_stage([one for one in before if one.kind is not StepKind.MOVE_BELOW])
-        made.add_stage(stopping_events(old, required=not self._forced))
-        made.add_stage([check])
+        steps.add_stage([check])  # Check first too, so that no replica is moved to a lagging candidate.
+        for co_master_step in self._co_master_steps():
+            steps.add_stage([co_master_step])
+        for move in before:
+            if move.kind is StepKind.MOVE_BELOW:  # Runs alone, as it also stops the candidate's SQL thread.
+                steps.add_stage([move])
+        steps.add_stage([move for move in before if move.kind is not StepKind.MOVE_BELOW])
+        steps.add_stage(stopping_events(old, required=not self._forced))
+        steps.add_stage([check])
         switch = gate.step(
             f"set {old.key} read-only, wait for {new.key} to catch up, make it writable",
             is_switch=True,
             source=old.key,
             by_position=self._by_position,
-            semi_sync=SemiSync.of(old) if self._awaited else None,
+            semi_sync=SemiSync.of(old) if self._wait_count else None,
             undo="" if old.read_only else f"make {old.key} writable again",
         )
-        made.add_stage([switch, *during])
-        for stage in self._clean_up(after):
-            made.add_stage([replace(one, required=False, undo="") for one in stage])
-        made.add_stage([step(new, StepKind.VERIFY, "check that it is writable")])
-        made.add_stage(last)
-        return tuple(made.made)
+        steps.add_stage([switch, *during])
+        for stage in self._cleanup_stages(after):
+            steps.add_stage([replace(cleanup, required=False, undo="") for cleanup in stage])
+        steps.add_stage([step(new, StepKind.VERIFY, "check that it is writable")])
+        steps.add_stage(last)
+        return tuple(steps.made)
 
-    def _schedule(self) -> tuple[list[Step], list[Step], list[Step]]:
-        """The servers that are pointed to the new master before, during and after the switch."""
-        old, staying = self._old, self._staying()
-        early = [one for one in self._followers if one not in staying]
-        relied_on = [one.key for one in early if self._will_acknowledge(one)]
-        if self._forced:  # any move may fail, so rely on the old master and on as few others as possible
-            relied_on = relied_on[: max(0, self._awaited - self._old_acknowledges)]
-        optional = {one.key for one in early if self._forced or _is_side_replica(one, old)} - set(relied_on)
-        before = [self._move(one, may_fail=one.key in optional) for one in early]
+    def _schedule_moves(self) -> tuple[list[Step], list[Step], list[Step]]:
+        """Return the steps that repoint servers to the new master before, during and after the switch."""
+        old, staying = self._old, self._needed_by_old_master()
+        early = [peer for peer in self._followers if peer not in staying]
+        relied_on = [peer.key for peer in early if self._will_acknowledge(peer)]
+        if self._forced:  # Any move may fail, so rely on the old master and as few replicas as possible.
+            relied_on = relied_on[: max(0, self._wait_count - self._old_acknowledges)]
+        optional = {peer.key for peer in early if self._forced or _is_side_replica(peer, old)} - set(
+            relied_on
+        )
+        before = [self._move(peer, may_fail=peer.key in optional) for peer in early]
         during, after = list[Step](), list[Step]()
-        short = self._awaited - len(relied_on)
-        short -= sum(is_acknowledging(one) for one in self._cluster if one.master_key == self._new.key)
-        short -= bool(self._co_master_steps())
+        missing = self._wait_count - len(relied_on)
+        missing -= sum(is_acknowledging(peer) for peer in self._cluster if peer.master_key == self._new.key)
+        missing -= bool(self._co_master_steps())
         if self._needs_channel:
-            # Following early proves that it works before writes stop. On MariaDB, privileged clients can
-            # write despite read_only, so its final position is compared first.
+            # Attaching the old master early verifies its channel before writes stop. On MariaDB, privileged
+            # clients can write despite read_only, so its final position must be compared first.
             is_early = self._by_position or not old.is_mariadb
-            (before if is_early else during if short > 0 else after).append(self._follow())
-            short -= old.semi_sync_available
-        for one in staying:
-            (during if short > 0 or not _moves_by_gtid(one, self._new) else after).append(self._move(one))
-            short -= 1
+            (before if is_early else during if missing > 0 else after).append(self._attach_old_master())
+            missing -= old.semi_sync_available
+        for peer in staying:
+            (during if missing > 0 or not _moves_by_gtid(peer, self._new) else after).append(self._move(peer))
+            missing -= 1
         return before, during, after
 
-    def _staying(self) -> list[Instance]:
-        """The followers that the old master needs until the switch. Without GTID, one at most."""
-        able = [one for one in self._followers if is_acknowledging(one)]
-        direct = sum(is_acknowledging(one) for one in self._cluster if one.master_key == self._old.key)
-        by_gtid = sorted((one for one in able if _moves_by_gtid(one, self._new)), key=threads_to_keep)
-        by_position = [one for one in able if not _moves_by_gtid(one, self._new)]
-        return [*by_gtid, *by_position[:1]][: max(0, self._awaited - (direct - len(able)))]
+    def _needed_by_old_master(self) -> list[Instance]:
+        """Return the replicas that the old master needs until the switch; without GTID, at most one."""
+        active = [peer for peer in self._followers if is_acknowledging(peer)]
+        direct = sum(is_acknowledging(peer) for peer in self._cluster if peer.master_key == self._old.key)
+        by_gtid = sorted((peer for peer in active if _moves_by_gtid(peer, self._new)), key=threads_to_keep)
+        by_position = [peer for peer in active if not _moves_by_gtid(peer, self._new)]
+        return [*by_gtid, *by_position[:1]][: max(0, self._wait_count - (direct - len(active)))]
 
-    def _will_acknowledge(self, follower: Instance) -> bool:
-        is_certain = follower.receiver_state is ThreadState.RUNNING and not _is_side_replica(
-            follower, self._old
-        )
-        return is_certain and follower.semi_sync_replica_enabled
+    def _will_acknowledge(self, replica: Instance) -> bool:
+        is_stable = replica.receiver_state is ThreadState.RUNNING and not _is_side_replica(replica, self._old)
+        return is_stable and replica.semi_sync_replica_enabled
 
     def _co_master_steps(self) -> list[Step]:
-        """A co-master already replicates from its successor, but perhaps without semi-sync."""
+        """Return the steps that enable semi-sync on a co-master, which already replicates from its peer."""
         old = self._old
         is_able = old.semi_sync_available and old.receiver_state is ThreadState.RUNNING
-        if not self._awaited or not is_able or old.semi_sync_replica_status:
+        if not self._wait_count or not is_able or old.semi_sync_replica_status:
             return []
-        what = f"enable replica-side semi-sync, to acknowledge for {self._new.key}"
+        what = f"enable replica-side semi-sync, to acknowledge the commits of {self._new.key}"
         return [
             step(
                 old,
@@ -292,20 +296,20 @@ class _Takeover:
             step(old, StepKind.RESTART_RECEIVER, "restart its IO thread"),
         ]
 
-    def _clean_up(self, after: Sequence[Step]) -> list[list[Step]]:
+    def _cleanup_stages(self, after: Sequence[Step]) -> list[list[Step]]:
         old, new = self._old, self._new
-        moves = [one for one in after if one.kind is not StepKind.FOLLOW]
-        follow = [one for one in after if one.kind is StepKind.FOLLOW]
+        moves = [move for move in after if move.kind is not StepKind.FOLLOW]
+        follow = [move for move in after if move.kind is StepKind.FOLLOW]
         off = step(old, StepKind.SEMI_SYNC_SOURCE_OFF, "disable source-side semi-sync")
         forget = (
-            [] if old.is_replica else [step(new, StepKind.FORGET_SOURCE, f"forget {old.key} as its source")]
+            [] if old.is_replica else [step(new, StepKind.FORGET_SOURCE, f"remove its channel to {old.key}")]
         )
         if follow:
             return [[*moves, off], follow, forget]
-        # Together: the thread for acknowledgements sleeps for a second unless a replica disconnects.
+        # Use one stage, because the ack receiver thread sleeps for a second unless a replica disconnects.
         return [[*moves, off, *forget]]
 
-    def _of_both(self, kind: StepKind, what: str, **more: object) -> Step:
+    def _step_on_new_master(self, kind: StepKind, what: str, **more: object) -> Step:
         return step(self._new, kind, what, source=self._old.key, by_position=self._by_position, **more)
 
     def _move(self, follower: Instance, *, may_fail: bool = False) -> Step:
@@ -320,14 +324,14 @@ class _Takeover:
             undo=f"replicate from {self._old.key} again",
         )
 
-    def _follow(self) -> Step:
+    def _attach_old_master(self) -> Step:
         return step(
             self._old,
             StepKind.FOLLOW,
-            f"replicate from {self._new.key}, with a copy of its channel",
+            f"replicate from {self._new.key}, copying that server's channel settings",
             source=self._new.key,
             source_name=self._new.unresolved_hostname,
             by_position=self._by_position,
-            semi_sync_replica=bool(self._awaited) and self._old.semi_sync_available,
-            undo=f"forget {self._new.key} as its source",
+            semi_sync_replica=bool(self._wait_count) and self._old.semi_sync_available,
+            undo=f"remove its channel to {self._new.key}",
         )

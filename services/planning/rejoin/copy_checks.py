@@ -1,4 +1,4 @@
-"""Compares a donor with the server to rebuild: what a copy would lose, and why it might not start."""
+"""Compares a donor with the server to rebuild, to find data that a copy would lose and startup problems."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ __all__ = [
 SHOW_TABLES_GRANT = "GRANT SHOW VIEW ON *.*"
 """The weakest privilege that makes all tables visible in information_schema. It gives no access to rows."""
 _MIN_PACKET_BYTES = 2 * 2**20
-_NAMED_AT_MOST = 5
+_MAX_LISTED = 5
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Catalog:
-    """What a server contains, as far as orchestray's account can see it."""
+    """The tables, plugins and settings of a server, as visible to orchestray's account."""
 
     key: InstanceKey
     innodb_tables: frozenset[str] = frozenset()
     other_tables: frozenset[str] = frozenset()
-    """Tables of other engines."""
+    """Tables that use a storage engine other than InnoDB."""
     knows_other_tables: bool = False
-    """Whether ``other_tables`` lists every replicated one."""
+    """Whether ``other_tables`` is known to include every replicated non-InnoDB table."""
     engines_and_keyrings: frozenset[str] = frozenset()
-    """Active plugins without which a server cannot read its files."""
+    """Active plugins that the server needs to read its data files."""
     lower_case_table_names: int = 0
 
     # The remaining fields are read only for CLONE.
@@ -64,11 +64,11 @@ def uncloned_tables(server: Catalog) -> tuple[str, ...] | None:
 
 
 def hook_problems(target: Catalog, donor: Catalog) -> Iterator[str]:
-    """Yield the reasons why the target would not start on any physical copy of the donor."""
+    """Yield the reasons why the target could not start from a physical copy of the donor."""
     if lacking := donor.engines_and_keyrings - target.engines_and_keyrings:
-        yield f"{target.key} lacks plugins that the donor's files may need: load {_listed(sorted(lacking))}"
+        yield f"{target.key} lacks plugins that the donor's data may need: load {_name_list(sorted(lacking))}"
     if target.lower_case_table_names != donor.lower_case_table_names:
-        yield f"{target.key} needs lower_case_table_names = {donor.lower_case_table_names}, as the donor has"
+        yield f"{target.key} needs lower_case_table_names = {donor.lower_case_table_names} to match the donor"
 
 
 def clone_problems(
@@ -83,7 +83,7 @@ def clone_problems(
         )
     elif uncloned:
         yield (
-            f"CLONE would leave tables empty that are not InnoDB ({_listed(uncloned)}): convert them, or set "
+            f"CLONE would leave non-InnoDB tables empty ({_name_list(uncloned)}): convert them, or set "
             "RebuildProcesses"
         )
     if donor.is_encrypted and not target.has_keyring:
@@ -106,18 +106,18 @@ def clone_problems(
 
 
 def _external_file_problems(target: Catalog, donor: Catalog) -> Iterator[str]:
-    """CLONE writes such a file to the same absolute path."""
+    """Yield problems with tablespaces outside the data directory, which CLONE writes to the same path."""
     if donor.external_files and donor.host == target.host:
-        yield f"{donor.key} is on the same host, so CLONE cannot copy {_listed(donor.external_files)}"
+        yield f"{donor.key} is on the same host, so CLONE cannot copy {_name_list(donor.external_files)}"
     elif unknown := [
         file
         for file in donor.external_files
         if not any(PurePosixPath(file).is_relative_to(directory) for directory in target.directories)
     ]:
-        yield f"innodb_directories on {target.key} must include the directory of {_listed(unknown)}"
+        yield f"innodb_directories on {target.key} must include the directory of {_name_list(unknown)}"
 
 
-def _listed(names: Iterable[str]) -> str:
+def _name_list(names: Iterable[str]) -> str:
     names = tuple(names)
-    more = len(names) - _NAMED_AT_MOST
-    return ", ".join(names[:_NAMED_AT_MOST]) + (f" and {more} more" if more > 0 else "")
+    more = len(names) - _MAX_LISTED
+    return ", ".join(names[:_MAX_LISTED]) + (f" and {more} more" if more > 0 else "")

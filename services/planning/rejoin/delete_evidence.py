@@ -1,4 +1,4 @@
-"""Derives the delete gate's plain values from polls and from the record of a failover."""
+"""Derives the inputs of the delete gate from polls and from the record of a failover."""
 
 from __future__ import annotations
 
@@ -46,17 +46,17 @@ def identity_of(server: Instance) -> Identity:
 
 
 def as_known_to(frozen: Frozen, key: InstanceKey) -> Instance | None:
-    """Return a server as a failover knew it. A master that was replaced for lost data may be a stranger."""
+    """Return a server's state at the failover. Omit a master that lost data: it may be a different server."""
     replicas = (*frozen.reachable, *frozen.unreachable, *frozen.below)
     failed = () if lost_data(frozen.failed, ()) else (frozen.failed,)
     return next((server for server in (*failed, *replicas) if server.key == key and server.server_id), None)
 
 
 def as_recorded_replica(replica: Instance, master: Instance) -> Instance | None:
-    """Return a replica with the identity that the cluster record has for it, if it is a recorded member.
+    """Return the replica with the identity stored in the cluster record, or None if it is not a member.
 
-    One that is ahead of a restored master does not count: the master may have reused its GTIDs. Nor does
-    one that was restored, perhaps to recover rows.
+    A replica that is ahead of a restored master is excluded, because the master may have reused its GTIDs.
+    So is a replica that was itself restored, perhaps to recover rows.
     """
     member = master.membership.member(replica.key)
     if member is None or member.history is not History.SAME or member.was_restored:
@@ -71,11 +71,11 @@ def has_restarted_since(failed: Instance, returned: Instance) -> bool:
 
 
 def why_not_blocked(frozen: Frozen, returned: Instance, absent: Sequence[Instance] = ()) -> str:
-    """Return a sign that the old master could confirm commits after the failover, or "" if there is none.
+    """Return why the old master may have confirmed commits after the failover, or "" if nothing suggests it.
 
-    ``returned`` is its first poll after the failover. What it did before a restart leaves no sign here, so
-    the gate also examines its binary log. ``absent`` are the replicas that the failover could not reach, as
-    the same leader polled them after it had fenced the old master.
+    ``returned`` is the old master's first poll after the failover. It shows nothing from before a restart, so
+    the gate also examines the binary log. ``absent`` are the replicas that the failover could not reach, as
+    polled by the same leader after it fenced the old master.
     """
     failed = frozen.failed
     if not has_lossless_settings(failed):
@@ -88,15 +88,15 @@ def why_not_blocked(frozen: Frozen, returned: Instance, absent: Sequence[Instanc
     if has_restarted and failed.last_check_outcome is CheckOutcome.REFUSED:
         return ""
     clients = clients_of(failed, (*frozen.reachable, *frozen.unreachable))
-    connected = {one.server_id for one in returned.registered_replicas}  # a firewall can refuse, too
+    connected = {row.server_id for row in returned.registered_replicas}  # A firewall may cause REFUSED.
     unstopped = [
         str(replica.key)
         for replica in frozen.unreachable
         if clients.may_include(replica)
-        and (replica.server_id in connected or not any(_has_stayed_down(replica, one) for one in absent))
+        and (replica.server_id in connected or not any(_has_stayed_down(replica, poll) for poll in absent))
     ]
     if len(unstopped) >= max(1, failed.semi_sync_master_wait_count):
-        return f"it may have kept running, and {', '.join(unstopped)} may have acknowledged for it"
+        return f"it may have kept running, and {', '.join(unstopped)} may have acknowledged its commits"
     is_still_blocked = (
         has_lossless_settings(returned) and returned.semi_sync_master_no_tx == failed.semi_sync_master_no_tx
     )
@@ -104,7 +104,7 @@ def why_not_blocked(frozen: Frozen, returned: Instance, absent: Sequence[Instanc
 
 
 def _has_stayed_down(then: Instance, now: Instance) -> bool:
-    """Return whether a server has refused every connection, so that its host was up and mysqld was not."""
+    """Return whether a server refused every connection, meaning that its host was up and mysqld was down."""
     are_refused = then.last_check_outcome is now.last_check_outcome is CheckOutcome.REFUSED
     return are_refused and (then.key, then.last_seen_timestamp) == (now.key, now.last_seen_timestamp)
 
@@ -131,7 +131,7 @@ def may_have_lost_relay_log(
 
 
 def with_reuse(facts: DeleteFacts, server: Instance, master: Instance, frozen: Frozen | None) -> DeleteFacts:
-    """Add the transactions that a comparison of GTIDs misses. ``frozen`` is from the server's failover."""
+    """Add the transactions hidden by GTID reuse to the facts. ``frozen`` is from the server's failover."""
     if server.is_mariadb != master.is_mariadb:
         return facts
     orphans, member = orphaned_on(server, master), master.membership.member(server.key)
@@ -140,16 +140,16 @@ def with_reuse(facts: DeleteFacts, server: Instance, master: Instance, frozen: F
         reused |= hidden_since(frozen, server, master)
     has_diverged = member is not None and member.history is not History.SAME
     may_hide_extra = authored_by(master, held_by(server, master) if has_diverged else orphans)
-    # The master refused it for GTIDs that it lacked then. If it has them now, they name other transactions.
+    # The master refused this replica over GTIDs that it lacked. If it has them since, it has reused them.
     is_refused = server.master_key == master.key and is_refused_by_source(server)
     was_overtaken = is_refused and not facts.extra and not needs_purged_logs(server, master)
     return replace(facts, reused=reused, may_hide_extra=bool(may_hide_extra) or was_overtaken)
 
 
 def hidden_since(frozen: Frozen, server: Instance, master: Instance) -> TransactionSet:
-    """Return the server's transactions that a failover lost, and that the master's GTIDs cover nevertheless.
+    """Return the server's transactions that were lost in a failover but appear in the master's GTID set.
 
-    A failed master that is promoted again reuses their numbers, or on MariaDB passes them.
+    A failed master that is promoted again reuses their numbers or, on MariaDB, advances beyond them.
     """
     failed, promoted = frozen.failed, parsed_for(master, "")
     for replica in frozen.reachable:
@@ -165,8 +165,8 @@ def since_restore(
 ) -> TransactionSet | None:
     """Return the server's transactions whose GTIDs a restored master may have reused, or None if unknown.
 
-    The master may have written before its first poll. But it began a binary log when it started, so its last
-    log that begins before the recorded orphans also begins before all reused GTIDs.
+    The master may have accepted writes before its first poll. However, it opened a new binary log at startup,
+    so the last log that starts before the recorded orphaned GTIDs also starts before all reused GTIDs.
     """
     orphans = authored_by(master, orphaned_on(server, master))
     earlier = [start for start in log_starts if not start & orphans]
@@ -177,8 +177,8 @@ def since_restore(
 
 def was_undone(frozen: Frozen, successor: InstanceKey, master_executed: TransactionSet) -> bool:
     """Return whether the current master lacks transactions that a failover's successor had."""
-    held = (held_by(one, frozen.failed) for one in frozen.reachable if one.key == successor)
-    return any(type(one) is type(master_executed) and one - master_executed for one in held)
+    held = (held_by(replica, frozen.failed) for replica in frozen.reachable if replica.key == successor)
+    return any(type(gtids) is type(master_executed) and gtids - master_executed for gtids in held)
 
 
 def operator_pauses(*servers: Instance) -> list[str]:
@@ -202,7 +202,7 @@ def manual_changes(server: Instance) -> list[str]:
 
 
 def special_role(server: Instance) -> list[str]:
-    """Describe why a replica is meant to differ from the master, so that a copy would destroy its purpose."""
+    """Return a reason not to rebuild a replica that is meant to differ from the master, if it is one."""
     is_stopped = server.is_replica and server.applier_state is ThreadState.STOPPED
     is_special = server.sql_delay_seconds or server.has_replication_filters or is_stopped
     return ["a delayed, filtered or stopped replica is rebuilt only on request"] if is_special else []

@@ -14,9 +14,9 @@ from services.model.transactions import TransactionSet
 
 __all__ = ["Condition", "DeleteFacts", "Identity", "Promotion", "Verdict", "Writes", "delete_gate"]
 
-_CLOCK_SECONDS = 1.0
-"""Binary logs and the store keep whole seconds."""
-_NAMED_AT_MOST = 5
+_TOLERANCE_SECONDS = 1.0
+"""The tolerance for comparing times, because binary logs and the store record whole seconds."""
+_MAX_LISTED = 5
 
 
 class Condition(str, Enum):
@@ -45,16 +45,16 @@ class Promotion:
     is_lossless: bool = False
     may_have_lost_relay_log: bool = False
     was_undone: bool = False
-    """The current master lacks transactions that the promoted server had, as after a restore."""
+    """Whether the current master lacks transactions that the promoted server had, as after a restore."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Writes:
-    """How the extra transactions were written, according to the binary log."""
+    """Statistics about the extra transactions, read from the binary log."""
 
     count: int
     seconds_after_failover: float
-    """From the start of the failover to the last of them. Negative if all are older."""
+    """The time from the start of the failover to the last extra transaction; negative if that was earlier."""
     share_a_connection: bool = False
 
 
@@ -68,24 +68,24 @@ class DeleteFacts:
     extra: TransactionSet
     """Transactions that the server has executed or received, and that the master lacks."""
     reused: TransactionSet | None = None
-    """Further transactions of the server, whose GTIDs may name other transactions on the master."""
+    """Additional transactions of the server whose GTIDs the master may have reused."""
     may_hide_extra: bool = False
-    """The master may have reused GTIDs beyond ``reused``."""
+    """Whether the master may have reused GTIDs other than those in ``reused``."""
     saved: TransactionSet | None = None
     save_error: str = ""
     recorded: Identity | None = None
-    """The server at this address, as it was last seen in the cluster."""
+    """The identity of the server that was last seen at this address in the cluster."""
 
     writes: Writes | None = None
     max_waiting: int = 0
-    """How many commits can wait at once: the number of connections that the old master allowed."""
+    """The maximum number of waiting commits, which is the old master's connection limit."""
     blocked: TransactionSet | None = None
-    """What the old master had written while it could not confirm a commit without a replica."""
+    """The transactions that the old master wrote while every commit needed a replica's acknowledgement."""
     why_not_blocked: str = ""
     seen_waiting: TransactionSet | None = None
     """Transactions that were still waiting for an acknowledgement when the old master was fenced."""
     promotions: tuple[Promotion, ...] | None = None
-    """All from the failover to the current master."""
+    """Every promotion from the failover up to the current master."""
 
     local_tables: tuple[str, ...] | None = None
     """Tables that the server has and the donor lacks."""
@@ -103,7 +103,7 @@ class Verdict:
 
     refused: Mapping[Condition, str] = field(default_factory=dict)
     stated: Mapping[Condition, str] = field(default_factory=dict)
-    """These do not stop a requested rebuild, but the operator must be told."""
+    """Failed conditions that do not stop a requested rebuild, but must be reported to the operator."""
 
     @property
     def is_allowed(self) -> bool:
@@ -115,7 +115,7 @@ class Verdict:
 
 
 def delete_gate(facts: DeleteFacts) -> Verdict:
-    """Return the conditions that forbid the deletion, and those that are only stated."""
+    """Return the failed conditions, split into those that forbid the deletion and those only reported."""
     failed = {condition: reason for condition, check in _CHECKS.items() if (reason := check(facts))}
     if facts.is_automatic:
         return Verdict(refused=failed)
@@ -125,59 +125,59 @@ def delete_gate(facts: DeleteFacts) -> Verdict:
     return Verdict(stated=failed)
 
 
-def _not_saved(facts: DeleteFacts) -> str:
-    if _outside(facts.extra | facts.reused if facts.reused else facts.extra, facts.saved):
+def _check_saved(facts: DeleteFacts) -> str:
+    if _subtract(facts.extra | facts.reused if facts.reused else facts.extra, facts.saved):
         return f"its extra transactions are not saved ({facts.save_error or 'they have changed'})"
     if facts.may_hide_extra:
         return "some extra transactions may not be saved, because the master may have reused their GTIDs"
     return ""
 
 
-def _not_recorded_server(facts: DeleteFacts) -> str:
+def _check_recorded_server(facts: DeleteFacts) -> str:
     server, recorded = facts.server, facts.recorded
     if recorded is None:
-        return "there is no record of the server that the cluster had at this address"
+        return "there is no record of which cluster member was at this address"
     if server.name != recorded.name:
-        return f"it is not the recorded server: it is {server.name}, and the cluster had {recorded.name}"
-    # A crash may remove transactions that no replica received, so only the master's count.
+        return f"it is not the recorded server: it is {server.name}, but {recorded.name} was recorded"
+    # A crash may remove transactions that no replica received, so compare only those that the master has.
     if forgotten := (recorded.executed & facts.master_executed) - server.executed:
-        return f"it was restored or reset: it no longer has {_shown(forgotten)}"
+        return f"it was restored or reset: it no longer has {_format_gtids(forgotten)}"
     if recorded.executed and not server.executed & facts.master_executed:
         return "it has no transaction in common with the master"
     return ""
 
 
-def _maybe_acknowledged(facts: DeleteFacts) -> str:
-    doubt = _doubt_about_writes(facts) if facts.extra else ""
+def _check_unacknowledged(facts: DeleteFacts) -> str:
+    doubt = _why_possibly_acknowledged(facts) if facts.extra else ""
     if facts.reused:
-        doubt = f"the master may have other transactions under the GTIDs {_shown(facts.reused)}"
+        doubt = f"the master may have reused the GTIDs {_format_gtids(facts.reused)}"
     return f"its extra transactions may have been acknowledged ({doubt})" if doubt else ""
 
 
-def _doubt_about_writes(facts: DeleteFacts) -> str:
+def _why_possibly_acknowledged(facts: DeleteFacts) -> str:
     writes = facts.writes
     if facts.blocked is None:
         return facts.why_not_blocked or "they are not known to come from a failed master"
     if later := facts.extra - facts.blocked:
-        return f"{_shown(later)} may have been written after the failover"
+        return f"{_format_gtids(later)} may have been written after the failover"
     if writes is None:
         return "it is unknown when they were written"
-    if writes.seconds_after_failover > _CLOCK_SECONDS and _outside(facts.extra, facts.seen_waiting):
-        return f"the last was written {writes.seconds_after_failover:.0f} s after the failover began"
+    if writes.seconds_after_failover > _TOLERANCE_SECONDS and _subtract(facts.extra, facts.seen_waiting):
+        return f"the last one was written {writes.seconds_after_failover:.0f} s after the failover began"
     if writes.count > facts.max_waiting:
         return f"there are {writes.count}, but at most {facts.max_waiting} could have been waiting"
     return "one connection committed several of them" if writes.share_a_connection else ""
 
 
-def _unsafe_promotion(facts: DeleteFacts) -> str:
+def _check_safe_promotions(facts: DeleteFacts) -> str:
     if not facts.extra:
         return ""
     if facts.promotions is None:
         return "it is unknown how the current master was promoted, so it may lack acknowledged transactions"
-    return next(filter(None, map(_doubt_about_promotion, facts.promotions)), "")
+    return next(filter(None, map(_why_promotion_unsafe, facts.promotions)), "")
 
 
-def _doubt_about_promotion(promotion: Promotion) -> str:
+def _why_promotion_unsafe(promotion: Promotion) -> str:
     if promotion.is_forced:
         return f"{promotion.title} was forced"
     if not promotion.is_lossless:
@@ -189,47 +189,47 @@ def _doubt_about_promotion(promotion: Promotion) -> str:
     return ""
 
 
-def _local_data(facts: DeleteFacts) -> str:
+def _check_no_local_data(facts: DeleteFacts) -> str:
     if facts.has_binlog_filter:
         return "it has a binary log filter, so it may have data that was never replicated"
     if facts.local_tables is None:
         return "its tables could not be compared with the donor's"
     if not facts.local_tables:
         return ""
-    names = ", ".join(facts.local_tables[:_NAMED_AT_MOST])
+    names = ", ".join(facts.local_tables[:_MAX_LISTED])
     return f"it has {many(len(facts.local_tables), 'table')} that the donor lacks ({names})"
 
 
-def _incomplete_copy(facts: DeleteFacts) -> str:
+def _check_complete_copy(facts: DeleteFacts) -> str:
     if facts.copy_problems is None:
         return "it is unknown whether the copy would be complete"
     return "; ".join(facts.copy_problems)
 
 
-def _paused(facts: DeleteFacts) -> str:
+def _check_not_paused(facts: DeleteFacts) -> str:
     if facts.pauses is None:
         return "it is unknown whether a downtime or recovery switch applies"
     if facts.pauses:
         return "; ".join(facts.pauses)
     if facts.running_rebuilds >= facts.max_rebuilds:
-        return f"RebuildConcurrencyMax ({facts.max_rebuilds}) is reached, so it waits for another rebuild"
+        return f"waiting for another rebuild: RebuildConcurrencyMax ({facts.max_rebuilds}) is reached"
     return ""
 
 
-def _outside(transactions: TransactionSet, known: TransactionSet | None) -> TransactionSet:
+def _subtract(transactions: TransactionSet, known: TransactionSet | None) -> TransactionSet:
     return transactions if known is None else transactions - known
 
 
-def _shown(transactions: TransactionSet) -> str:
+def _format_gtids(transactions: TransactionSet) -> str:
     return str(transactions).replace("\n", "")[:1000]
 
 
 _CHECKS: Mapping[Condition, Callable[[DeleteFacts], str]] = {
-    Condition.SAVED: _not_saved,
-    Condition.RECORDED_SERVER: _not_recorded_server,
-    Condition.UNACKNOWLEDGED: _maybe_acknowledged,
-    Condition.SAFE_PROMOTIONS: _unsafe_promotion,
-    Condition.NO_LOCAL_DATA: _local_data,
-    Condition.COMPLETE_COPY: _incomplete_copy,
-    Condition.NOT_PAUSED: _paused,
+    Condition.SAVED: _check_saved,
+    Condition.RECORDED_SERVER: _check_recorded_server,
+    Condition.UNACKNOWLEDGED: _check_unacknowledged,
+    Condition.SAFE_PROMOTIONS: _check_safe_promotions,
+    Condition.NO_LOCAL_DATA: _check_no_local_data,
+    Condition.COMPLETE_COPY: _check_complete_copy,
+    Condition.NOT_PAUSED: _check_not_paused,
 }

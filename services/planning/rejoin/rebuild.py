@@ -26,23 +26,16 @@ from services.planning.semi_sync.blocking_check import first_shortage, is_acknow
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import CopyOptions, DelayOptions, ReadOnlyOptions, Threads
 
-__all__ = [
-    "ACCEPTS_LOSS",
-    "REBUILD",
-    "RebuildRequest",
-    "is_master_again",
-    "plan_rebuild",
-    "steps_after_copy",
-]
+__all__ = ["ACCEPTS_LOSS", "REBUILD", "RebuildRequest", "is_master_again", "plan_rebuild", "steps_after_copy"]
 
 REBUILD = "rebuild"
 ACCEPTS_LOSS = "accept-loss"
-"""Argument of CHECK_REBUILD and of the request: the operator accepts an incomplete copy."""
+"""The argument of a rebuild request, and of CHECK_REBUILD, that accepts an incomplete copy."""
 
-_FIRST_WITH_CLONE = (8, 0, 17)
-_ANY_PATCH_RELEASE = (8, 0, 37)
+_MIN_CLONE_VERSION = (8, 0, 17)
+_MIN_MIXED_VERSION = (8, 0, 37)
 _HARMLESS_TIMEOUT_MS = 30_000
-"""Semi-sync gives up after its timeout, so a short one only delays a copy."""
+"""Semi-sync falls back to asynchronous after its timeout, so a timeout up to this only delays a copy."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,11 +49,11 @@ class RebuildRequest:
 
 
 def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) -> Plan | Refusal:
-    """The plan's successor is the donor."""
+    """Plan a rebuild. The ``successor`` field of the plan holds the donor."""
     try:
         target, master = servers.server(request.target), servers.server(request.master)
         is_new = _check_target(target, master, servers)
-        donor = _donor(request, target, master, servers)
+        donor = _choose_donor(request, target, master, servers)
         after = steps_after_copy(target, master, servers, rules, target.sql_delay_seconds)
     except MoveRefusedError as error:
         return Refusal.because(str(error))
@@ -85,13 +78,16 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
     )
     if shortage := first_shortage(in_sequence(before), list(servers)):
         return Refusal.because(str(shortage))
-    what = f"replace all its data with that of {donor.key}, by {'RebuildProcesses' if method.by_hook else 'CLONE'}"
+    what = (
+        f"replace all its data with a copy of {donor.key}, "
+        f"using {'RebuildProcesses' if method.by_hook else 'CLONE'}"
+    )
     copy = (
         step(target, StepKind.COPY_DATA, what, source=donor.key, options=method),
         step(
             target,
             StepKind.AWAIT_RESTART,
-            "wait until mysqld is up again; start it if no supervisor does",
+            "wait for mysqld to restart; without a supervisor, start it manually",
             gtid_set=donor.executed,
         ),
     )
@@ -101,7 +97,7 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
         subject=target.key,
         successor=donor.key,
         steps=in_sequence((*before, *copy, *after)),
-        checks=("it is no master, has no replicas, and belongs to no other cluster",),
+        checks=("it is not a master, has no replicas, and does not belong to another cluster",),
         notes=(
             f"all data, accounts and binary logs on {target.key} will be deleted",
             *([f"these transactions are on {target.key} but not on the master: {extra}"] if extra else []),
@@ -112,8 +108,8 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
 def steps_after_copy(
     target: Instance, master: Instance, servers: Servers, rules: RejoinRules, delay_seconds: int
 ) -> Sequence[Step]:
-    """Planned again after the copy, because the cluster may have another master. Raises MoveRefusedError."""
-    _check_is_leaf(target, master, servers)
+    """Plan the steps after the copy, during which the master may have changed. Raises MoveRefusedError."""
+    _check_has_no_replicas(target, master, servers)
     *prepare, join = joining_steps(target, master, servers, rules, may_acknowledge=not delay_seconds)
     forget = step(target, StepKind.FORGET_SOURCE, "remove the replication channel copied from the donor")
     delay = step(
@@ -133,55 +129,56 @@ def steps_after_copy(
 
 
 def is_master_again(master: Instance, members: Sequence[Instance]) -> bool:
-    """Return whether a DBA has made a server whose rebuild failed the working master of its cluster.
+    """Return whether a DBA has turned a server whose rebuild failed into the cluster's working master.
 
-    Its data is the cluster's data then, unless a member has older transactions that it lacks.
+    Its data then counts as complete, unless another member has older transactions that it lacks.
     """
     if master.downtime_reason != REBUILDING or not master.is_last_check_valid or master.read_only:
         return False
-    others = [one for one in members if one.key != master.key]
+    others = [peer for peer in members if peer.key != master.key]
     is_followed = any(
-        one.master_key == master.key and one.is_last_check_valid and one.replication_running for one in others
+        peer.master_key == master.key and peer.is_last_check_valid and peer.replication_running
+        for peer in others
     )
-    is_comparable = not any(why_not_comparable(one, master) for one in others)
-    has_all = is_comparable and not any(extra_transactions(one, master) for one in others)
+    is_comparable = not any(why_not_comparable(peer, master) for peer in others)
+    has_all = is_comparable and not any(extra_transactions(peer, master) for peer in others)
     return is_followed and has_all and not left_ahead(master.membership)[0]
 
 
-def _check_is_leaf(target: Instance, master: Instance, servers: Servers) -> None:
+def _check_has_no_replicas(target: Instance, master: Instance, servers: Servers) -> None:
     key = target.key
     if key == master.key or target.is_co_master:
         raise MoveRefusedError(
-            f"{key} is a master, so it is not rebuilt; for a new, empty server, name a donor with -d"
+            f"{key} is a master and cannot be rebuilt; for a new, empty server, name a donor with -d"
         )
-    known = [
-        one.key for one in servers if key in (one.master_key, *(each.master_key for each in one.channels))
+    keys = [
+        peer.key for peer in servers if key in (peer.master_key, *(link.master_key for link in peer.channels))
     ]
-    if known:
+    if keys:
         raise MoveRefusedError(
-            f"{key} has replicas ({', '.join(map(str, known))}): forget those that are gone for good, and "
+            f"{key} has replicas ({', '.join(map(str, keys))}): forget any that are permanently gone, and "
             "rebuild the others first, or move them with "
             f"`orchestray -c relocate-replicas -i {key} -d {master.key}`"
         )
-    # The dump thread of a replica that has just been moved can stay for a while.
-    members = {one.server_id for one in servers}
-    if any(one.server_id not in members for one in target.registered_replicas) and not _is_former(target):
+    # The dump thread of a recently moved replica can linger, so only unknown server ids count.
+    members = {server.server_id for server in servers}
+    if any(row.server_id not in members for row in target.registered_replicas) and not _is_excluded(target):
         raise MoveRefusedError(
             f"{key} has replicas outside this cluster: see SHOW REPLICAS there, and relocate them"
         )
 
 
-def _is_former(target: Instance) -> bool:
+def _is_excluded(target: Instance) -> bool:
     return target.is_downtimed and target.downtime_reason in (LOST_IN_RECOVERY, REBUILDING)
 
 
 def _check_target(target: Instance, master: Instance, servers: Servers) -> bool:
-    """Returns whether it is new to the cluster."""
-    _check_is_leaf(target, master, servers)
+    """Return whether the target is new to the cluster. Raises MoveRefusedError if it cannot be rebuilt."""
+    _check_has_no_replicas(target, master, servers)
     key, is_member = target.key, target.cluster_id == master.cluster_id
     if target.is_group_member or target.has_several_sources or (target.is_replica and not is_member):
         raise MoveRefusedError(
-            f"{key} belongs to another cluster than {master.key}, and is never rebuilt from this one"
+            f"{key} is not in the same cluster as {master.key}, so it cannot be rebuilt from that cluster"
         )
     if reason := why_not_comparable(target, master):
         raise MoveRefusedError(f"a rebuild needs the same kind of GTIDs on both servers: {reason}")
@@ -190,42 +187,45 @@ def _check_target(target: Instance, master: Instance, servers: Servers) -> bool:
     return not is_member
 
 
-def _donor(request: RebuildRequest, target: Instance, master: Instance, servers: Servers) -> Instance:
+def _choose_donor(request: RebuildRequest, target: Instance, master: Instance, servers: Servers) -> Instance:
     if not request.has_hook and (
-        target.is_mariadb or Version.parse(target.version).numbers < _FIRST_WITH_CLONE
+        target.is_mariadb or Version.parse(target.version).numbers < _MIN_CLONE_VERSION
     ):
         raise MoveRefusedError(
-            f"{target.key} runs {target.version}, which has no CLONE: set RebuildProcesses (see "
+            f"{target.key} runs {target.version}, which does not support CLONE: set RebuildProcesses (see "
             "docs/rebuild.md)"
         )
-    members = [one for one in servers if one.cluster_name == master.cluster_name and one.key != target.key]
-    options = [one for one in members if request.donor in (NO_KEY, one.key)]
+    members = [
+        peer for peer in servers if peer.cluster_name == master.cluster_name and peer.key != target.key
+    ]
+    options = [peer for peer in members if request.donor in (NO_KEY, peer.key)]
     reasons = {
-        one.key: _why_not_donor(one, target, master, request) or _why_blocked(one, members) for one in options
+        peer.key: _why_not_donor(peer, target, master, request) or _why_copy_blocked(peer, members)
+        for peer in options
     }
-    able = [one for one in options if not reasons[one.key]]
-    if not able:
+    eligible = [server for server in options if not reasons[server.key]]
+    if not eligible:
         listed = "; ".join(f"{key} {why}" for key, why in reasons.items())
         raise MoveRefusedError(
             f"no donor for {target.key}: {listed or f'{request.donor} is not another member of its cluster'}"
         )
-    # Spare the master, the link between data centres, and the best candidate for a failover.
+    # Avoid loading the master, the link between data centres, and the best failover candidate.
     return min(
-        able,
-        key=lambda one: (
-            one.key == master.key,
-            is_left_alone(one),
-            one.data_center != target.data_center,
-            -rule_order(one),
-            one.key,
+        eligible,
+        key=lambda server: (
+            server.key == master.key,
+            is_left_alone(server),
+            server.data_center != target.data_center,
+            -rule_order(server),
+            server.key,
         ),
     )
 
 
 def _why_not_donor(donor: Instance, target: Instance, master: Instance, request: RebuildRequest) -> str:
     is_replica = donor.key != master.key
-    ours, theirs = (Version.parse(one.version).numbers for one in (target, donor))
-    is_compatible = ours == theirs or (ours[:2] == theirs[:2] and min(ours, theirs) >= _ANY_PATCH_RELEASE)
+    ours, theirs = (Version.parse(server.version).numbers for server in (target, donor))
+    is_compatible = ours == theirs or (ours[:2] == theirs[:2] and min(ours, theirs) >= _MIN_MIXED_VERSION)
     untag = f"`orchestray -c untag -i {donor.key} --tag {INCOMPLETE_COPY}`"
     checks = (
         (not donor.is_last_check_valid, "is unreachable"),
@@ -239,21 +239,21 @@ def _why_not_donor(donor: Instance, target: Instance, master: Instance, request:
         (is_replica and donor.master_key != master.key and request.donor == NO_KEY, "is an indirect replica"),
         (is_replica and donor.has_replication_filters, "has replication filters"),
         (donor.sql_delay_seconds > 0, "is delayed"),
-        (donor.has_several_sources, "has several sources"),
+        (donor.has_several_sources, "is a multi-source replica"),
         (is_replica and _has_errant(donor, master), "has errant transactions"),
     )
     return next((reason for applies, reason in checks if applies), "")
 
 
 def _has_errant(replica: Instance, master: Instance) -> bool:
-    if replica.is_mariadb and master.is_mariadb:  # its polls have no errant set
+    if replica.is_mariadb and master.is_mariadb:  # MariaDB polls do not report errant GTIDs.
         return bool(extra_transactions(replica, master))
     return bool(replica.gtid_errant)
 
 
-def _why_blocked(donor: Instance, members: Sequence[Instance]) -> str:
-    """A commit that waits for a replica blocks the copy. Under a policy, the rebuild sees to that."""
-    acknowledging = sum(is_acknowledging(one) for one in members if one.master_key == donor.key)
+def _why_copy_blocked(donor: Instance, members: Sequence[Instance]) -> str:
+    """Return why waiting commits would block the copy. Under a durability policy, the rebuild avoids this."""
+    acknowledging = sum(is_acknowledging(member) for member in members if member.master_key == donor.key)
     is_short = has_lossless_settings(donor) and acknowledging < max(1, donor.semi_sync_master_wait_count)
     times_out = 0 < donor.semi_sync_master_timeout_ms <= _HARMLESS_TIMEOUT_MS
     is_waiting = lacks_acknowledgement(donor.commit_wait) and not times_out

@@ -1,4 +1,4 @@
-"""Plans the return of a deposed master, or of a replica that missed a failover, if it has nothing extra."""
+"""Plans the rejoin of a deposed master, or of a replica that missed a failover, without copying data."""
 
 from __future__ import annotations
 
@@ -55,9 +55,9 @@ REJOIN = "rejoin"
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RejoinRules:
     queries_account: bool
-    """There is a ``ReplicationCredentialsQuery``."""
+    """Whether ``ReplicationCredentialsQuery`` is configured."""
     is_managed: bool = False
-    """The durability policy enables semi-sync, once the server has caught up."""
+    """Whether a durability policy enables semi-sync after the server has caught up."""
 
 
 def stranded_replicas(cluster: Cluster, instances: Iterable[Instance]) -> list[Instance]:
@@ -77,7 +77,10 @@ def stranded_replicas(cluster: Cluster, instances: Iterable[Instance]) -> list[I
 
 
 def extra_transactions(server: Instance, master: Instance) -> TransactionSet:
-    """A running replica may have been polled after the master, so the master's own do not count there."""
+    """Return the server's transactions that the master lacks.
+
+    A running replica may have been polled later than the master, so the master's own GTIDs are ignored on it.
+    """
     extra = own_transactions(server, master)
     is_following = server.replication_running and server.cluster_name == master.cluster_name
     return numbered_by_others(extra, master, ()) if is_following else extra
@@ -90,19 +93,19 @@ def without_relay_log(replica: Instance) -> Instance:
 def plan_rejoin(
     deposed: InstanceKey, successor: InstanceKey, servers: Servers, rules: RejoinRules, had: str = ""
 ) -> Plan | Refusal:
-    """``had``: what it had as a master."""
+    """Plan the rejoin of a deposed master. ``had`` is its GTID set when it was last polled as the master."""
     try:
         old, new = servers.server(deposed), servers.server(successor)
         *prepare, join = joining_steps(old, new, servers, rules)
         if old.is_replica and old.receiver_state is not ThreadState.STOPPED:
-            return Refusal.because(_has_source(old, new))
-        _check(old, new, servers, had)
+            return Refusal.because(_already_replicating_message(old, new))
+        _check_can_rejoin(old, new, servers, had)
     except (MoveRefusedError, GtidSyntaxError) as error:
         return Refusal.because(str(error))
     return Plan(name=REJOIN, subject=old.key, steps=in_sequence((*prepare, replace(join, gtid_set=had))))
 
 
-def _has_source(server: Instance, master: Instance) -> str:
+def _already_replicating_message(server: Instance, master: Instance) -> str:
     fact = f"{server.key} replicates from {server.master_key}"
     if server.cluster_name == master.cluster_name:
         return fact
@@ -112,22 +115,23 @@ def _has_source(server: Instance, master: Instance) -> str:
 def plan_return(
     lost: InstanceKey, master: InstanceKey, servers: Servers, rules: RejoinRules, expendable: str = ""
 ) -> Plan | Refusal:
-    """Its IO thread is stopped before the comparison: it may be fetching from the deposed master.
+    """Plan the rejoin of a replica that missed a failover.
 
-    ``expendable`` transactions were never acknowledged, and are discarded from its relay log.
+    Its IO thread is stopped before the comparison, because it may still be reading from the deposed master.
+    The ``expendable`` transactions were never acknowledged, and are discarded from its relay log.
     """
     try:
         replica, new = servers.server(lost), servers.server(master)
         if not uses_gtid(replica):
             return Refusal.because(f"{lost} does not replicate by GTID: {rebuild_advice(replica)}")
-        _check(without_relay_log(replica) if expendable else replica, new, servers, "")
+        _check_can_rejoin(without_relay_log(replica) if expendable else replica, new, servers, "")
     except (MoveRefusedError, GtidSyntaxError) as error:
         return Refusal.because(str(error))
     threads, what = threads_to_keep(replica), f"check that {master} has all its transactions"
     steps = (
         step(replica, StepKind.STOP_RECEIVER, "stop its IO thread", undo="start it again"),
         step(replica, StepKind.CHECK_NO_EXTRA, what, source=master, gtid_set=expendable),
-        *_without_semi_sync(replica, rules),
+        *_disable_semi_sync_steps(replica, rules),
         step(
             replica,
             StepKind.REPOINT,
@@ -145,9 +149,9 @@ def plan_return(
 def joining_steps(
     server: Instance, master: Instance, servers: Servers, rules: RejoinRules, *, may_acknowledge: bool = True
 ) -> list[Step]:
-    """For a server without a source. The last step creates its channel. Raises MoveRefusedError."""
-    model = _model(server, master, servers, queries_account=rules.queries_account)
-    like = f", as {model.key} does" if model != master else ""
+    """Return the steps that attach a server with no source, ending with REJOIN. Raises MoveRefusedError."""
+    template = _channel_template(server, master, servers, queries_account=rules.queries_account)
+    like = f", with the channel settings of {template.key}" if template != master else ""
     may_acknowledge = may_acknowledge and server.semi_sync_available and not rules.is_managed
     steps = [
         step(
@@ -162,18 +166,18 @@ def joining_steps(
     join = step(
         server,
         StepKind.REJOIN,
-        f"replicate from {master.key}, if that has all its transactions{like}",
+        f"replicate from {master.key}{like}, provided that it has no extra transactions",
         source=master.key,
         source_name=master.unresolved_hostname,
-        semi_sync_replica=may_acknowledge and _acknowledges(model, master),
-        options=RejoinOptions(model.key),
-        undo=f"forget {master.key} as its source",
+        semi_sync_replica=may_acknowledge and _should_acknowledge(template, master),
+        options=RejoinOptions(template.key),
+        undo=f"remove its channel to {master.key}",
     )
     events = stopping_events(server, required=False) if server.scheduled_events else ()
-    return [*steps, *events, *_without_semi_sync(server, rules), join]
+    return [*steps, *events, *_disable_semi_sync_steps(server, rules), join]
 
 
-def _without_semi_sync(server: Instance, rules: RejoinRules) -> list[Step]:
+def _disable_semi_sync_steps(server: Instance, rules: RejoinRules) -> list[Step]:
     off = step(
         server,
         StepKind.SEMI_SYNC_REPLICA,
@@ -183,33 +187,35 @@ def _without_semi_sync(server: Instance, rules: RejoinRules) -> list[Step]:
     return [off] if rules.is_managed and server.semi_sync_replica_enabled else []
 
 
-def _acknowledges(model: Instance, new: Instance) -> bool:
-    return new.semi_sync_master_enabled if model == new else model.semi_sync_replica_enabled
+def _should_acknowledge(template: Instance, new: Instance) -> bool:
+    return new.semi_sync_master_enabled if template == new else template.semi_sync_replica_enabled
 
 
-def _model(old: Instance, new: Instance, servers: Servers, *, queries_account: bool) -> Instance:
-    """The server from which account and TLS settings are taken: a replica of the new master."""
-    replicas = [one for one in servers.replicas_of(new.key) if one.key != old.key and one.is_last_check_valid]
-    by_gtid = [one for one in replicas if uses_gtid(one)]
+def _channel_template(old: Instance, new: Instance, servers: Servers, *, queries_account: bool) -> Instance:
+    """Return the server to copy the account and TLS settings from, preferably a replica of the new master."""
+    replicas = [
+        peer for peer in servers.replicas_of(new.key) if peer.key != old.key and peer.is_last_check_valid
+    ]
+    by_gtid = [replica for replica in replicas if uses_gtid(replica)]
     if replicas and not by_gtid:
         raise MoveRefusedError(
-            f"the replicas of {new.key} do not replicate by GTID: make {old.key} one by hand"
+            f"the replicas of {new.key} do not use GTID: attach {old.key} as a replica manually"
         )
     if not queries_account and (old.is_mariadb or not by_gtid):
-        why = "MariaDB keeps it in no table" if old.is_mariadb else f"{new.key} has no reachable replica"
+        why = "MariaDB has no table for it" if old.is_mariadb else f"{new.key} has no reachable replica"
         other_way = "" if old.is_mariadb else "attach another replica first, or "
         raise MoveRefusedError(
-            f"the account by which {old.key} would replicate is not known, because {why}: {other_way}set "
+            f"the replication account for {old.key} is unknown, because {why}: {other_way}set "
             "ReplicationCredentialsQuery"
         )
-    return max(by_gtid, key=lambda one: one.semi_sync_replica_enabled, default=new)
+    return max(by_gtid, key=lambda replica: replica.semi_sync_replica_enabled, default=new)
 
 
-def _check(old: Instance, new: Instance, servers: Servers, had: str) -> None:
+def _check_can_rejoin(old: Instance, new: Instance, servers: Servers, had: str) -> None:
     if old.downtime_reason == REBUILDING:
         raise MoveRefusedError(way_back(old, new))
     if (new.read_only and not awaits_reopening(new)) or (new.is_replica and not new.is_co_master):
-        raise MoveRefusedError(f"{new.key} is not a master that takes writes")
+        raise MoveRefusedError(f"{new.key} is not a writable master")
     reason = why_not_comparable(old, new)
     if reason:
         raise MoveRefusedError(reason)

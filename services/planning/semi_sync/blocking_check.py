@@ -1,6 +1,6 @@
-"""Checks that a plan never leaves a writable master with fewer acknowledging replicas than it waits for.
+"""Checks that a plan never leaves a writable master with fewer semi-sync replicas than its wait count.
 
-The plan is played stage by stage on a small model of the cluster.
+The plan is simulated stage by stage on a simplified model of the cluster.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from services.planning.step_options import SemiSyncOptions
 
 __all__ = ["Shortage", "first_shortage", "is_acknowledging", "shortages_after"]
 
-_POINTING = MOVING | FOLLOWING | {StepKind.REPOINT, StepKind.REATTACH}
+_REPOINTING = MOVING | FOLLOWING | {StepKind.REPOINT, StepKind.REATTACH}
 _DISCONNECTING = frozenset(
     {
         StepKind.STOP_RECEIVER,
@@ -49,24 +49,24 @@ def is_acknowledging(replica: Instance) -> bool:
 
 
 def first_shortage(steps: Sequence[Step], cluster: Sequence[Instance]) -> Shortage | None:
-    """The first that these steps cause. A takeover may pass on one that the old master already had."""
-    model = _Model(cluster)
+    """Return the first shortage that the steps cause, ignoring one inherited from the old master."""
+    model = _ClusterModel(cluster)
     known = model.shortages()
     known |= {
-        one.instance: known[one.source]
-        for one in steps
-        if one.kind is StepKind.SWITCH and one.source in known
+        step.instance: known[step.source]
+        for step in steps
+        if step.kind is StepKind.SWITCH and step.source in known
     }
     for stage in stages_of(steps):
-        model.play(stage)
-        if caused := [found for key, found in model.shortages().items() if key not in known]:
+        model.simulate(stage)
+        if caused := [shortage for key, shortage in model.shortages().items() if key not in known]:
             return caused[0]
     return None
 
 
 def shortages_after(steps: Sequence[Step], cluster: Sequence[Instance]) -> dict[InstanceKey, Shortage]:
-    model = _Model(cluster)
-    model.play(steps)
+    model = _ClusterModel(cluster)
+    model.simulate(steps)
     return model.shortages()
 
 
@@ -75,57 +75,58 @@ def _is_receiving(replica: Instance) -> bool:
 
 
 @dataclass(slots=True)
-class _Server:
+class _ServerModel:
     source: InstanceKey
     acknowledges: bool
     is_enabled: bool
-    """Replica-side semi-sync, which takes effect when the IO thread connects."""
+    """Whether replica-side semi-sync is enabled. It takes effect when the IO thread connects."""
     is_writable: bool
     waits: bool
     wait_count: int
 
 
-class _Model:
+class _ClusterModel:
     def __init__(self, cluster: Sequence[Instance]) -> None:
-        self._before = {one.key: one for one in cluster}
+        self._before = {server.key: server for server in cluster}
         self._servers = {
-            one.key: _Server(
-                source=one.master_key,
-                acknowledges=is_acknowledging(one),
-                is_enabled=one.semi_sync_replica_enabled,
-                is_writable=(one.is_last_check_valid or one.may_await_acknowledgement) and not one.read_only,
-                waits=one.semi_sync_master_enabled,
-                wait_count=max(1, one.semi_sync_master_wait_count),
+            server.key: _ServerModel(
+                source=server.master_key,
+                acknowledges=is_acknowledging(server),
+                is_enabled=server.semi_sync_replica_enabled,
+                is_writable=(server.is_last_check_valid or server.may_await_acknowledgement)
+                and not server.read_only,
+                waits=server.semi_sync_master_enabled,
+                wait_count=max(1, server.semi_sync_master_wait_count),
             )
-            for one in cluster
+            for server in cluster
         }
         self._undiscovered = Counter(
             {
-                one.key: clients_of(one, [other for other in cluster if other.master_key == one.key]).unknown
-                for one in cluster
-                if one.semi_sync_master_enabled and not one.read_only
+                host.key: clients_of(host, [peer for peer in cluster if peer.master_key == host.key]).unknown
+                for host in cluster
+                if host.semi_sync_master_enabled and not host.read_only
             }
         )
 
     def shortages(self) -> dict[InstanceKey, Shortage]:
         clients = self._undiscovered + Counter(
-            one.source for one in self._servers.values() if one.acknowledges
+            server.source for server in self._servers.values() if server.acknowledges
         )
         return {
-            key: Shortage(key, one.wait_count, clients[key])
-            for key, one in self._servers.items()
-            if one.is_writable and one.waits and clients[key] < one.wait_count
+            key: Shortage(key, server.wait_count, clients[key])
+            for key, server in self._servers.items()
+            if server.is_writable and server.waits and clients[key] < server.wait_count
         }
 
-    def play(self, steps: Iterable[Step]) -> None:
+    def simulate(self, steps: Iterable[Step]) -> None:
         for step in steps:
             if step.instance in self._servers:
-                self._as_replica(step, self._servers[step.instance])
-                self._as_source(step, self._servers[step.instance])
+                self._apply_replica_side(step, self._servers[step.instance])
+                self._apply_source_side(step, self._servers[step.instance])
 
-    def _as_replica(self, step: Step, server: _Server) -> None:
+    def _apply_replica_side(self, step: Step, server: _ServerModel) -> None:
         before = self._before[step.instance]
-        if step.kind in _POINTING:
+        if step.kind in _REPOINTING:
             server.source, server.is_enabled = step.source, server.is_enabled or step.semi_sync_replica
             server.acknowledges = server.is_enabled and step.starts_receiver
         elif step.kind in _DISCONNECTING:
@@ -139,7 +140,7 @@ class _Model:
         elif step.kind in (StepKind.RESTORE_THREADS, StepKind.RESTORE_SEMI_SYNC_REPLICA):
             server.acknowledges = before.semi_sync_replica_enabled and _is_receiving(before)
 
-    def _as_source(self, step: Step, server: _Server) -> None:
+    def _apply_source_side(self, step: Step, server: _ServerModel) -> None:
         if step.semi_sync is not None:
             server.waits, server.wait_count = True, max(1, step.semi_sync.wait_count)
         if step.kind is StepKind.SWITCH:

@@ -1,10 +1,10 @@
-"""The next safe changes that bring a cluster to its ``DurabilityPolicy``.
+"""Plans the next safe changes that bring a cluster in line with its ``DurabilityPolicy``.
 
-The invariant after every step: each replica that can acknowledge is in the master's record, and while that
-record says "protected", at least its wait count of them have each confirmed commit. So the record is weakened
-before the servers are, and strengthened only after replicas have proved that they have caught up.
+After every step, the master's record lists each replica that can acknowledge. While the record says
+"protected", every confirmed commit is on at least as many of them as the wait count. So the record is
+weakened before the servers are changed, and strengthened only after the replicas are shown to have caught up.
 
-Plans are computed from the current state alone. An interrupted one is not resumed but planned again.
+Plans are computed from the current state alone. An interrupted plan is not resumed, but computed again.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ __all__ = ["Transition", "due_plans"]
 
 
 class Transition(str, Enum):
-    """The values are names of operations in the audit."""
+    """The changes that a durability policy makes. The values are operation names in the audit log."""
 
     RECORD = "record-durability"
     UNBLOCK_APPLIER = "unblock-replica"
@@ -71,40 +71,40 @@ _RETRY_SECONDS = 60
 def due_plans(
     master: Instance, cluster: Sequence[Instance], policy: DurabilityPolicy, *, is_needed: bool = False
 ) -> Iterator[Plan]:
-    """The most urgent first. Each is safe alone; after one has run, the others must be planned again.
+    """Yield the due plans, most urgent first. Each is safe alone; after running one, compute the rest again.
 
-    ``is_needed``: a server must copy or read the master to become its replica.
+    ``is_needed`` means that another server must copy or read the master in order to become its replica.
     """
     is_up = master.is_last_check_valid or master.may_await_acknowledgement
     has_source = master.is_replica and not master.is_co_master
-    if not is_up or has_source or master.in_group or _is_doubtful(master, cluster):
+    if not is_up or has_source or master.in_group or _is_unconfirmed_master(master, cluster):
         return
     if policy.is_paused or is_left_alone(master):
-        yield from _Planner(master, cluster, policy).restoring_plans() if policy.is_managed else ()
+        yield from _PolicyPlanner(master, cluster, policy).restoring_plans() if policy.is_managed else ()
     elif policy.is_managed:
-        planner = _Planner(master, cluster, policy)
+        planner = _PolicyPlanner(master, cluster, policy)
         yield from planner.plans()
         yield from planner.hold() if is_needed else ()
     elif master.durability != NO_RECORD:
         yield _plan(Transition.RECORD, master, recording(master, NO_RECORD))
 
 
-def _is_doubtful(master: Instance, cluster: Sequence[Instance]) -> bool:
-    """Return whether this root is read-only, and is not the recorded master or has lost data."""
+def _is_unconfirmed_master(master: Instance, cluster: Sequence[Instance]) -> bool:
+    """Return whether the server is read-only, and either is not the recorded master or has lost data."""
     own = master.membership.member(master.key)
     is_other = own is None or own.role is not Role.MASTER
     return master.read_only and (is_other or bool(lost_data(master, cluster)))
 
 
 def _has_other_writer(master: Instance, cluster: Sequence[Instance]) -> bool:
-    """Return whether commits that wait are all that keeps the master from being a second writer."""
+    """Return whether another server is writable, so that unblocking commits would create two writers."""
     return any(
-        one.key != master.key
-        and (one.cluster_name == master.cluster_name or one.key in master.durability.replicas)
-        and (one.is_co_master or not one.replication_running)
-        and one.is_last_check_valid
-        and not one.read_only
-        for one in cluster
+        server.key != master.key
+        and (server.cluster_name == master.cluster_name or server.key in master.durability.replicas)
+        and (server.is_co_master or not server.replication_running)
+        and server.is_last_check_valid
+        and not server.read_only
+        for server in cluster
     )
 
 
@@ -112,30 +112,30 @@ def _plan(transition: Transition, master: Instance, *steps: Step) -> Plan:
     return Plan(name=transition.value, subject=master.key, steps=in_sequence(steps))
 
 
-class _Planner:
+class _PolicyPlanner:
     def __init__(self, master: Instance, cluster: Sequence[Instance], policy: DurabilityPolicy) -> None:
         self._master, self._record, self._cluster, self._policy = master, master.durability, cluster, policy
-        self._direct = [one for one in cluster if one.master_key == master.key]
+        self._direct = [server for server in cluster if server.master_key == master.key]
         self._changeable = [
-            one
-            for one in cluster
-            if one.key != master.key
-            and one.cluster_name == master.cluster_name
-            and one.is_last_check_valid
-            and not is_left_alone(one)
+            server
+            for server in cluster
+            if server.key != master.key
+            and server.cluster_name == master.cluster_name
+            and server.is_last_check_valid
+            and not is_left_alone(server)
         ]
         self._is_paused = policy.is_paused or is_left_alone(master)
-        self._is_booted = awaits_reopening(master)
+        self._has_rebooted = awaits_reopening(master)
         self._count = max(1, master.semi_sync_master_wait_count)
         self._waits = master.semi_sync_master_enabled and not master.read_only
         self._is_stuck = lacks_acknowledgement(master.commit_wait)
         self._available = self._count_available()
         self._is_blocked = self._waits and self._available < self._count
-        self._wanted = self._choose()
-        self._reliable = [one for one in self._wanted if is_acknowledging(one)]
+        self._wanted = self._choose_replicas()
+        self._reliable = [replica for replica in self._wanted if is_acknowledging(replica)]
 
     def _count_available(self) -> int:
-        """A replica that we cannot reach may still acknowledge, until commits are seen to wait."""
+        """Count the replicas that may acknowledge, including unreachable ones unless commits are stuck."""
         certain = sum(map(is_acknowledging, self._direct))
         if self._is_stuck:
             return min(certain, self._count - 1)
@@ -144,38 +144,38 @@ class _Planner:
             certain
             + clients.unknown
             + sum(
-                not one.is_last_check_valid
-                and one.last_check_outcome is not CheckOutcome.REFUSED
-                and one.key in clients.connected
-                and acknowledges(one)
-                for one in self._direct
+                not replica.is_last_check_valid
+                and replica.last_check_outcome is not CheckOutcome.REFUSED
+                and replica.key in clients.connected
+                and acknowledges(replica)
+                for replica in self._direct
             )
         )
 
-    def _choose(self) -> list[Instance]:
+    def _choose_replicas(self) -> list[Instance]:
         master, policy = self._master, self._policy
         if not master.semi_sync_available:
             return []
-        is_urgent = self._is_blocked or self._is_booted
+        is_urgent = self._is_blocked or self._has_rebooted
         ready = [
-            one
-            for one in self._direct
-            if is_acknowledging(one)
+            replica
+            for replica in self._direct
+            if is_acknowledging(replica)
             or (
-                one.is_last_check_valid
-                and one.replication_running
-                and self._may_join(one)
-                and (is_urgent or not self._lags(one))
+                replica.is_last_check_valid
+                and replica.replication_running
+                and self._may_join(replica)
+                and (is_urgent or not self._is_lagging(replica))
             )
         ]
-        if self._is_stuck:  # the preferred replicas look healthy, but do not acknowledge
+        if self._is_stuck:  # The preferred replicas look healthy but do not acknowledge.
             return suitable(
                 master, ready, policy if policy.insists_on_zones(master) else replace(policy, name="lossless")
             )
         chosen = suitable(master, ready, policy)
         return chosen[: full_count(master)] if policy.is_exact else chosen
 
-    def _has_lost_setting(self, replica: Instance) -> bool:
+    def _lost_setting_on_restart(self, replica: Instance) -> bool:
         """Return whether a restart, rather than a DBA, has disabled semi-sync on a recorded replica."""
         member = self._master.membership.member(replica.key)
         run = member.acknowledging_run if member is not None else 0
@@ -183,59 +183,59 @@ class _Planner:
 
     def _may_join(self, replica: Instance) -> bool:
         is_paused = self._is_paused or is_left_alone(replica)
-        return not replica.maintenance and (not is_paused or self._has_lost_setting(replica))
+        return not replica.maintenance and (not is_paused or self._lost_setting_on_restart(replica))
 
-    def _lags(self, replica: Instance) -> bool:
+    def _is_lagging(self, replica: Instance) -> bool:
         return (replica.replication_lag_seconds or 0) > self._policy.lag_seconds
 
     def plans(self) -> Iterator[Plan]:
         if self._record == NO_RECORD and not self._direct:
             return
-        if (observed := self._observed()) != self._record:
+        if (observed := self._observed_record()) != self._record:
             yield self._record_plan(observed)
             return
         yield from self._unblock_replicas()
-        yield from self._reconnect() if self._is_booted and not self._reliable else ()
-        joins = list(self._join())
+        yield from self._reconnect() if self._has_rebooted and not self._reliable else ()
+        joins = list(self._add_replicas())
         yield from joins if self._is_blocked else ()
         yield from self._degrade() if self._is_blocked else ()
-        yield from self._reopen() if self._is_booted else ()
+        yield from self._make_writable() if self._has_rebooted else ()
         yield from () if self._is_blocked else joins
-        yield from self._leave()
+        yield from self._remove_replicas()
         if not self._is_blocked and self._master.is_last_check_valid:
-            yield from () if self._is_booted else self._protect()
-            is_young = not self._is_booted and self._master.uptime_seconds < _RETRY_SECONDS
+            yield from () if self._has_rebooted else self._protect()
+            is_young = not self._has_rebooted and self._master.uptime_seconds < _RETRY_SECONDS
             yield from self._reconnect() if is_young else ()
-            yield from self._forget()
-        yield from self._give_up_on_replicas() if self._is_booted else ()
+            yield from self._prune_record()
+        yield from self._suspend_after_restart() if self._has_rebooted else ()
 
     def restoring_plans(self) -> Iterator[Plan]:
-        """Plan only what a pause allows: restoring the semi-sync settings that a restart has reset."""
+        """Yield only the plans allowed during a pause, which restore semi-sync settings after a restart."""
         master, record = self._master, self._record
         if record == NO_RECORD:
             return
-        if (observed := self._observed()) != record:
+        if (observed := self._observed_record()) != record:
             yield self._record_plan(observed)
             return
-        yield from self._join()
+        yield from self._add_replicas()
         count = min(full_count(master), len(self._reliable))
-        is_reset = self._is_booted and record.is_protected and not has_lossless_settings(master)
-        if is_reset and count and not master.maintenance:  # so that set-writeable keeps it protected
-            proof = self._caught_up(self._reliable, count)
-            yield self._plan(Transition.PROTECT, proof, *self._waiting_for(count))
+        is_reset = self._has_rebooted and record.is_protected and not has_lossless_settings(master)
+        if is_reset and count and not master.maintenance:  # Keeps it protected after a set-writeable.
+            proof = self._catch_up_step(self._reliable, count)
+            yield self._plan(Transition.PROTECT, proof, *self._wait_count_steps(count))
 
     def _record_plan(self, observed: DurabilityRecord) -> Plan:
         is_lapse = self._record.is_protected and not observed.is_protected
-        return self._plan(Transition.SUSPEND if is_lapse else Transition.RECORD, self._recording(observed))
+        return self._plan(Transition.SUSPEND if is_lapse else Transition.RECORD, self._record_step(observed))
 
-    def _observed(self) -> DurabilityRecord:
-        """The record, weakened to what others have done to the servers."""
+    def _observed_record(self) -> DurabilityRecord:
+        """Return the durability record, weakened to reflect external changes to the servers."""
         master, record = self._master, self._record
         if record == NO_RECORD:
             is_deliberate = master.read_only and master.membership.writes is not Writes.WRITABLE
             record = DurabilityRecord(
                 protection=Protection.PENDING,
-                full_count=max(one.durability.full_count for one in self._cluster),  # after a takeover
+                full_count=max(server.durability.full_count for server in self._cluster),  # after a takeover
                 started_at=master.started_at if is_deliberate else 0,
             )
         if is_unprotected(master):
@@ -243,74 +243,70 @@ class _Planner:
         if not master.read_only and has_restarted(master):
             record = replace(record, started_at=master.started_at)
         if record.wait_count > self._count:  # a restart has reset it, or a DBA has lowered it
-            full = max(record.full_count, record.wait_count) if self._is_booted else 0
+            full = max(record.full_count, record.wait_count) if self._has_rebooted else 0
             record = with_count(record, self._count, full)
-        return _including(record, *(one for one in self._direct if acknowledges(one)))
+        return _with_replicas(record, *(replica for replica in self._direct if acknowledges(replica)))
 
     def _unblock_replicas(self) -> Iterator[Plan]:
-        for one in self._changeable:
-            # On a writable server, that could confirm waiting commits to clients.
-            if one.semi_sync_master_enabled and one.read_only:
-                what = "disable source-side semi-sync, for which its SQL thread would wait"
-                yield self._plan(Transition.UNBLOCK_APPLIER, step(one, StepKind.SEMI_SYNC_SOURCE_OFF, what))
+        for peer in self._changeable:
+            # Only on read-only servers: on a writable one, this could confirm waiting commits to clients.
+            if peer.semi_sync_master_enabled and peer.read_only:
+                what = "disable source-side semi-sync, which would block its SQL thread"
+                yield self._plan(Transition.UNBLOCK_APPLIER, step(peer, StepKind.SEMI_SYNC_SOURCE_OFF, what))
 
     def _reconnect(self) -> Iterator[Plan]:
-        """By default, a replica tries to reach a restarted master only once a minute."""
-        for one in self._changeable:
-            is_retrying = one.receiver_state is ThreadState.OTHER
-            if one.master_key == self._master.key and (is_retrying or _is_left_stopped(one)):
+        """Yield plans to reconnect replicas, which by default retry a restarted master once a minute."""
+        for peer in self._changeable:
+            is_retrying = peer.receiver_state is ThreadState.OTHER
+            if peer.master_key == self._master.key and (is_retrying or _was_left_stopped(peer)):
                 what = "restart its IO thread instead of waiting for its next attempt"
-                yield self._plan(Transition.RECONNECT, step(one, StepKind.RESTART_RECEIVER, what))
+                yield self._plan(Transition.RECONNECT, step(peer, StepKind.RESTART_RECEIVER, what))
 
-    def _join(self) -> Iterator[Plan]:
-        for one in self._wanted:
-            if (one.semi_sync_replica_enabled and one.semi_sync_replica_status) or not self._may_join(one):
+    def _add_replicas(self) -> Iterator[Plan]:
+        for peer in self._wanted:
+            if (peer.semi_sync_replica_enabled and peer.semi_sync_replica_status) or not self._may_join(peer):
                 continue
             steps = [
-                self._recording(_including(self._record, one)),
-                *semi_sync_replica_on(Subject(instance=one)),
+                self._record_step(_with_replicas(self._record, peer)),
+                *semi_sync_replica_on(Subject(instance=peer)),
             ]
-            if one.semi_sync_replica_status:
-                steps.pop()  # its connection acknowledges already
+            if peer.semi_sync_replica_status:
+                steps.pop()  # The connection already uses semi-sync, so skip the IO thread restart.
             if not self._is_blocked:
-                steps.insert(0, self._caught_up([one], 1))
+                steps.insert(0, self._catch_up_step([peer], 1))
             elif not self._master.maintenance:
-                what = "release commits that wait for an acknowledgement"
+                what = "release commits that are waiting for an acknowledgement"
                 steps.append(
-                    step(self._master, StepKind.RELEASE_WRITES, what, source=one.key, required=False)
+                    step(self._master, StepKind.RELEASE_WRITES, what, source=peer.key, required=False)
                 )
             yield self._plan(Transition.JOIN, *steps)
 
-    def _leave(self) -> Iterator[Plan]:
-        master, wanted = self._master, {one.key for one in self._wanted}
-        for one in self._changeable:
-            is_direct, is_receiving = one.master_key == master.key, one.receiver_state is ThreadState.RUNNING
-            if (
-                one.key in wanted
-                or not acknowledges(one)
-                or not is_receiving
-                or not master.semi_sync_available
-            ):
+    def _remove_replicas(self) -> Iterator[Plan]:
+        master, wanted = self._master, {peer.key for peer in self._wanted}
+        for peer in self._changeable:
+            is_direct, io_runs = (peer.master_key == master.key, peer.receiver_state is ThreadState.RUNNING)
+            if peer.key in wanted or not acknowledges(peer) or not io_runs or not master.semi_sync_available:
                 continue
-            steps = semi_sync_replica_off(Subject(instance=one))
+            steps = semi_sync_replica_off(Subject(instance=peer))
             if not is_direct or not (master.semi_sync_master_enabled or self._record.is_protected):
                 yield self._plan(Transition.LEAVE, *steps)
             elif len(self._reliable) >= self._count and not self._is_blocked:
-                yield self._plan(Transition.LEAVE, self._caught_up(self._reliable, self._count), *steps)
+                yield self._plan(Transition.LEAVE, self._catch_up_step(self._reliable, self._count), *steps)
 
-    def _forget(self) -> Iterator[Plan]:
-        """An unreachable replica stays recorded, because it acknowledges again after a partition.
+    def _prune_record(self) -> Iterator[Plan]:
+        """Yield a plan that removes replicas which have stopped acknowledging from the record.
 
-        It stops blocking failovers once `services.planning.semi_sync.commit_holders` has released it.
+        An unreachable replica stays recorded, because it acknowledges again after a partition. It stops
+        blocking failovers once `services.planning.semi_sync.commit_holders` has released it.
         """
         record = self._record
-        staying = {one.key for one in self._direct if acknowledges(one) or not one.is_last_check_valid}
+        staying = {peer.key for peer in self._direct if acknowledges(peer) or not peer.is_last_check_valid}
         smaller = replace(record, replicas=tuple(key for key in record.replicas if key in staying))
         if smaller != record and len(self._reliable) >= record.wait_count:
             yield self._plan(
                 Transition.RECORD,
-                self._caught_up(self._reliable, record.wait_count),
-                self._recording(smaller),
+                self._catch_up_step(self._reliable, record.wait_count),
+                self._record_step(smaller),
             )
 
     def _degrade(self) -> Iterator[Plan]:
@@ -318,27 +314,27 @@ class _Planner:
             return
         if self._available:
             yield self._plan(
-                Transition.LOWER_COUNT, self._confirm_blocked(), *self._waiting_for(self._available)
+                Transition.LOWER_COUNT, self._confirm_blocked(), *self._wait_count_steps(self._available)
             )
         elif self._policy.may_continue:
             yield self._suspend()
 
     def hold(self) -> Iterator[Plan]:
-        """Waiting commits block CLONE and backups, and on MariaDB even reading the master's position."""
+        """Yield a plan to pause writes, as waiting commits block CLONE, backups and MariaDB GTID reads."""
         master, record = self._master, self._record
         if not self._is_blocked or self._available or self._wanted or self._policy.may_continue:
             return
-        if record != NO_RECORD and record == self._observed():
-            what = "set it read-only and disconnect its clients, so that it can get a replica"
+        if record != NO_RECORD and record == self._observed_record():
+            what = "set it read-only and disconnect its clients, so that a replica can be attached"
             yield self._plan(
                 Transition.HOLD,
                 self._confirm_blocked(),
-                self._recording(replace(record, protection=Protection.SUSPENDED, started_at=HELD)),
+                self._record_step(replace(record, protection=Protection.SUSPENDED, started_at=HELD)),
                 step(master, StepKind.CLOSE, what, options=ReadOnlyOptions(fences=True)),
                 step(master, StepKind.SEMI_SYNC_SOURCE_ON, "keep it read-only until a replica acknowledges"),
             )
 
-    def _give_up_on_replicas(self) -> Iterator[Plan]:
+    def _suspend_after_restart(self) -> Iterator[Plan]:
         is_needed = self._record.is_protected or self._master.semi_sync_master_enabled
         is_allowed = (
             self._policy.may_continue
@@ -351,7 +347,7 @@ class _Planner:
         return self._plan(
             Transition.SUSPEND,
             self._confirm_blocked(),
-            self._recording(replace(self._record, protection=Protection.SUSPENDED)),
+            self._record_step(replace(self._record, protection=Protection.SUSPENDED)),
             step(
                 self._master, StepKind.SEMI_SYNC_SOURCE_OFF, "disable semi-sync, and commit without replicas"
             ),
@@ -360,26 +356,28 @@ class _Planner:
     def _protect(self) -> Iterator[Plan]:
         master, record, full = self._master, self._record, full_count(self._master)
         is_lossless = has_lossless_settings(master)
-        ready = [one for one in self._reliable if record.is_protected or not self._lags(one)]
+        ready = [
+            replica for replica in self._reliable if record.is_protected or not self._is_lagging(replica)
+        ]
         count = min(full, len(ready))
         if not count or (is_lossless and count < self._count):
             return
-        are_remote = all(is_remote(one, master) for one in self._direct if is_acknowledging(one))
+        are_remote = all(is_remote(replica, master) for replica in self._direct if is_acknowledging(replica))
         wanted = replace(
             with_count(record, count, full),
             protection=Protection.PROTECTED,
             is_cross_zone=self._policy.insists_on_zones(master)
             or (self._policy.is_cross_zone and are_remote),
         )
-        proof = self._caught_up(ready, count)
-        change = () if is_lossless and count == self._count else (proof, *self._waiting_for(count))
+        proof = self._catch_up_step(ready, count)
+        change = () if is_lossless and count == self._count else (proof, *self._wait_count_steps(count))
         if change or wanted != record:
             transition = (
                 Transition.RESTORE if record.protection is Protection.SUSPENDED else Transition.PROTECT
             )
-            yield self._plan(transition, *change, proof, self._recording(wanted))
+            yield self._plan(transition, *change, proof, self._record_step(wanted))
 
-    def _reopen(self) -> Iterator[Plan]:
+    def _make_writable(self) -> Iterator[Plan]:
         master, record = self._master, self._record
         count = min(full_count(master), len(self._reliable))
         needs_replicas = (
@@ -388,25 +386,25 @@ class _Planner:
         gate = write_gate(Claim.RESTARTED, master, master, self._cluster)
         if not gate.is_granted or (needs_replicas and not count):
             return
-        protection = (self._caught_up(self._reliable, count), *self._waiting_for(count))
+        protection = (self._catch_up_step(self._reliable, count), *self._wait_count_steps(count))
         yield self._plan(
             Transition.REOPEN,
-            *(protection if needs_replicas else (self._recording(record),)),
+            *(protection if needs_replicas else (self._record_step(record),)),
             gate.step("make it writable again"),
             *restarting_events(master, self._policy),
         )
 
-    def _waiting_for(self, count: int) -> tuple[Step, Step]:
+    def _wait_count_steps(self, count: int) -> tuple[Step, Step]:
         master, record = self._master, self._record
         what = f"enable lossless semi-sync with wait count {count}"
         return (
-            self._recording(with_count(record, min(count, record.wait_count), full_count(master))),
+            self._record_step(with_count(record, min(count, record.wait_count), full_count(master))),
             step(master, StepKind.SEMI_SYNC_SOURCE, what, semi_sync=lossless(master, count)),
         )
 
-    def _caught_up(self, replicas: Sequence[Instance], count: int) -> Step:
+    def _catch_up_step(self, replicas: Sequence[Instance], count: int) -> Step:
         keys = tuple(replica.key for replica in replicas)
-        what = f"check that its binary log has reached {count} of: {', '.join(map(str, keys))}"
+        what = f"check that {count} of these replicas received its binary log: {', '.join(map(str, keys))}"
         return step(self._master, StepKind.AWAIT_REPLICAS, what, options=AwaitOptions(count, keys))
 
     def _confirm_blocked(self) -> Step:
@@ -418,18 +416,18 @@ class _Planner:
             options=BlockedOptions(needs_waiting_commits=self._is_stuck),
         )
 
-    def _recording(self, record: DurabilityRecord) -> Step:
+    def _record_step(self, record: DurabilityRecord) -> Step:
         return recording(self._master, record)
 
     def _plan(self, transition: Transition, *steps: Step) -> Plan:
         return _plan(transition, self._master, *steps)
 
 
-def _including(record: DurabilityRecord, *replicas: Instance) -> DurabilityRecord:
-    return replace(record, replicas=tuple(sorted({*record.replicas, *(one.key for one in replicas)})))
+def _with_replicas(record: DurabilityRecord, *replicas: Instance) -> DurabilityRecord:
+    return replace(record, replicas=tuple(sorted({*record.replicas, *(replica.key for replica in replicas)})))
 
 
-def _is_left_stopped(replica: Instance) -> bool:
-    """By an abandoned failover: with its source down, a start would have lost MariaDB's relay log."""
+def _was_left_stopped(replica: Instance) -> bool:
+    """Return whether an aborted failover left a MariaDB replica stopped, to preserve its relay log."""
     is_stopped = replica.receiver_state is replica.applier_state is ThreadState.STOPPED
     return replica.using_mariadb_gtid and is_stopped and replica.last_io_errno in NETWORK_ERRNOS

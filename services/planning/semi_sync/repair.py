@@ -1,7 +1,7 @@
-"""Which replicas of a semi-sync master acknowledge: enough of them, or exactly as many as it waits for.
+"""Plans the repair that gives a master at least, or exactly, as many semi-sync replicas as its wait count.
 
-Replicas with the priority 0 (``DetectSemiSyncEnforcedQuery``) never do. Of the others those go first that
-have the highest priority, then the better promotion rule.
+Replicas with priority 0 in ``DetectSemiSyncEnforcedQuery`` are never chosen. The others are ordered by
+highest priority, and then by promotion rule.
 """
 
 from __future__ import annotations
@@ -23,71 +23,68 @@ __all__ = ["plan_semi_sync"]
 
 
 def plan_semi_sync(master: InstanceKey, servers: Servers, before: Rounds = NO_ROUNDS, *, exact: bool) -> Plan:
-    """``exact``: switch it off on all others too. The successor is the master itself."""
+    """Plan a repair whose successor is the master. ``exact`` also disables semi-sync on extra replicas."""
     known = servers.known(master)
     able = [
-        one
-        for one in servers.replicas_of(master)
-        if one.is_last_check_valid and one.replication_running and (one.key, master) not in before.failed
+        peer
+        for peer in servers.replicas_of(master)
+        if peer.is_last_check_valid and peer.replication_running and (peer.key, master) not in before.failed
     ]
-    ordered = by_preference(one for one in able if one.semi_sync_priority > 0)
+    ordered = by_preference(replica for replica in able if replica.semi_sync_priority > 0)
     wanted = known.awaited_acknowledgements
     if exact:
         chosen, rest = ordered[:wanted], ordered[wanted:]
-        on = [one for one in chosen if not one.semi_sync_replica_enabled]
-        others = (*rest, *(one for one in able if one.semi_sync_priority == 0))
-        # With too few that may acknowledge, the master would wait for ever once the others do not.
-        off = [one for one in others if one.semi_sync_replica_enabled and len(chosen) == wanted]
+        on = [replica for replica in chosen if not replica.semi_sync_replica_enabled]
+        others = (*rest, *(replica for replica in able if replica.semi_sync_priority == 0))
+        # Disable none if too few replicas are eligible, or the master would wait forever.
+        off = [replica for replica in others if replica.semi_sync_replica_enabled and len(chosen) == wanted]
     else:
         missing = max(0, wanted - known.semi_sync_master_clients)
-        on, off = [one for one in ordered if not one.semi_sync_replica_enabled][:missing], []
-    waiting = [one for one in ordered if one.semi_sync_master_enabled] if on or off else []
-    steps = tuple(_in_stages(waiting, on, off, known))
+        on, off = [replica for replica in ordered if not replica.semi_sync_replica_enabled][:missing], []
+    waiting = [replica for replica in ordered if replica.semi_sync_master_enabled] if on or off else []
+    steps = tuple(_staged_steps(waiting, on, off, known))
     return Plan(
         name="recover",
         subject=master,
         steps=steps,
         successor=master,
-        left_out={} if steps else {master: _why_nothing(known, ordered)},
+        left_out={} if steps else {master: _why_no_steps(known, ordered)},
     )
 
 
-def _in_stages(
+def _staged_steps(
     waiting: Sequence[Instance], on: Sequence[Instance], off: Sequence[Instance], master: Instance
 ) -> Iterable[Step]:
-    """First those that are to acknowledge, so that there are never too few."""
+    """Yield the steps in stages, enabling semi-sync before disabling it so that there is no shortage."""
     what = "disable source-side semi-sync"
-    release = "release commits that wait for an acknowledgement"
+    release = "release commits that are waiting for an acknowledgement"
     stages = [
-        [step(one, StepKind.SEMI_SYNC_SOURCE_OFF, what) for one in waiting],
-        *_switched([semi_sync_replica_on(Subject(instance=one)) for one in on]),
+        [step(replica, StepKind.SEMI_SYNC_SOURCE_OFF, what) for replica in waiting],
+        *_split_restarts([semi_sync_replica_on(Subject(instance=replica)) for replica in on]),
         [step(master, StepKind.RELEASE_WRITES, release, source=on[0].key)] if on else [],
-        *_switched([semi_sync_replica_off(Subject(instance=one)) for one in off]),
+        *_split_restarts([semi_sync_replica_off(Subject(instance=replica)) for replica in off]),
     ]
     number = 0
-    for stage, together in enumerate(filter(None, stages), 1):
-        for one in together:
+    for stage, steps in enumerate(filter(None, stages), 1):
+        for change in steps:
             number += 1
-            yield replace(one, number=number, stage=stage, required=False)
+            yield replace(change, number=number, stage=stage, required=False)
 
 
-def _switched(changes: Sequence[tuple[Step, ...]]) -> tuple[list[Step], list[Step]]:
-    """The setting everywhere, then the restarts of the receivers, which take it over."""
-    return [steps[0] for steps in changes], [one for steps in changes for one in steps[1:]]
+def _split_restarts(changes: Sequence[tuple[Step, ...]]) -> tuple[list[Step], list[Step]]:
+    """Split the changes into two stages: the setting, and the IO thread restarts that apply it."""
+    return [steps[0] for steps in changes], [restart for steps in changes for restart in steps[1:]]
 
 
-def _why_nothing(master: Instance, ordered: Sequence[Instance]) -> str:
+def _why_no_steps(master: Instance, ordered: Sequence[Instance]) -> str:
     if not ordered:
-        return (
-            "no replica that replicates may acknowledge: DetectSemiSyncEnforcedQuery gives none of them a "
-            "priority above 0"
-        )
+        return "DetectSemiSyncEnforcedQuery gives no running replica a priority above 0, so none is eligible"
     if len(ordered) < master.awaited_acknowledgements:
         return (
-            f"it waits for {master.awaited_acknowledgements} replicas, and DetectSemiSyncEnforcedQuery gives "
-            f"only {len(ordered)} that replicate a priority above 0"
+            f"its wait count is {master.awaited_acknowledgements}, but DetectSemiSyncEnforcedQuery gives "
+            f"only {len(ordered)} of the running replicas a priority above 0"
         )
     return (
-        f"it waits for {master.awaited_acknowledgements} replicas and has "
-        f"{master.semi_sync_master_clients}, and semi-sync is as it should be on all that replicate"
+        f"its wait count is {master.awaited_acknowledgements} and its semi-sync client count is "
+        f"{master.semi_sync_master_clients}, but all running replicas are already configured correctly"
     )

@@ -1,4 +1,4 @@
-"""Chooses the replicas that acknowledge: for managed policies, failovers and the semi-sync repairs."""
+"""Chooses the semi-sync replicas for durability policies, failovers and semi-sync repairs."""
 
 from __future__ import annotations
 
@@ -17,29 +17,29 @@ from services.planning.step_options import DurabilityOptions
 
 __all__ = ["by_preference", "full_count", "lossless", "recording", "suitable", "with_count"]
 
-_RECORDED = {
+_STEP_DESCRIPTIONS = {
     Protection.UNRECORDED: "remove its durability record",
     Protection.PENDING: "record the semi-sync replicas: {replicas}",
-    Protection.PROTECTED: "record that each commit reaches {count} of: {replicas}",
+    Protection.PROTECTED: "record that each commit reaches {count} of these replicas: {replicas}",
     Protection.SUSPENDED: "record that it is unprotected, which suspends automatic failover",
 }
 
 
 def by_preference(replicas: Iterable[Instance]) -> list[Instance]:
-    return sorted(replicas, key=lambda one: (-one.semi_sync_priority, rule_order(one), one.key))
+    return sorted(replicas, key=lambda peer: (-peer.semi_sync_priority, rule_order(peer), peer.key))
 
 
 def suitable(master: Instance, replicas: Iterable[Instance], policy: DurabilityPolicy) -> list[Instance]:
-    """Those that may acknowledge, the best first. Under cross-zone, local ones are a last resort."""
-    able = by_preference(one for one in replicas if not why_not_acknowledge(one, policy))
+    """Return the replicas that may acknowledge, best first. Under cross-zone, local ones are a fallback."""
+    eligible = by_preference(replica for replica in replicas if not why_not_acknowledge(replica, policy))
     if not policy.is_cross_zone:
-        return able
-    remote = [one for one in able if is_remote(one, master)]
-    return remote if remote or policy.insists_on_zones(master) else able
+        return eligible
+    remote = [replica for replica in eligible if is_remote(replica, master)]
+    return remote if remote or policy.insists_on_zones(master) else eligible
 
 
 def full_count(master: Instance) -> int:
-    """The wait count that the DBA has set."""
+    """Return the wait count that the DBA configured, even if the policy has temporarily lowered it."""
     return max(1, master.semi_sync_master_wait_count, master.durability.full_count)
 
 
@@ -53,5 +53,5 @@ def lossless(like: Instance, count: int) -> SemiSync:
 
 def recording(master: Instance, record: DurabilityRecord) -> Step:
     names = ", ".join(map(str, record.replicas)) or "none"
-    what = _RECORDED[record.protection].format(count=record.wait_count, replicas=names)
+    what = _STEP_DESCRIPTIONS[record.protection].format(count=record.wait_count, replicas=names)
     return step(master, StepKind.RECORD_DURABILITY, what, options=DurabilityOptions(record))
