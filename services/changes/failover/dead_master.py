@@ -1,10 +1,9 @@
-"""The recovery of a dead master, from the first STOP to the last verification, and its resumption.
+"""Runs the recovery of a dead master, from the first STOP to the final verification, or resumes it.
 
-What it guarantees, whatever happens to this process: as long as the journal has no intent to open a
-candidate, the replicas can be put back as they were; from that intent on, the recovery is completed if the
-candidate turns out to be open, and put back otherwise. It never opens a second one. Where the candidate is
-not to be opened (``ApplyMySQLPromotionAfterMasterFailover`` is false), the place of the opening is taken by
-the deposal of the failed master in the store.
+These guarantees hold even if this process crashes. Until the journal records the intent to make a candidate
+writable, the replicas can be rolled back. After that, the recovery is completed if the candidate is writable,
+and rolled back otherwise. A second server is never made writable. If the candidate is to stay read-only
+(``ApplyMySQLPromotionAfterMasterFailover`` is false), the turning point is deposing the master in the store.
 """
 
 from __future__ import annotations
@@ -59,17 +58,17 @@ _FORCED_WAIT_SECONDS = 2.0
 """How long a forced failover waits for a slow replica if another one is ready."""
 _CLEAN_UP_SECONDS = 1.0
 """A promotion is announced when the other replicas have been re-pointed, or after this time."""
-_NOT_OPENED = (
+_STAYS_READ_ONLY = (
     "ApplyMySQLPromotionAfterMasterFailover is false; it stays read-only and keeps its replication channel, "
     "stopped, until a hook or an operator makes it writable"
 )
 
 
 class DeadMasterRecovery(Supervisor):
-    """One recovery. ``run`` does it; ``resume`` takes up what an earlier term left.
+    """A single recovery of a dead master. ``run`` starts it, and ``resume`` continues an interrupted one.
 
-    ``announce`` gets the result so far if the steps after the promotion are slow. ``forced`` returns the
-    designated replica, or NO_KEY, once an operator has forced the running failover, and None before that.
+    ``announce`` is called with the interim result if the steps after the promotion are slow. ``forced``
+    returns None until an operator forces the running failover, and then the designated replica or NO_KEY.
     """
 
     def __init__(
@@ -108,9 +107,9 @@ class DeadMasterRecovery(Supervisor):
         below: Sequence[Instance] = (),
         strays: Sequence[Instance] = (),
     ) -> ChangeResult:
-        """Freeze, read, decide, promote. A master that ``is_alive`` is closed first.
+        """Stop the IO threads, rank the replicas and promote one. If ``is_alive``, fence the master first.
 
-        Raises MandateOverError, RecoveryInterruptedError or a journal's error: then it is to be resumed.
+        After MandateOverError, RecoveryInterruptedError or a journal error, the recovery must be resumed.
         """
         self._policy = for_co_master(failed, replicas, policy)
         self._env.sessions.know((*below, *replicas))
@@ -129,7 +128,7 @@ class DeadMasterRecovery(Supervisor):
         self._env.state.ahead.with_stop = {}
         if is_alive:
             failed = as_closed(failed, self._env.state.decided[freeze.steps[0].number])
-        seen = tuple(one for one in replicas if one.seen_at)
+        seen = tuple(replica for replica in replicas if replica.seen_at)
         frozen = replace(
             self._frozen,
             failed=failed,
@@ -140,10 +139,10 @@ class DeadMasterRecovery(Supervisor):
         )
         self._frozen = await read_again(self._env, frozen, unstopped)
         await self._drain_by_position()
-        return await self._promote_the_best()
+        return await self._promote_best_candidate()
 
-    async def _promote_the_best(self) -> ChangeResult:
-        # A replica can fail to apply, to serve and to be prepared; the old master can return.
+    async def _promote_best_candidate(self) -> ChangeResult:
+        # Each replica can fail three ways (applying, serving, being prepared), and the old master can return.
         for _ in range(3 * len(self._frozen.reachable) + 2):
             plan = await self._decide()
             if isinstance(plan, Refusal):
@@ -159,7 +158,7 @@ class DeadMasterRecovery(Supervisor):
             except StepFailedError as error:
                 if error.step.instance == self._failed:
                     return await self._abandon(error=str(error))
-                await self._env.journal.note(f"next candidate, because {error}")
+                await self._env.journal.note(f"trying the next candidate after a failure: {error}")
                 self._frozen = await with_progress(self._env, before)
                 is_slow, is_down = isinstance(error, NoProgressError), isinstance(error, ServerFailedError)
                 self._policy = after_failure(
@@ -212,9 +211,9 @@ class DeadMasterRecovery(Supervisor):
             )
 
     async def _fetch_from_old_master(self, candidate: InstanceKey, back: MasterAnswersError) -> str:
-        """A master that restarted read-only takes no writes, so the failover goes on with all that it has.
+        """Fetch the extra transactions of a master that restarted read-only, so the failover can continue.
 
-        Returns why the failover must be abandoned instead, or "".
+        Return the reason why the failover must be abandoned instead, or "".
         """
         if not back.surplus:
             return f"the master is not dead: {back}"
@@ -231,33 +230,32 @@ class DeadMasterRecovery(Supervisor):
         return ""
 
     async def resume(self, entries: Sequence[JournalEntry]) -> ChangeResult:
-        """Take up a journal: complete it if its candidate is open, put the replicas back otherwise.
+        """Resume from the journal: complete the recovery if the candidate was promoted, or else roll back.
 
-        Raises RecoveryInterruptedError while it is unknown whether the candidate is open, and as ``run``
-        does.
+        Raise RecoveryInterruptedError while the candidate's state is unknown, and the same errors as ``run``.
         """
         plans = restore_environment(self._env, entries, self._failed)
         steps = [step for plan in plans for step in plan.steps]
-        opened = await promoted_candidate(
+        master = await promoted_candidate(
             self._env, self._failed, entries, steps, lambda: self._forced() is not None
         )
-        if opened is None:
+        if master is None:
             begun = {entry.step_no for entry in entries if entry.phase is JournalPhase.INTENT}
             self._touched = [step for step in steps if step.number in begun]
             return await self._abandon(error="it was interrupted before a server was promoted")
         turning = turning_point(steps)
         rest = [step for step in steps if step.number > turning.number]
-        what = "opened" if turning.kind is StepKind.OPEN else "made the master"
-        await self._env.journal.note(f"{opened} was {what} before the interruption: completing the recovery")
+        what = "made writable" if turning.kind is StepKind.OPEN else "promoted"
+        await self._env.journal.note(f"{master} was {what} before the interruption: completing the recovery")
         for key in await moved_by_others(self._env, steps):
-            await self._env.journal.note(f"{key} has been moved or promoted since, and is left as it is")
+            await self._env.journal.note(f"{key} is skipped: it was moved or promoted in the meantime")
             rest = [step for step in rest if step.instance != key]
         lost = dict(plans[-1].left_out)
-        outcome = await self._complete(opened, turning, rest, lost)
-        return replace(outcome, warning=await why_commits_hang(self._env, opened, steps))
+        outcome = await self._complete(master, turning, rest, lost)
+        return replace(outcome, warning=await why_commits_hang(self._env, master, steps))
 
     async def _drain_by_position(self) -> None:
-        """Without GTID the replicas execute what they retrieved before anything is compared."""
+        """Make replicas without GTID apply their relay logs before their positions are compared."""
         plan = plan_drain(self._frozen, self._policy, first_step=self._next_step())
         if plan is None:
             return
@@ -282,12 +280,12 @@ class DeadMasterRecovery(Supervisor):
         except StepFailedError as error:
             if error.step.kind is not StepKind.OPEN:
                 raise
-            # It may be open nevertheless. Only a new session, which ends this one, can find out.
-            unknown = f"whether {plan.successor} is writable is unknown: {error}"
+            # The statement may have taken effect. Only a new session, which kills this one, can find out.
+            unknown = f"it is unknown whether {plan.successor} is writable: {error}"
             raise RecoveryInterruptedError(unknown) from None
         text = f"{plan.successor} is writable"
         if turning.kind is not StepKind.OPEN:
-            why = "the cluster was read-only" if self._policy.apply_promotion else _NOT_OPENED
+            why = "the cluster was read-only" if self._policy.apply_promotion else _STAYS_READ_ONLY
             text = f"{plan.successor} is the master, but was not made writable: {why}"
         await self._env.journal.note(text)
         rest = [step for step in plan.steps if step.stage > opening]
@@ -299,12 +297,12 @@ class DeadMasterRecovery(Supervisor):
         return replace(
             outcome,
             errors=(*errors, *outcome.errors),
-            warning=await self._secure_acknowledgements(plan, outcome),
+            warning=await self._ensure_semi_sync_replicas(plan, outcome),
             abandoned=plan.abandoned,
         )
 
-    async def _secure_acknowledgements(self, plan: FailoverPlan, outcome: ChangeResult) -> str:
-        """Replace acknowledging replicas that failed to follow. Returns why commits still hang, or ""."""
+    async def _ensure_semi_sync_replicas(self, plan: FailoverPlan, outcome: ChangeResult) -> str:
+        """Replace semi-sync replicas that could not be re-pointed. Return why commits still hang, or ""."""
         failed = {key for key, why in outcome.failures.items() if plan.left_out.get(key) != why}
         steps = plan_substitutes(plan, failed)
         failed |= (await self._executor.run(steps)).keys() - {plan.successor}
@@ -315,7 +313,7 @@ class DeadMasterRecovery(Supervisor):
         is_follower = old.master_key == plan.successor and old.semi_sync_replica_enabled
         if not warning or not is_follower or old.last_check_outcome.is_unanswered:
             return warning
-        # The host of the old co-master is up, and it acknowledges as soon as its mysqld has restarted.
+        # The old co-master's host is up, so it will acknowledge as soon as its mysqld has restarted.
         if self._announce is not None:
             await self._announce(outcome)
         if not await acknowledges_again(self._env, old):
@@ -325,7 +323,7 @@ class DeadMasterRecovery(Supervisor):
     async def _complete(
         self, successor: InstanceKey, turning: Step, rest: Sequence[Step], lost: dict[InstanceKey, str]
     ) -> ChangeResult:
-        """From the opening on the recovery is completed: what fails is reported, and the rest is done."""
+        """Run the steps that follow the promotion. Failures are reported, but do not cause a rollback."""
         errors: list[str] = []
         verified = True
         completing = asyncio.ensure_future(self._executor.run(rest))
@@ -349,8 +347,10 @@ class DeadMasterRecovery(Supervisor):
         for key, reason in sorted(lost.items()):
             await self._env.journal.note(f"{key} is lost: {reason}")
         # A replica that was unreachable a moment ago would only cost another connect timeout.
-        silent = {one.key for one in self._frozen.unreachable if one.last_check_outcome.is_unanswered}
-        attached = sorted(lost.keys() - silent - {one.key for one in self._frozen.below})
+        silent = {
+            replica.key for replica in self._frozen.unreachable if replica.last_check_outcome.is_unanswered
+        }
+        attached = sorted(lost.keys() - silent - {replica.key for replica in self._frozen.below})
         if self._env.detach_lost and attached:
             await self._detach(attached, max(step.number for step in (turning, *rest)) + 1)
         participants = {step.instance for step in rest if step.instance not in lost} - {self._failed}
@@ -364,7 +364,7 @@ class DeadMasterRecovery(Supervisor):
         )
 
     async def _detach(self, lost: Sequence[InstanceKey], first: int) -> None:
-        """So that they do not replicate from the failed master when it comes back. Failures are reported."""
+        """Detach lost replicas, so that they cannot reconnect to the failed master. Report any failures."""
         steps = [
             Step(
                 number=number,
@@ -387,12 +387,14 @@ class DeadMasterRecovery(Supervisor):
         if error:
             await self._env.journal.note(error)
         for read in self._frozen.reachable:
-            # Whoever re-pointed it after its last poll has also started it, and the freeze has undone that.
+            # It was re-pointed, and so started, after its last poll. The freeze then stopped it.
             before = self._env.state.before.get(read.key)
             if before is not None and read.is_replica and read.master_key != before.master_key:
                 self._env.state.before[read.key] = replace(before, receiver_state=ThreadState.RUNNING)
         untouched = [
-            one.key for one in self._frozen.unreachable if not self._env.sessions.has_reached(one.key)
+            server.key
+            for server in self._frozen.unreachable
+            if not self._env.sessions.has_reached(server.key)
         ]
         failures = await self._executor.roll_back(self._touched, untouched)
         complaints = [f"could not roll back {key}: {why}" for key, why in sorted(failures.items())]

@@ -1,4 +1,4 @@
-"""A deposed master that answers again (rule 12): fenced at first contact."""
+"""Fences a deposed master as soon as it is reachable again (rule 12 in docs/recovery.md)."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from services.store.store import Store
 
 __all__ = ["fence_deposed"]
 
-_ASK_SECONDS = 1.0
+_QUERY_SECONDS = 1.0
 
 
 async def fence_deposed(
@@ -32,16 +32,16 @@ async def fence_deposed(
     store: Store,
     examine: Callable[[ActingSession, str], Awaitable[None]] | None = None,
 ) -> str:
-    """Make it read-only and end its client sessions, if it accepts writes.
+    """Set a deposed master read-only and kill its client connections, unless it is already fenced.
 
-    Returns the text of an event, "" if there is no news. Transactions that its successor does not have are
-    reported once, and added to the audit of the recovery that deposed it. At the first contact, ``examine``
-    gets the session and that recovery's uid. Raises StoreError.
+    Return an event message, or "" if there is nothing to report. Transactions that the successor lacks are
+    reported once, and added to the audit log of the recovery that deposed the server. On first contact,
+    ``examine`` is called with the session and that recovery's UID. May raise StoreError.
     """
-    deposed = [one for one in await store.clusters.deposed_masters() if one.key == instance.key]
+    deposed = [record for record in await store.clusters.deposed_masters() if record.key == instance.key]
     if not deposed:
         return ""
-    first = any(not one.seen_again_at for one in deposed)
+    first = any(not record.seen_again_at for record in deposed)
     if not first and is_fenced(instance):
         return ""
     try:
@@ -60,14 +60,14 @@ async def fence_deposed(
     if not first:
         return f"{instance.key} is deposed and was writable: made read-only again"
     if instance.is_mariadb or instance.gtid_mode == "ON":
-        loss = await _loss(executed, session.dialect, deposed[0], login, store)
+        loss = await _describe_loss(executed, session.dialect, deposed[0], login, store)
     else:
         loss = "; without GTID it cannot be compared with its successor"
     text = "; ".join((f"{instance.key} is deposed and reachable again: it is now read-only{loss}", *findings))
-    for one in deposed:
-        await store.clusters.seen_again(one.cluster_id, instance.key, utc_now())
-        if one.recovery_uid:  # none if another tool replaced it
-            await store.journal.add_step(one.recovery_uid, text, at=utc_now())
+    for record in deposed:
+        await store.clusters.seen_again(record.cluster_id, instance.key, utc_now())
+        if record.recovery_uid:  # empty if another tool replaced the master
+            await store.journal.add_step(record.recovery_uid, text, at=utc_now())
     return text
 
 
@@ -77,25 +77,24 @@ async def _stop_events(instance: Instance, session: ActingSession) -> tuple[str,
     try:
         await set_scheduler(session, "OFF", step="deposed")
     except StatementError as error:
-        return (
-            "its scheduled events can still write: run SET GLOBAL event_scheduler = OFF there "
-            f"({error.text})",
-        )
+        return (f"its scheduled events can still write: run SET GLOBAL event_scheduler = OFF ({error.text})",)
     return ("its event scheduler is stopped",)
 
 
-async def _loss(
+async def _describe_loss(
     executed: TransactionSet, dialect: Dialect, deposed: DeposedMaster, login: Login, store: Store
 ) -> str:
-    """Transactions that only the old master has: exact, now that both can be read (rule 10)."""
-    masters = [one.master_key for one in await store.clusters.load() if one.id == deposed.cluster_id]
+    """Describe exactly which transactions only the old master has (rule 10 in docs/recovery.md)."""
+    masters = [
+        cluster.master_key for cluster in await store.clusters.load() if cluster.id == deposed.cluster_id
+    ]
     if not masters:
-        return ""  # the cluster was forgotten meanwhile
+        return ""  # the cluster has been forgotten in the meantime
     (master,) = masters
     try:
-        connection = await Connection.open(master, login, timeout=_ASK_SECONDS)
+        connection = await Connection.open(master, login, timeout=_QUERY_SECONDS)
         try:
-            rows = await connection.query(f"SELECT {dialect.executed} AS executed", timeout=_ASK_SECONDS)
+            rows = await connection.query(f"SELECT {dialect.executed} AS executed", timeout=_QUERY_SECONDS)
         finally:
             connection.abort()
         lost = executed - parse_gtids(str(rows[0][0]["executed"] or ""), mariadb=dialect.mariadb)

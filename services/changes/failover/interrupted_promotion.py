@@ -27,17 +27,17 @@ async def promoted_candidate(
     is_forced: Callable[[], bool],
 ) -> InstanceKey | None:
     if any(entry.kind == StepKind.OPEN.value for entry in entries):
-        return await _opened_candidate(env, failed, entries, is_forced)
+        return await _writable_candidate(env, failed, entries, is_forced)
     if not any(entry.kind == StepKind.DEPOSE.value for entry in entries):
         return None
     candidate = turning_point(steps).source
     return candidate if await env.cluster.is_master(candidate) else None
 
 
-async def _opened_candidate(
+async def _writable_candidate(
     env: Environment, failed: InstanceKey, entries: Sequence[JournalEntry], is_forced: Callable[[], bool]
 ) -> InstanceKey | None:
-    """The server that was to be opened, if it is open. One that does not answer is polled for a while."""
+    """Return the candidate if it was made writable, or None. Retry for a while if it is unreachable."""
     opening = [entry for entry in entries if entry.kind == StepKind.OPEN.value]
     if not opening:
         return None
@@ -48,19 +48,19 @@ async def _opened_candidate(
     deadline = loop.time() + _RESUME_PATIENCE_SECONDS
     while True:
         try:
-            # The session ends that of the earlier term: what it had sent cannot take effect any more.
+            # Opening a session kills the previous leader's, so its pending statements cannot take effect.
             session = await env.sessions.on(key)
-            is_closed = await session.is_read_only()
+            is_read_only = await session.is_read_only()
         except (ConnectError, LostError) as error:
             if loop.time() > deadline or is_forced():
-                await _unanswered(env, failed, key, error, is_forced=is_forced())
+                await _handle_unreachable(env, failed, key, error, is_forced=is_forced())
                 return None
             await asyncio.sleep(0.1)
         else:
-            return None if is_closed else key
+            return None if is_read_only else key
 
 
-async def _unanswered(
+async def _handle_unreachable(
     env: Environment,
     failed: InstanceKey,
     key: InstanceKey,
@@ -68,13 +68,13 @@ async def _unanswered(
     *,
     is_forced: bool,
 ) -> None:
-    """It was about to be opened, and it is unknown whether it is open.
+    """Handle a candidate that became unreachable while it was being made writable.
 
-    A server that refuses connections takes no writes, and no replica replicates from this one yet: it
-    counts as one more dead server. One that hangs may wake up open: nothing is done before it answers.
+    If it refuses connections, it accepts no writes and has no replicas yet, so it counts as dead. If it is
+    hung, it may come back writable, so raise RecoveryInterruptedError unless the failover is forced.
     """
     if error.outcome is CheckOutcome.REFUSED:
-        await env.journal.note(f"{key} was about to be made writable and refuses connections now: {error}")
+        await env.journal.note(f"{key} was about to be made writable, but now refuses connections: {error}")
         return
     text = f"{key} became unreachable during its promotion, and may already be writable: {error}"
     if is_forced:

@@ -1,4 +1,4 @@
-"""What a recovery reads from the servers in order to decide, and to verify its result."""
+"""Reads the server state that a recovery needs to choose a candidate and to verify its result."""
 
 from __future__ import annotations
 
@@ -28,23 +28,23 @@ _RESTART_PAUSE_SECONDS = 0.2
 
 
 async def read_again(env: Environment, frozen: Frozen, unstopped: Mapping[InstanceKey, str]) -> Frozen:
-    """``frozen`` with its reachable replicas as they are now. Those that fail count as unreachable."""
-    stopped = [one for one in frozen.reachable if one.key not in unstopped]
-    reads = await asyncio.gather(*(_read(env, one) for one in stopped), return_exceptions=True)
+    """Return ``frozen`` with its reachable replicas read again. Replicas that fail count as unreachable."""
+    stopped = [replica for replica in frozen.reachable if replica.key not in unstopped]
+    reads = await asyncio.gather(*(_read(env, replica) for replica in stopped), return_exceptions=True)
     reachable, why = [], dict(unstopped)
     for replica, read in zip(stopped, reads, strict=True):
         if not isinstance(read, Instance):
-            why[replica.key] = f"it was stopped and cannot be read: {read}"
+            why[replica.key] = f"it could not be read after its IO thread was stopped: {read}"
         elif read.receiver_state is ThreadState.RUNNING and not is_spared(read):
-            why[replica.key] = "its IO thread was started again by another program or person"
+            why[replica.key] = "its IO thread was restarted by another program or an operator"
         else:
             reachable.append(read)
-    gone = tuple(one for one in frozen.reachable if one.key in why)
+    gone = tuple(replica for replica in frozen.reachable if replica.key in why)
     for replica in gone:
-        await env.journal.note(f"{replica.key} is left out: {why[replica.key]}")
-    departures = tuple(  # any contact ends a release
-        replace(one, is_released=False) if env.sessions.has_reached(one.key) else one
-        for one in frozen.failed.departures
+        await env.journal.note(f"{replica.key} is excluded from the failover: {why[replica.key]}")
+    departures = tuple(  # an absent replica counts as released only while it is unreachable
+        replace(departure, is_released=False) if env.sessions.has_reached(departure.key) else departure
+        for departure in frozen.failed.departures
     )
     return replace(
         frozen,
@@ -56,11 +56,13 @@ async def read_again(env: Environment, frozen: Frozen, unstopped: Mapping[Instan
 
 
 async def with_progress(env: Environment, frozen: Frozen) -> Frozen:
-    """``frozen`` with what the replicas have executed since. What they held at the freeze still counts."""
-    reads = await asyncio.gather(*(_read(env, one) for one in frozen.reachable), return_exceptions=True)
+    """Return ``frozen`` with the replicas' current executed state. Retrieved sets stay as at the freeze."""
+    reads = await asyncio.gather(
+        *(_read(env, replica) for replica in frozen.reachable), return_exceptions=True
+    )
     reachable = tuple(
         replace(
-            one,
+            replica,
             executed_gtid_set=read.executed_gtid_set,
             gtid_binlog_state=read.gtid_binlog_state,
             gtid_slave_pos=read.gtid_slave_pos,
@@ -69,14 +71,14 @@ async def with_progress(env: Environment, frozen: Frozen) -> Frozen:
             last_sql_errno=read.last_sql_errno,
         )
         if isinstance(read, Instance)
-        else one
-        for one, read in zip(frozen.reachable, reads, strict=True)
+        else replica
+        for replica, read in zip(frozen.reachable, reads, strict=True)
     )
     return replace(frozen, reachable=reachable)
 
 
 async def moved_by_others(env: Environment, steps: Sequence[Step]) -> list[InstanceKey]:
-    """Return the replicas of an interrupted failover that someone has detached, or moved to another one."""
+    """Return the replicas that were detached, or moved to another replica, since the failover stopped."""
     keys = sorted(
         {step.instance for step in steps if step.kind is StepKind.REPOINT} & env.state.before.keys()
     )
@@ -102,9 +104,9 @@ async def _read(env: Environment, replica: Instance) -> Instance:
 async def why_commits_hang(
     env: Environment, master: InstanceKey, steps: Sequence[Step], *, at_most: int | None = None
 ) -> str:
-    """Empty if the promoted server has the semi-sync clients that it waits for, or does not report them.
+    """Return why the new master's commits hang, or "" if it has enough semi-sync clients or reports no count.
 
-    ``at_most`` replicas can acknowledge: the server may also count the connection of a dead co-master.
+    ``at_most`` caps the number of clients, because the server may still count a dead co-master's connection.
     """
     semi_sync = semi_sync_of(steps)
     if at_most is not None and (warning := hanging_writes(master, semi_sync, at_most)):
@@ -123,9 +125,9 @@ async def why_commits_hang(
 
 
 async def acknowledges_again(env: Environment, server: Instance) -> bool:
-    """Wait briefly for a restarting replica to enable semi-sync on its IO thread.
+    """Wait briefly for a restarting replica to resume semi-sync, and return whether it did.
 
-    This uses no acting session, which would end the one that fences a deposed master.
+    This uses a plain connection, because an ActingSession would kill the one that fences a deposed master.
     """
     query = f"SHOW GLOBAL STATUS LIKE '{server.semi_sync_replica_names.replica_status}'"
     deadline = time.monotonic() + _RESTART_SECONDS

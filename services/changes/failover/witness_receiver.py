@@ -1,4 +1,4 @@
-"""The receiver of a witness: restarted, so that it connects to its master again, and watched meanwhile."""
+"""Restarts and monitors the IO thread of a witness replica, to test whether its master is reachable."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ __all__ = [
 
 _KILL_TIMEOUT = "rpl_semi_sync_slave_kill_conn_timeout"
 _KILL_SECONDS = 1
-"""A semi-sync IO thread of MariaDB connects to its master when it stops, by default for up to 5 s."""
+"""A stopping MariaDB semi-sync IO thread connects to its master, which by default can take up to 5 s."""
 
 _POLL_SECONDS = 0.02
 _STOP_SECONDS = 10.0
 
 
 class Found(Enum):
-    """What a witness found out about the master."""
+    """A witness's verdict on the master."""
 
     ALIVE = "alive"
     DEAD = "dead"
@@ -50,7 +50,7 @@ class Report:
 
 
 async def choose_channel(session: ActingSession) -> Instance:
-    """Read the replica's status. Of several channels, the session uses the one that the API reports."""
+    """Read the replica's status, and bind the session to the channel that the API reports."""
     rows = await session.read(session.dialect.channels)
     replica = apply_replica_status(Instance(key=session.key), rows)
     session.use_channel_of(replica)
@@ -58,7 +58,7 @@ async def choose_channel(session: ActingSession) -> Instance:
 
 
 def stop_seconds(replica: Instance) -> int:
-    """How long `reconnect` takes to stop a connected IO thread whose master is silent."""
+    """Return how long ``reconnect`` takes to stop a connected IO thread whose master is unresponsive."""
     return _KILL_SECONDS if replica.is_mariadb and replica.semi_sync_replica_status else 0
 
 
@@ -67,7 +67,7 @@ async def set_net_timeout(session: ActingSession, seconds: int) -> None:
 
 
 async def reconnect(session: ActingSession, net_timeout: int) -> None:
-    """Restart the receiver, so that it connects again, with this time-out in seconds."""
+    """Restart the IO thread with a network timeout of ``net_timeout`` seconds, so that it reconnects."""
     await set_net_timeout(session, net_timeout)
     dialect = session.dialect
     restore = ""
@@ -77,17 +77,17 @@ async def reconnect(session: ActingSession, net_timeout: int) -> None:
             await session.act(f"SET GLOBAL {_KILL_TIMEOUT} = {_KILL_SECONDS}", step="witness")
             restore = f"SET GLOBAL {_KILL_TIMEOUT} = {int(row['seconds'])}"
     await session.act(dialect.stop_receiver, step="witness", timeout=_STOP_SECONDS)
-    if restore:  # not in the same packet: the STOP can outlast the raft lease that its guard was made from
+    if restore:  # sent separately, because the STOP can outlast the raft lease on which its guard is based
         await session.act(restore, step="witness")
     if not await start_would_discard(session):  # the SQL thread may have stopped meanwhile
         await session.act(dialect.start_receiver, step="witness", timeout=_STOP_SECONDS)
 
 
 async def watch(session: ActingSession, wait_seconds: float, *, was_restarted: bool) -> Report:
-    """Whether the receiver reaches the master within the wait.
+    """Watch the IO thread for up to ``wait_seconds``, and report whether it reaches the master.
 
-    MariaDB's receiver is "Preparing" between its login and its first read, for a dozen round trips. If it
-    ``was_restarted``, or was seen connecting, that login proves that the master is alive.
+    MariaDB shows "Preparing" between the login and the first read, for about a dozen round trips. If the
+    thread ``was_restarted`` or was seen connecting, that login proves that the master is up.
     """
     key, deadline = session.key, time.monotonic() + wait_seconds
     connects_now = was_restarted
@@ -95,19 +95,19 @@ async def watch(session: ActingSession, wait_seconds: float, *, was_restarted: b
         channel: Row = await channel_of(session) or {}
         state, errno = str(channel.get("Replica_IO_Running", "")), int(str(channel.get("Last_IO_Errno") or 0))
         if state == "Yes":
-            return Report(Found.ALIVE, f"{key} receives")
+            return Report(Found.ALIVE, f"{key} is connected to the master")
         if errno:
             answered = Found.ALIVE if was_restarted else Found.UNKNOWN  # the error may be old
             found = Found.DEAD if errno in NETWORK_ERRNOS else answered
             return Report(found, f"{key} could not connect: {channel['Last_IO_Error']!r} [{errno}]")
         if state == "Preparing" and connects_now:
-            return Report(Found.ALIVE, f"{key} logged in")
+            return Report(Found.ALIVE, f"{key} logged in to the master")
         if state not in ("Connecting", "Preparing"):
             return Report(Found.UNKNOWN, f"{key} gives no evidence: its IO thread was stopped")
         connects_now = connects_now or state == "Connecting"
         if time.monotonic() > deadline:
             if state == "Preparing":
-                why = "it logged in earlier and does not receive yet"
+                why = "it logged in earlier, but has not received any events yet"
                 return Report(Found.UNKNOWN, f"{key} gives no evidence: {why}")
             return Report(Found.DEAD, f"{key} could not connect within {wait_seconds:g} s")
         await asyncio.sleep(_POLL_SECONDS)

@@ -20,7 +20,7 @@ _ACTIONS: dict[StepKind, Action] = {}
 
 
 def implements(kind: StepKind) -> Callable[[_Action], _Action]:
-    """Register the decorated function as the action of a kind. It must be idempotent."""
+    """Register the decorated function as the action for a step kind. The action must be idempotent."""
 
     def register(action: _Action) -> _Action:
         if _ACTIONS.setdefault(kind, action) is not action:

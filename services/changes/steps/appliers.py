@@ -31,16 +31,16 @@ _STOP_SECONDS = 70.0
 """Unless it is killed, MySQL's applier waits 60 s for the rest of a partly received transaction."""
 _CHECK_SECONDS = 0.25
 _BUSY_SECONDS = 5.0
-"""An applier that is doing work gets this long to finish its transaction."""
+"""The time that a busy applier is given to finish its transaction before it is killed."""
 _BLOCKED_SECONDS = 2.0
 _LOCK_WAIT = re.compile(r"Waiting for .*\block\b")
-_URGENT = frozenset({StepKind.REPOINT, StepKind.FORGET_SOURCE, StepKind.ABORT_APPLIER, StepKind.DRAIN})
+_URGENT_KINDS = frozenset({StepKind.REPOINT, StepKind.FORGET_SOURCE, StepKind.ABORT_APPLIER, StepKind.DRAIN})
 
 
 async def stop_both_threads(step: Step, env: Environment, session: ActingSession) -> None:
-    """STOP REPLICA. In a promotion, an applier that holds it up is killed and rolls back."""
+    """Run STOP REPLICA. During a promotion, kill an applier that delays it; its transaction rolls back."""
     await env.sessions.stopped(step.instance)
-    is_urgent = step.kind in _URGENT
+    is_urgent = step.kind in _URGENT_KINDS
     timeout = _STOP_SECONDS if is_urgent else env.timing.stop
     stopping = asyncio.ensure_future(
         session.act(session.dialect.stop_replica, step=str(step.number), timeout=timeout)
@@ -48,7 +48,7 @@ async def stop_both_threads(step: Step, env: Environment, session: ActingSession
     try:
         await asyncio.wait({stopping}, timeout=_CHECK_SECONDS)
         if is_urgent and not stopping.done():
-            with contextlib.suppress(MySQLError):  # then the STOP takes its time
+            with contextlib.suppress(MySQLError):  # if the KILL fails, wait for the STOP
                 await _kill_applier(step, session, stopping)
         await stopping
     finally:
@@ -58,19 +58,19 @@ async def stop_both_threads(step: Step, env: Environment, session: ActingSession
 async def _kill_applier(step: Step, session: ActingSession, stopping: asyncio.Task[list[Row]]) -> None:
     if session.several_channels:
         return  # the process list does not show which channel a thread belongs to
-    beside, deadline = await session.second_session(), time.monotonic() + _BUSY_SECONDS
+    second, deadline = await session.second_session(), time.monotonic() + _BUSY_SECONDS
     try:
         while not stopping.done():
-            threads = [row for row in await beside.read("SHOW PROCESSLIST") if _is_applier(row, session)]
+            threads = [row for row in await second.read("SHOW PROCESSLIST") if _is_applier(row, session)]
             if all(map(_is_waiting, threads)) or time.monotonic() > deadline:
                 for row in threads:
-                    with contextlib.suppress(StatementError):  # workers end with their coordinator
-                        await beside.act(f"KILL {int(row['Id'])}", step=str(step.number))
+                    with contextlib.suppress(StatementError):  # workers exit with their coordinator
+                        await second.act(f"KILL {int(row['Id'])}", step=str(step.number))
                 remark("its SQL thread did not stop, and was killed")
                 return
             await asyncio.wait({stopping}, timeout=_CHECK_SECONDS)
     finally:
-        await beside.close()
+        await second.close()
 
 
 def _is_applier(row: Row, session: ActingSession) -> bool:
@@ -84,15 +84,15 @@ def _is_applier(row: Row, session: ActingSession) -> bool:
 
 
 def _is_waiting(row: Row) -> bool:
-    """For a lock, for another thread, or for more events; not in the middle of a commit."""
+    """Return whether a thread is waiting for a lock, another thread or more events, and is not committing."""
     state = str(row["State"]).lower()
     return "waiting" in state and "handler commit" not in state
 
 
 async def refuse_blocked_applier(step: Step, session: ActingSession) -> None:
-    """Raises StepFailedError if the SQL thread keeps waiting for a lock, such as that of a backup.
+    """Raise StepFailedError if the SQL thread is stuck waiting for a lock, such as a backup lock.
 
-    It cannot catch up then, and a STOP would hang and take effect long after the operation has ended.
+    A blocked thread cannot catch up, and a STOP would hang and take effect long after the operation ended.
     """
     deadline = time.monotonic() + _BLOCKED_SECONDS
     while not session.several_channels:
@@ -116,7 +116,7 @@ async def abort_applier(step: Step, env: Environment) -> None:
 
 @implements(StepKind.KEEP_RELAY_LOG)
 async def pin_relay_log(step: Step, env: Environment) -> None:
-    """MariaDB keeps its relay log at the next START only if the channel does not use GTID."""
+    """Switch a MariaDB channel from GTID to file and position if the next START would drop its relay log."""
     session = await env.sessions.on(step.instance)
     await env.sessions.stopped(step.instance)
     if await start_would_discard(session):
@@ -124,7 +124,7 @@ async def pin_relay_log(step: Step, env: Environment) -> None:
 
 
 async def start_without_delay(step: Step, env: Environment, session: ActingSession) -> None:
-    """Have a stopped or delayed replica, whose receiver is stopped, apply its relay log now."""
+    """Make a stopped or delayed replica apply its relay log immediately. Its IO thread must be stopped."""
     await env.sessions.stopped(step.instance)
     dialect, channel, number = session.dialect, await channel_of(session), str(step.number)
     is_delayed = channel is not None and int(channel.get("SQL_Delay") or 0) > 0

@@ -20,19 +20,19 @@ from services.planning.step_options import TakeoverOptions
 __all__ = ["blocking_sessions", "listed", "wait_until_unblocked"]
 
 _STATEMENT_SECONDS = 1
-"""A statement that writes, and has run for so long, is expected to run for longer than writes may stop."""
+"""A write that has already run this long is expected to outlast the allowed write pause."""
 _TRANSACTION_SECONDS = 10
-"""One that is open for so long is more than what a client repeats without noticing."""
-_HELD_UP = ("Waiting for global read lock", "Waiting for commit lock", "Waiting for backup lock")
-"""States of sessions that wait for the SET of read_only themselves."""
-_NAMED_AT_MOST = 5
+"""A transaction that has been open this long is too large for a client to retry unnoticed."""
+_BLOCKED_STATES = ("Waiting for global read lock", "Waiting for commit lock", "Waiting for backup lock")
+"""The states of sessions that are themselves blocked by the pending SET read_only."""
+_MAX_LISTED = 5
 _NO_SUCH_THREAD = 1094
 _TRANSACTIONS = (
     "SELECT trx_mysql_thread_id AS id, TIMESTAMPDIFF(SECOND, trx_started, "
     "CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', 'SYSTEM')) AS seconds "
     "FROM information_schema.innodb_trx WHERE trx_rows_modified > 0"
 )
-"""The server has the beginning in its own time zone, whatever that of the session is."""
+"""trx_started is in the server's system time zone, regardless of the session's time zone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,10 +47,10 @@ class BlockingSession:
 
 
 async def wait_until_unblocked(step: Step, env: Environment, master: ActingSession) -> None:
-    """With ``kills_blockers`` the sessions are killed. They keep their locks until they have rolled back."""
+    """Wait until no session blocks read_only, killing blockers if the step's options ask for that."""
     began, backoff, killed = time.monotonic(), Backoff(env.timing.poll, 0.15), set[int]()
     kills = step.options_as(TakeoverOptions).kills_blockers
-    while found := await blocking_sessions(master):
+    while blockers := await blocking_sessions(master):  # a killed session holds locks until it rolls back
         waited = time.monotonic() - began
         if waited > (env.timing.prepare if kills else env.timing.obstacles):
             flag = (
@@ -58,19 +58,19 @@ async def wait_until_unblocked(step: Step, env: Environment, master: ActingSessi
             )
             fix = f"wait for them to finish{'' if kills else flag}"
             raise StepFailedError(
-                step, f"{step.source} could not be set read-only at once: {listed(found)}; {fix}"
+                step, f"{step.source} could not be set read-only at once: {listed(blockers)}; {fix}"
             )
-        for each in found:
-            if kills and not each.is_rolling_back and each.id not in killed:
-                killed.add(each.id)
-                await _kill(step, env, master, each)
+        for blocker in blockers:
+            if kills and not blocker.is_rolling_back and blocker.id not in killed:
+                killed.add(blocker.id)
+                await _kill(step, env, master, blocker)
         await env.supervisor.reconsider(step, waited)
         await asyncio.sleep(backoff.next())
-        # InnoDB refreshes its list of transactions only after 0.1 s without a reader.
+        # InnoDB refreshes innodb_trx only if the table has not been read for 0.1 s.
 
 
 async def _kill(step: Step, env: Environment, master: ActingSession, session: BlockingSession) -> None:
-    await env.journal.note(f"{step.source}: ending {session}")
+    await env.journal.note(f"{step.source}: killing a blocking connection: {session}")
     try:
         await master.act(f"KILL {session.id}", step=str(step.number))
     except StatementError as error:
@@ -78,15 +78,15 @@ async def _kill(step: Step, env: Environment, master: ActingSession, session: Bl
             raise
 
 
-def listed(found: list[BlockingSession]) -> str:
-    more = len(found) - _NAMED_AT_MOST
-    return "; ".join(map(str, found[:_NAMED_AT_MOST])) + (f"; and {more} more" if more > 0 else "")
+def listed(blockers: list[BlockingSession]) -> str:
+    more = len(blockers) - _MAX_LISTED
+    return "; ".join(map(str, blockers[:_MAX_LISTED])) + (f"; and {more} more" if more > 0 else "")
 
 
 async def blocking_sessions(
     session: ActingSession, *, longer_than: int = _STATEMENT_SECONDS
 ) -> list[BlockingSession]:
-    """Writes that have run for ``longer_than`` seconds, old transactions that wrote, and their rollbacks."""
+    """List writes running for ``longer_than`` seconds, old write transactions, and rollbacks of either."""
     rows, transactions, (ours,) = await session.read_all(
         "SHOW PROCESSLIST", _TRANSACTIONS, "SELECT SUBSTRING_INDEX(USER(), '@', 1) AS user"
     )
@@ -97,19 +97,19 @@ async def blocking_sessions(
     return [
         BlockingSession(int(row["Id"]), f"{row['User']}@{row['Host']}", what, row["Command"] == "Killed")
         for row in clients
-        if row["State"] not in _HELD_UP
-        and (what := _activity(row, open_for.get(int(row["Id"])), longer_than))
+        if row["State"] not in _BLOCKED_STATES
+        and (what := _blocking_activity(row, open_for.get(int(row["Id"])), longer_than))
     ]
 
 
-def _activity(row: Row, open_seconds: int | None, longer_than: int) -> str:
-    """How the session is in the way; "" if it is not."""
+def _blocking_activity(row: Row, open_seconds: int | None, longer_than: int) -> str:
+    """Describe how a session blocks read_only, or return "" if it does not."""
     seconds, statement = int(row["Time"] or 0), str(row["Info"] or "")
     if row["Command"] == "Killed":
         has_written = open_seconds is not None or (statement and not is_read(statement))
         awaits_replica = "semi-sync" in str(row["State"])  # that wait outlasts the KILL
         return "is rolling back" if has_written and not awaits_replica else ""
     if row["Command"] in ("Query", "Execute") and seconds >= longer_than and not is_read(statement):
-        return f"has run a statement for {seconds} s"
+        return f"has been running a statement for {seconds} s"
     is_old = (open_seconds or 0) >= _TRANSACTION_SECONDS
     return f"has had a write transaction open for {open_seconds} s" if is_old else ""

@@ -1,7 +1,7 @@
-"""Acting on replicas without GTID: by file and position.
+"""Helpers for replicas that use file and position instead of GTID.
 
-A relay log is drained when its last complete transaction is executed (rule 1). A transaction of which the
-master could send only the beginning stays unexecuted for ever; it was never acknowledged.
+A relay log counts as applied (rule 1 in docs/recovery.md) once its last complete transaction is executed. A
+transaction that the master sent only in part is never executed, but it was never acknowledged either.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from services.planning.step_options import RepointOptions
 
 __all__ = ["next_relay_log", "see_log_end", "stop_for_position", "wait_relay_log_executed"]
 
-_STANDS_STILL_SECONDS = 0.5
-"""An applier's position is final if it has not moved for so long: the server updates it every 0.3 s."""
-_EVENTS = 500
-_PAGES = 40
+_SETTLE_SECONDS = 0.5
+"""The applier's position is final after this long without a change. The server updates it every 0.3 s."""
+_PAGE_SIZE = 500
+_MAX_PAGES = 40
 
 
 async def wait_relay_log_executed(step: Step, env: Environment, session: ActingSession) -> None:
-    """Until all that is complete in the relay log is executed, as long as the applier makes progress."""
+    """Wait until every complete transaction in the relay log is applied. Fail if the applier stalls."""
     started, progress_at, last, backoff = False, time.monotonic(), "", env.timing.polling()
     progress = Progress(session, env.timing.no_progress)
     began = time.monotonic()
@@ -42,14 +42,17 @@ async def wait_relay_log_executed(step: Step, env: Environment, session: ActingS
         if channel["Replica_SQL_Running"] != "Yes" and not started:
             await session.act(session.dialect.start_applier, step=str(step.number))
             started = True
-        executed, read = _executed(channel), f"{channel['Source_Log_File']}:{channel['Read_Source_Log_Pos']}"
+        executed, read = (
+            _exec_pos(channel),
+            f"{channel['Source_Log_File']}:{channel['Read_Source_Log_Pos']}",
+        )
         if executed == read:
             return
         now = time.monotonic()
         applied = f"{executed} {channel['Relay_Log_File']}:{channel['Relay_Log_Pos']}"
         if applied != last:
             last, progress_at = applied, now
-        elif now - progress_at > _STANDS_STILL_SECONDS and not await _transaction_left(session, channel):
+        elif now - progress_at > _SETTLE_SECONDS and not await _has_unapplied(session, channel):
             return
         if await progress.has_ended(applied):
             raise NoProgressError(step, f"its SQL thread made no progress for {env.timing.no_progress:g} s")
@@ -59,53 +62,53 @@ async def wait_relay_log_executed(step: Step, env: Environment, session: ActingS
 
 async def see_log_end(step: Step, session: ActingSession) -> None:
     rows = await session.read(session.dialect.binary_log_status)
-    ends = f"{rows[0]['File']}:{rows[0]['Position']}" if rows else "nowhere"
+    ends = f"{rows[0]['File']}:{rows[0]['Position']}" if rows else "an unknown position"
     if ends != step.place:
         raise StepFailedError(
-            step, f"its binary log ends at {ends}, not at {step.place}: another program writes there"
+            step, f"its binary log ends at {ends}, not at {step.place}: another client is writing to it"
         )
 
 
 async def stop_for_position(step: Step, env: Environment, session: ActingSession, channel: Row) -> None:
-    """Stop the threads for a change to ``step.place``, which must still correspond to what is executed."""
+    """Stop replication for a move to ``step.place``, and check that the executed position is as planned."""
     if channel["Replica_IO_Running"] != "No":
         await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
         channel = await channel_of(session) or channel
     expected = step.options_as(RepointOptions).expected_position
-    if expected and (is_torn(channel) or _executed(channel) != expected):
-        at = _executed(channel)
-        raise StepFailedError(step, f"it stands at {at}, and its new place is known for {expected} only")
+    if expected and (is_torn(channel) or _exec_pos(channel) != expected):
+        at = _exec_pos(channel)
+        raise StepFailedError(step, f"it is at {at}, but its new position is only valid from {expected}")
     if is_torn(channel):
-        # A transaction without an end, and the next one would wait for it for ever: with both threads
-        # stopped, the relay log is thrown away.
+        # The next transaction would wait forever for the incomplete one. With both threads stopped, the
+        # CHANGE discards the relay log.
         await stop_both_threads(step, env, session)
 
 
-def _executed(channel: Row) -> str:
+def _exec_pos(channel: Row) -> str:
     return f"{channel['Relay_Source_Log_File']}:{channel['Exec_Source_Log_Pos']}"
 
 
-async def _transaction_left(session: ActingSession, channel: Row) -> bool:
-    """Whether the relay log has the end of a transaction behind what is executed. True if that is unknown."""
+async def _has_unapplied(session: ActingSession, channel: Row) -> bool:
+    """Return whether the relay log holds a complete, unapplied transaction. Return True if unknown."""
     file, position, skipped = str(channel["Relay_Log_File"]), int(channel["Relay_Log_Pos"]), 0
-    for _ in range(_PAGES):
+    for _ in range(_MAX_PAGES):
         events = await session.read(
-            session.dialect.relay_log_events(quoted_file(file), position, skip=skipped, limit=_EVENTS)
+            session.dialect.relay_log_events(quoted_file(file), position, skip=skipped, limit=_PAGE_SIZE)
         )
         if any(_ends_transaction(event) for event in events):
             return True
         following = [name for event in events if (name := next_relay_log(event, file))]
         if following:
             file, position, skipped = following[-1], 4, 0
-        elif len(events) < _EVENTS:
+        elif len(events) < _PAGE_SIZE:
             return False
         else:
-            skipped += _EVENTS
+            skipped += _PAGE_SIZE
     return True
 
 
 def next_relay_log(event: Row, file: str) -> str:
-    """The master's own rotations are in the relay log too: those name its binary logs."""
+    """Return the relay log that a Rotate event names, or "". The master's Rotate events name binary logs."""
     name = str(event["Info"]).partition(";")[0]
     is_ours = (
         event["Event_type"] == "Rotate"
@@ -116,6 +119,6 @@ def next_relay_log(event: Row, file: str) -> str:
 
 def _ends_transaction(event: Row) -> bool:
     kind, info = str(event["Event_type"]), str(event["Info"])
-    if kind == "Query":  # BEGIN opens one; COMMIT ends it, and a statement by itself is one
+    if kind == "Query":  # COMMIT ends a transaction, and so does a standalone statement
         return not info.upper().startswith(("BEGIN", "SAVEPOINT"))
     return kind in ("Xid", "XA_prepare", "Transaction_payload")

@@ -1,7 +1,7 @@
-"""Changing a channel that keeps its source: its delay, its account, how it finds its place there.
+"""Changes the delay, account or positioning mode of a channel without changing its source.
 
-MySQL changes some settings while one of the threads runs, and keeps the relay log then. Otherwise, and on
-MariaDB always, both threads have to be stopped and the relay log is discarded: all in it is executed before.
+MySQL can change some settings while one thread is running, which preserves the relay log. Other changes, and
+all changes on MariaDB, need both threads stopped and discard the relay log, so it is applied first.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _RECEIVER, _APPLIER, _BOTH = "receiver", "applier", "both"
 @implements(StepKind.SET_DELAY)
 async def set_delay(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
-    async with _stopped(step, env, session, _APPLIER):
+    async with _paused(step, env, session, _APPLIER):
         await change_channel(step, session, {"DELAY": str(step.options_as(DelayOptions).seconds)})
 
 
@@ -47,7 +47,7 @@ async def set_account(step: Step, env: Environment) -> None:
     account = await env.replication_account(session)
     if account is None:
         raise StepFailedError(step, NO_ACCOUNT.format(source=step.instance))
-    async with _stopped(step, env, session, _RECEIVER):
+    async with _paused(step, env, session, _RECEIVER):
         await change_channel(step, session, account.options)
 
 
@@ -56,7 +56,7 @@ async def use_gtid(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     if session.dialect.mariadb and session.several_sources:
         raise StepFailedError(step, "it has several sources, which share one GTID position on MariaDB")
-    async with _stopped(step, env, session, _BOTH) as channel:
+    async with _paused(step, env, session, _BOTH) as channel:
         if replicates_by_gtid(session, channel):
             return
         if session.dialect.mariadb:
@@ -66,19 +66,19 @@ async def use_gtid(step: Step, env: Environment) -> None:
 
 
 async def _gtid_position(step: Step, env: Environment, channel: Row) -> str:
-    """MariaDB: the GTIDs of the place up to which the replica has executed, as its source knows them."""
+    """Ask a MariaDB source for the GTID position that matches the replica's executed file and position."""
     source = await env.sessions.on(step.source)
     file, position = _executed_position(channel).values()
     (row,) = await source.read(f"SELECT BINLOG_GTID_POS({file}, {position}) AS place")
     if row["place"] is None:
-        raise StepFailedError(step, f"{step.source} does not know the GTIDs of {file}:{position}")
+        raise StepFailedError(step, f"{step.source} cannot convert {file}:{position} to a GTID position")
     return str(row["place"])
 
 
 @implements(StepKind.USE_POSITION)
 async def use_position(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
-    async with _stopped(step, env, session, _BOTH) as channel:
+    async with _paused(step, env, session, _BOTH) as channel:
         if replicates_by_gtid(session, channel):
             off = {"USE_GTID": "no"} if session.dialect.mariadb else {"AUTO_POSITION": "0"}
             await change_channel(step, session, off | _executed_position(channel))
@@ -86,11 +86,11 @@ async def use_position(step: Step, env: Environment) -> None:
 
 @implements(StepKind.REATTACH)
 async def reattach(step: Step, env: Environment) -> None:
-    """Whether it reaches its source then shows in its state: that may be down."""
+    """Restore the source of a detached replica. Do not wait for it to connect: the source may be down."""
     session = await env.sessions.on(step.instance)
-    async with _stopped(step, env, session, _RECEIVER) as channel:
+    async with _paused(step, env, session, _RECEIVER) as channel:
         if str(channel["Source_Host"]).startswith("//"):
-            # Without GTID the position would be lost with the host's name.
+            # Without GTID, changing the host resets the position.
             position = {} if replicates_by_gtid(session, channel) else _executed_position(channel)
             await change_source(step, session, step.source, position)
 
@@ -100,8 +100,8 @@ def _executed_position(channel: Row) -> dict[str, str]:
 
 
 @contextlib.asynccontextmanager
-async def _stopped(step: Step, env: Environment, session: ActingSession, stops: str) -> AsyncIterator[Row]:
-    """``stops`` is what MySQL needs stopped. ``step.threads`` run afterwards, also if the body fails."""
+async def _paused(step: Step, env: Environment, session: ActingSession, stops: str) -> AsyncIterator[Row]:
+    """Stop at least the threads in ``stops``. Start ``step.threads`` on exit, even if the body fails."""
     channel = await channel_of(session)
     if channel is None:
         raise StepFailedError(step, "it is not a replica")
@@ -119,12 +119,12 @@ async def _stopped(step: Step, env: Environment, session: ActingSession, stops: 
         yield await channel_of(session) or channel
     except (StepFailedError, MySQLError):
         with contextlib.suppress(MySQLError):
-            await _start(step, env, session)
+            await _restart(step, env, session)
         raise
-    await _start(step, env, session)
+    await _restart(step, env, session)
 
 
-async def _start(step: Step, env: Environment, session: ActingSession) -> None:
+async def _restart(step: Step, env: Environment, session: ActingSession) -> None:
     if start := start_statements(
         session, receiver=step.threads.has_receiver, applier=step.threads.has_applier
     ):

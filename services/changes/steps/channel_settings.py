@@ -1,7 +1,7 @@
-"""Reads a channel's settings, and sends every statement that gives a replica another source.
+"""Reads a channel's settings, and sends every statement that changes a replica's source.
 
-A CHANGE of the host resets the heartbeat period, and defaults for TLS differ between versions. So the
-connection options are always restated.
+Changing the host resets the heartbeat period, and TLS defaults differ between versions, so the connection
+options are always specified again.
 """
 
 from __future__ import annotations
@@ -36,23 +36,23 @@ __all__ = [
     "start_statements",
 ]
 
-_IN_STATUS = re.compile(
+_SETTING_COLUMNS = re.compile(
     r"Source_(User|Bind|Retry_Count|SSL_.*|TLS_Version|public_key_path)|Get_Source_public_key|Connect_Retry"
     r"|Replicate_.*|SQL_Delay|Auto_Position|Using_Gtid|Network_Namespace|Parallel_Mode"
     r"|Replica_heartbeat_period"
 )
-_OF_THE_SOURCE = frozenset({"HOST", "PORT", "CHANNEL_NAME"})
+_IDENTITY_COLUMNS = frozenset({"HOST", "PORT", "CHANNEL_NAME"})
 
 
 @dataclass(frozen=True, slots=True)
 class ChannelState:
     status: Row | None
-    """None if the server has no such channel."""
+    """The channel's status row, or None if the channel does not exist."""
     executed: TransactionSet
     settings: Mapping[str, str]
-    """By column: all that the server shows except the source. There is no password among them."""
+    """The settings that the server reports, by column name. Excludes the source address and the password."""
     is_semi_sync_enabled: bool = False
-    """On the replica side. False unless it was asked for."""
+    """Whether replica-side semi-sync is enabled. Always False unless the caller requested this value."""
 
     @property
     def connection_options(self) -> dict[str, str]:
@@ -61,24 +61,24 @@ class ChannelState:
 
 
 async def read_channel(session: ActingSession, semi_sync: SemiSyncNames | None = None) -> ChannelState:
-    """In one round trip, if the account may read performance_schema.
+    """Read the channel's state, in one round trip if the account can read performance_schema.
 
-    ``semi_sync`` are the names of the replica's plugin; StatementError is raised if it is not loaded.
+    ``semi_sync`` gives the variable names of the replica's plugin. Raise StatementError if it is not loaded.
     """
     name = session.dialect.channel or ""
     enabled = f"@@global.{semi_sync.replica_enabled}" if semi_sync else "0"
-    channels, (row,), *tables = await _read_permitted(
+    channels, (row,), *tables = await _read_accessible_tables(
         session, f"SELECT {session.dialect.executed} AS executed, {enabled} AS semi_sync"
     )
     status = default_channel(channels, name if session.dialect.mariadb else session.dialect.channel)
-    shown = {column: value for column, value in (status or {}).items() if _IN_STATUS.fullmatch(column)}
-    for own in (modern_columns(one) for table in tables for one in table if one["CHANNEL_NAME"] == name):
-        shown |= {column: value for column, value in own.items() if column not in _OF_THE_SOURCE}
+    shown = {column: value for column, value in (status or {}).items() if _SETTING_COLUMNS.fullmatch(column)}
+    for extra in (modern_columns(row) for table in tables for row in table if row["CHANNEL_NAME"] == name):
+        shown |= {column: value for column, value in extra.items() if column not in _IDENTITY_COLUMNS}
     settings = {column: "" if value is None else str(value) for column, value in shown.items()}
     return ChannelState(status, read_text(session, row["executed"]), settings, flag(row["semi_sync"]))
 
 
-async def _read_permitted(session: ActingSession, variables: str) -> list[list[Row]]:
+async def _read_accessible_tables(session: ActingSession, variables: str) -> list[list[Row]]:
     always = session.dialect.channels, variables
     for tables in session.dialect.channel_tables:
         with contextlib.suppress(StatementError):
@@ -95,9 +95,9 @@ async def change_source(
     known: ChannelState | None = None,
     then: Sequence[str] = (),
 ) -> None:
-    """Point the channel to ``source``. The threads that the change requires to be stopped must be stopped.
+    """Point the channel to ``source``. The caller must first stop the threads that the change requires.
 
-    ``options`` override the channel's own, which are read unless they are ``known``.
+    ``options`` override the channel's current options, which are taken from ``known`` or else read.
     """
     kept = (known or await read_channel(session)).connection_options
     endpoint = {"HOST": quoted_text(source.hostname), "PORT": f"{source.port:d}"}
@@ -108,7 +108,7 @@ async def change_channel(
     step: Step, session: ActingSession, options: Mapping[str, str], *, then: Sequence[str] = ()
 ) -> None:
     change = session.dialect.change_options(options)
-    escapes = ["SET SESSION sql_mode = ''"] if "\\" in change else []  # without NO_BACKSLASH_ESCAPES
+    escapes = ["SET SESSION sql_mode = ''"] if "\\" in change else []  # clears NO_BACKSLASH_ESCAPES
     with secret_statement() if "PASSWORD" in options else contextlib.nullcontext():
         await session.act(*escapes, change, *then, step=str(step.number))
 
@@ -125,12 +125,12 @@ def start_statements(session: ActingSession, *, receiver: bool, applier: bool) -
 
 
 async def check_settings(step: Step, session: ActingSession, before: ChannelState) -> None:
-    """Raises StepFailedError with those that are not as they were."""
+    """Raise StepFailedError, listing the differences, if the channel's settings differ from ``before``."""
     now = (await read_channel(session)).settings
     changed = [
-        f"{name} was {value!r}, is {now.get(name)!r}"
+        f"{name} changed from {value!r} to {now.get(name)!r}"
         for name, value in before.settings.items()
         if now.get(name) != value
     ]
     if changed:
-        raise StepFailedError(step, f"the change of its source changed settings: {'; '.join(changed)}")
+        raise StepFailedError(step, f"changing its source also altered other settings: {'; '.join(changed)}")

@@ -1,4 +1,4 @@
-"""What the steps of operations on one server do. Each may be repeated."""
+"""Idempotent actions for operations on a single server."""
 
 from __future__ import annotations
 
@@ -41,8 +41,8 @@ _SOURCE_SIDE = ("rpl_semi_sync_source_enabled", "rpl_semi_sync_master_enabled")
 _REPLICA_SIDE = ("rpl_semi_sync_replica_enabled", "rpl_semi_sync_slave_enabled")
 
 
-async def _set_first_known(session: ActingSession, names: tuple[str, ...], value: int, step: Step) -> None:
-    """Of a variable that has another name in other versions. Where there is none, it is off."""
+async def _set_semi_sync(session: ActingSession, names: tuple[str, ...], value: int, step: Step) -> None:
+    """Set a semi-sync variable whose name depends on the version. A missing variable counts as off."""
     for name in names:
         try:
             await session.act(f"SET GLOBAL {name} = {value}", step=str(step.number))
@@ -52,58 +52,58 @@ async def _set_first_known(session: ActingSession, names: tuple[str, ...], value
         else:
             return
     if value:
-        raise StepFailedError(step, "the semi-sync plugin is not loaded there")
+        raise StepFailedError(step, "the semi-sync plugin is not loaded")
 
 
 @implements(StepKind.SEMI_SYNC_SOURCE_OFF)
 async def semi_sync_source_off(step: Step, env: Environment) -> None:
-    """A replica that waited for acknowledgements of what it applies would stand still."""
-    await _set_first_known(await env.sessions.on(step.instance), _SOURCE_SIDE, 0, step)
+    """Disable source-side semi-sync, which would make a replica's applier wait for acknowledgements."""
+    await _set_semi_sync(await env.sessions.on(step.instance), _SOURCE_SIDE, 0, step)
 
 
 @implements(StepKind.SEMI_SYNC_SOURCE_ON)
 async def semi_sync_source_on(step: Step, env: Environment) -> None:
-    await _set_first_known(await env.sessions.on(step.instance), _SOURCE_SIDE, 1, step)
+    await _set_semi_sync(await env.sessions.on(step.instance), _SOURCE_SIDE, 1, step)
 
 
 @implements(StepKind.SEMI_SYNC_REPLICA)
 async def semi_sync_replica(step: Step, env: Environment) -> None:
-    """A receiver that runs takes it over when it connects anew."""
+    """Enable or disable replica-side semi-sync. It takes effect when the IO thread reconnects."""
     await set_semi_sync_replica(step, env, enabled=step.options_as(SemiSyncOptions).enabled)
 
 
 async def set_semi_sync_replica(step: Step, env: Environment, *, enabled: bool) -> None:
-    await _set_first_known(await env.sessions.on(step.instance), _REPLICA_SIDE, int(enabled), step)
+    await _set_semi_sync(await env.sessions.on(step.instance), _REPLICA_SIDE, int(enabled), step)
 
 
 @implements(StepKind.START_REPLICATION)
 async def start_replication(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     await env.sessions.stopped(step.instance)
-    if await start_would_discard(session):  # MariaDB's relay log
+    if await start_would_discard(session):  # only on MariaDB
         lost = await why_not_retrieved_again(env, session)
         if lost:
-            raise StepFailedError(step, f"a start would discard its relay log, but {lost}")
+            raise StepFailedError(step, f"starting replication would discard its relay log, and {lost}")
     await session.act(session.dialect.start_replica, step=str(step.number), timeout=env.timing.stop)
     await _wait_running(step, env, session, "Replica_IO_Running", "Replica_SQL_Running")
 
 
 async def _wait_running(step: Step, env: Environment, session: ActingSession, *threads: str) -> None:
     deadline, backoff = time.monotonic() + _RUNNING_SECONDS, env.timing.polling()
-    while not _runs(channel := await channel_of(session), threads):
+    while not _are_running(channel := await channel_of(session), threads):
         if time.monotonic() > deadline:
             error = (channel or {}).get("Last_IO_Error") or (channel or {}).get("Last_SQL_Error")
             raise StepFailedError(step, f"Replication not running: {error or 'it has not connected yet'}")
         await asyncio.sleep(backoff.next())
 
 
-def _runs(channel: Row | None, threads: tuple[str, ...]) -> bool:
+def _are_running(channel: Row | None, threads: tuple[str, ...]) -> bool:
     return channel is not None and all(channel[thread] == "Yes" for thread in threads)
 
 
 @implements(StepKind.STOP_REPLICATION)
 async def stop_replication(step: Step, env: Environment) -> None:
-    """MariaDB by GTID discards the relay log at the next start, so nothing may exist only there."""
+    """Stop replication. On MariaDB, first apply what only the relay log holds, as START would discard it."""
     session = await env.sessions.on(step.instance)
     if session.dialect.mariadb and await why_not_retrieved_again(env, session):
         await execute_retrieved(step, env)
@@ -119,7 +119,7 @@ async def restart_receiver(step: Step, env: Environment) -> None:
     if dialect.mariadb and channel.get("Using_Gtid") != "No" and channel["Replica_SQL_Running"] != "Yes":
         lost = await why_not_retrieved_again(env, session)
         if lost:
-            raise StepFailedError(step, f"a restart of its IO thread would discard its relay log, but {lost}")
+            raise StepFailedError(step, f"restarting its IO thread would discard its relay log, and {lost}")
     await session.act(dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
     await session.act(dialect.start_receiver, step=str(step.number), timeout=env.timing.stop)
     await _wait_running(step, env, session, "Replica_IO_Running")
@@ -152,14 +152,14 @@ async def flush_logs(step: Step, env: Environment) -> None:
 
 @implements(StepKind.PURGE_LOGS)
 async def purge_logs(step: Step, env: Environment) -> None:
-    """The server keeps a file that is being read, and all after it."""
+    """Purge binary logs. Fail if the server keeps a file that is in use, and therefore all later files."""
     session = await env.sessions.on(step.instance)
     first_kept = step.options_as(PurgeOptions).first_kept
     purge = f"PURGE BINARY LOGS TO {quoted_file(first_kept)}"
     rows = await session.act(purge, step=str(step.number), then="SHOW BINARY LOGS", timeout=_FLUSH_SECONDS)
     first = str(rows[0]["Log_name"]) if rows else ""
     if first != first_kept:
-        raise StepFailedError(step, f"it kept {first} and what follows: a client still reads that")
+        raise StepFailedError(step, f"{first} and later files were not purged: a client is still reading it")
 
 
 @implements(StepKind.KILL_QUERY)

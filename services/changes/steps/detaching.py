@@ -1,9 +1,8 @@
-"""Detaching a replica as orchestrator does: ``//`` before its source's host.
+"""Detaches a replica as orchestrator does, by prefixing its source's host name with ``//``.
 
-It cannot connect then, so that it does not follow the old master when that comes back; the place at which it
-goes on stays, and removing the two characters attaches it again. With MySQL's auto-position a running applier
-and the relay log stay too. Everywhere else the change throws the relay log away: there a replica is detached
-only once it has executed what it retrieved.
+The replica then cannot connect to an old master that comes back. It keeps its position, so removing the
+prefix reattaches it. With MySQL auto-positioning, a running applier and the relay log are preserved. In all
+other cases the change discards the relay log, so the replica is detached only if that is fully applied.
 """
 
 from __future__ import annotations
@@ -25,38 +24,38 @@ __all__ = ["detach"]
 
 @implements(StepKind.DETACH)
 async def detach(step: Step, env: Environment) -> None:
-    """From ``step.source``. What replicates from another server by now, or is detached, is left as it is."""
+    """Detach the replica from ``step.source``. Do nothing if it has another source or is already detached."""
     session = await env.sessions.on(step.instance)
     channel = await channel_of(session)
     if channel is None:
         return
     if source_of(channel, env) != step.source:
         return
-    nowhere, number = InstanceKey(f"//{channel['Source_Host']}", step.source.port), str(step.number)
+    detached, number = InstanceKey(f"//{channel['Source_Host']}", step.source.port), str(step.number)
     has_auto_position = str(channel.get("Auto_Position", 0)) == "1"
     applies = channel["Replica_SQL_Running"] == "Yes"
     if not has_auto_position or not applies:
-        await _refuse_backlog(step, session, channel)
+        await _check_no_backlog(step, session, channel)
     await session.act(session.dialect.stop_receiver, step=number, timeout=env.timing.stop)
     if has_auto_position:
-        await change_source(step, session, nowhere, then=[session.dialect.start_receiver])
+        await change_source(step, session, detached, then=[session.dialect.start_receiver])
         return
     channel = await channel_of(session) or channel
     try:
-        await _refuse_backlog(step, session, channel)  # it may have received something meanwhile
+        await _check_no_backlog(step, session, channel)  # more events may have arrived before the STOP
     except StepFailedError:
         await session.act(session.dialect.start_receiver, step=number)
         raise
     await session.act(session.dialect.stop_replica, step=number, timeout=env.timing.stop)
     uses_gtid = channel.get("Using_Gtid", "No") != "No"
-    # Without GTID the position would be lost with the host's name.
+    # Without GTID, changing the host resets the position.
     position = (
         {} if uses_gtid else at_position(channel["Relay_Source_Log_File"], channel["Exec_Source_Log_Pos"])
     )
     start = start_statements(session, receiver=True, applier=applies)
-    await change_source(step, session, nowhere, position, then=start)
+    await change_source(step, session, detached, position, then=start)
 
 
-async def _refuse_backlog(step: Step, session: ActingSession, channel: Row) -> None:
+async def _check_no_backlog(step: Step, session: ActingSession, channel: Row) -> None:
     if has_backlog(session, channel, await executed_on(session)):
         raise StepFailedError(step, "detaching it would discard its unapplied relay log")

@@ -37,7 +37,7 @@ async def drain(step: Step, env: Environment) -> None:
 
 
 async def wait_executed(step: Step, env: Environment, session: ActingSession) -> None:
-    """Until the server has executed ``step.gtid_set``, as long as its applier makes progress (rule 1)."""
+    """Wait until the server has executed ``step.gtid_set``. Fail if its applier stops making progress."""
     started, began, backoff = False, time.monotonic(), env.timing.polling()
     missing: int | None = None
     progress = Progress(session, env.timing.no_progress)
@@ -63,7 +63,7 @@ async def wait_executed(step: Step, env: Environment, session: ActingSession) ->
             await session.act(session.dialect.start_applier, step=str(step.number))
             started = True
         if not covering and time.monotonic() - began > env.timing.drain_within:
-            late = f"its relay log is not consumed after {env.timing.drain_within:g} s"
+            late = f"it has not applied its relay log after {env.timing.drain_within:g} s"
             raise NoProgressError(step, f"{late} (FailMasterPromotionIfSQLThreadNotUpToDate)")
         applied = f"{executed} {channel['Relay_Log_File']}:{channel['Relay_Log_Pos']}"
         received = f"{channel['Source_Log_File']}:{channel['Read_Source_Log_Pos']}"

@@ -1,4 +1,4 @@
-"""The steps with which a durability policy proves its assumptions and stores its record."""
+"""Steps that verify the assumptions of a durability policy and store its record."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ __all__ = ["await_replicas", "confirm_blocked", "record_durability"]
 
 _BLOCKED_SECONDS = 1.0
 _STILL_BLOCKED_SECONDS = 0.3
-"""Where a poll has already seen commits wait for a second."""
-_LOOK_SECONDS = 0.02
+"""The shorter observation time, used when a poll has already seen commits wait for a second."""
+_POLL_SECONDS = 0.02
 
 
 @implements(StepKind.RECORD_DURABILITY)
 async def record_durability(step: Step, env: Environment) -> None:
-    """``step.source`` is the failed master, if the record is that of its successor."""
+    """Store a master's durability record. In a failover, ``step.source`` is the master that it replaces."""
     if step.source == NO_KEY and not await env.cluster.is_master(step.instance):
         raise StepFailedError(step, "it is not the recorded master of its cluster")
     await env.cluster.store_durability(step.instance, step.options_as(DurabilityOptions).record)
@@ -38,11 +38,11 @@ async def record_durability(step: Step, env: Environment) -> None:
 
 @implements(StepKind.AWAIT_REPLICAS)
 async def await_replicas(step: Step, env: Environment) -> None:
-    """Compares positions, because a GTID set lacks commits that are acknowledged but not yet finished."""
     options = step.options_as(AwaitOptions)
     (row,) = await (await env.sessions.on(step.instance)).binary_log_status()
+    # Compare positions, because a GTID set omits commits that are acknowledged but not yet finished.
     end = BinlogCoordinates(str(row["File"]), int(row["Position"]))
-    tasks = [asyncio.ensure_future(_reaches(replica, end, step, env)) for replica in options.replicas]
+    tasks = [asyncio.ensure_future(_wait_received(replica, end, step, env)) for replica in options.replicas]
     began = time.monotonic()
     try:
         while sum(task.done() and task.result() for task in tasks) < options.count:
@@ -50,7 +50,7 @@ async def await_replicas(step: Step, env: Environment) -> None:
             if waited > env.timing.switch or all(task.done() for task in tasks):
                 raise StepFailedError(
                     step,
-                    f"too few of {', '.join(map(str, options.replicas))} have received its binary log up to {end}",
+                    f"too few of {', '.join(map(str, options.replicas))} received its binary log up to {end}",
                 )
             await env.supervisor.reconsider(step, waited)
             await asyncio.sleep(env.timing.poll)
@@ -60,7 +60,7 @@ async def await_replicas(step: Step, env: Environment) -> None:
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def _reaches(replica: InstanceKey, end: BinlogCoordinates, step: Step, env: Environment) -> bool:
+async def _wait_received(replica: InstanceKey, end: BinlogCoordinates, step: Step, env: Environment) -> bool:
     with suppress(MySQLError, IncomparableCoordinatesError):
         while channel := await channel_of(await env.sessions.on(replica)):
             if source_of(channel, env) != step.instance:
@@ -68,20 +68,23 @@ async def _reaches(replica: InstanceKey, end: BinlogCoordinates, step: Step, env
             read = BinlogCoordinates(str(channel["Source_Log_File"]), int(channel["Read_Source_Log_Pos"]))
             if channel["Replica_IO_Running"] == "Yes" and LogPrefix.up_to(read) >= LogPrefix.up_to(end):
                 return True
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
     return False
 
 
 @implements(StepKind.CONFIRM_BLOCKED)
 async def confirm_blocked(step: Step, env: Environment) -> None:
-    """A replica that merely reconnects, or that only we cannot reach, is no reason to weaken semi-sync."""
+    """Confirm that the master's commits are blocked before semi-sync is weakened.
+
+    A replica that is only reconnecting, or that only orchestray cannot reach, does not justify weakening it.
+    """
     master, began = await env.sessions.on(step.instance), time.monotonic()
     _, before = await commit_counters(master)
     must_wait = step.options_as(BlockedOptions).needs_waiting_commits
     seconds = _STILL_BLOCKED_SECONDS if must_wait else _BLOCKED_SECONDS
     while (waited := time.monotonic() - began) < seconds:
         await env.supervisor.reconsider(step, waited)
-        await asyncio.sleep(_LOOK_SECONDS)
+        await asyncio.sleep(_POLL_SECONDS)
         waiting, acknowledged = await commit_counters(master)
         if acknowledged != before or (must_wait and not waiting):
             raise StepFailedError(step, "its commits are being acknowledged")

@@ -1,22 +1,19 @@
-"""Closing a server that must not take writes any more (rules 8 and 12).
+"""Fences a server that must no longer accept writes (rules 8 and 12 in docs/recovery.md).
 
-Read-only comes first. Where that has to wait, the sessions in its way are ended: it waits for statements
-that run, and for commits that wait for a semi-sync acknowledgement which will never come. Such a commit
-survives the KILL of its session; only switching the source side of semi-sync off frees it, and that would
-report "OK" to every client that waits, for a transaction that the new master does not have. So the order is
-(seen on MySQL 9.7):
+Setting read_only waits for running statements, and for commits whose semi-sync acknowledgement will never
+arrive. Such a commit survives KILL. Only disabling source-side semi-sync releases it, but that would report
+success to its client for a transaction that the new master lacks. Hence this order (observed on MySQL 9.7):
 
-1. the SET is under way and waits: no statement that writes can begin any more;
-2. every client session that there is then is killed: its socket is closed before KILL returns, so that
-   its client receives nothing any more;
-3. only when all of those are gone or killed, semi-sync is switched off.
+1. Issue the SET. While it waits, no new write can start.
+2. Kill all client connections. KILL closes the socket before it returns, so clients receive nothing more.
+3. Disable semi-sync, but only after all of those connections are gone or marked as killed.
 
-The transactions of 3 are on this server only, and no client received an "OK" for them.
+The transactions released in step 3 exist only on this server, and no client saw them succeed.
 
-Some sessions cannot be killed: on MySQL those of accounts with SYSTEM_USER, if orchestray's account lacks it.
-One that idles outside a transaction has no commit under way and cannot start one, so step 3 may go ahead, and
-``super_read_only`` applies to it afterwards. Otherwise no commit is released, and the error names the session
-and the missing privilege.
+On MySQL, connections of SYSTEM_USER accounts cannot be killed unless orchestray's account has that privilege.
+If such a connection is idle outside a transaction, it has no pending commit and cannot start one, so step 3
+proceeds and ``super_read_only`` restricts it afterwards. Otherwise no commit is released, and the error
+names the connection and the missing privilege.
 """
 
 from __future__ import annotations
@@ -33,23 +30,23 @@ from services.mysql.session import ActingSession
 
 __all__ = ["accounts_not_bound", "end_client_sessions", "fence", "is_fenced"]
 
-_NAMED_AT_MOST = 10
+_MAX_LISTED = 10
 
 _ATTEMPTS = 3
-_AT_ONCE_SECONDS = 0.05
+_POLL_SECONDS = 0.05
 _KILLED_SECONDS = 0.1
-"""A killed session that does not wait for an acknowledgement is gone by then."""
+"""A killed session exits within this time, unless it is waiting for an acknowledgement."""
 _UNKNOWN_VARIABLE = 1193
-_NOT_OURS = 1095
-_NOT_KILLED = frozenset({1094, _NOT_OURS, 3170, 1227})
-"""KILL failed: the session has ended, belongs to the system, or to an account with more privileges."""
+_KILL_DENIED = 1095
+_IGNORED_KILL_ERRORS = frozenset({1094, _KILL_DENIED, 3170, 1227})
+"""KILL errors to ignore: the session is gone, or belongs to the system or a more privileged account."""
 _SESSIONS = "SHOW PROCESSLIST"
-"""Not the table of the same: that can crash MariaDB, see the dialect."""
+"""Avoids information_schema.processlist, which can crash MariaDB (see services/mysql/dialect.py)."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Client:
-    """A session that has not been killed."""
+    """A client connection that has not been killed."""
 
     id: int
     account: str
@@ -57,58 +54,57 @@ class _Client:
 
 
 async def fence(session: ActingSession, *, step: str) -> None:
-    """Read-only, and its client sessions ended. Raises as acting does."""
+    """Set the server read-only and kill its client connections. May raise the same errors as ``act``."""
     for attempt in range(_ATTEMPTS):
-        closing = asyncio.ensure_future(session.set_read_only(step=step))
+        pending_set = asyncio.ensure_future(session.set_read_only(step=step))
         try:
-            await asyncio.wait({closing}, timeout=_AT_ONCE_SECONDS)
-            if not closing.done():
-                await _make_way(session, closing, step)
-            await closing
+            await asyncio.wait({pending_set}, timeout=_POLL_SECONDS)
+            if not pending_set.done():
+                await _unblock_read_only(session, pending_set, step)
+            await pending_set
             break
-        except StatementError as error:  # it waited for too long (1205)
+        except StatementError as error:  # lock wait timeout (1205)
             if attempt == _ATTEMPTS - 1:
-                raise await _explained(session, error, step) from None
+                raise await _detailed_error(session, error, step) from None
         finally:
-            closing.cancel()
+            pending_set.cancel()
     await end_client_sessions(session, step=step)
 
 
-async def _make_way(session: ActingSession, closing: asyncio.Task[None], step: str) -> None:
-    """While ``closing`` waits in ``session``, end what it waits for, from a session beside it."""
-    beside = await session.second_session()
+async def _unblock_read_only(session: ActingSession, pending_set: asyncio.Task[None], step: str) -> None:
+    """Use a second session to kill the connections and release the commits that block ``pending_set``."""
+    second = await session.second_session()
     try:
-        while not closing.done():
-            if await _waits(beside, session.thread_id):
-                ended = await end_client_sessions(beside, step=step)
-                await asyncio.wait({closing}, timeout=_KILLED_SECONDS)
-                if not closing.done() and not await _could_report_success(beside, ended):
-                    await _free_waiting_commits(beside, step)
-            await asyncio.wait({closing}, timeout=_AT_ONCE_SECONDS)
+        while not pending_set.done():
+            if await _is_waiting_for_lock(second, session.thread_id):
+                killed = await end_client_sessions(second, step=step)
+                await asyncio.wait({pending_set}, timeout=_KILLED_SECONDS)
+                if not pending_set.done() and not await _could_report_success(second, killed):
+                    await _release_waiting_commits(second, step)
+            await asyncio.wait({pending_set}, timeout=_POLL_SECONDS)
     finally:
-        await beside.close()
+        await second.close()
 
 
-async def _waits(session: ActingSession, thread_id: int) -> bool:
-    """Whether that session waits for a lock."""
+async def _is_waiting_for_lock(session: ActingSession, thread_id: int) -> bool:
     return any(
         row["Id"] == thread_id and str(row["State"]).startswith("Waiting for ")
         for row in await session.read(_SESSIONS)
     )
 
 
-async def _could_report_success(session: ActingSession, ended: Collection[int]) -> bool:
-    """Whether releasing the waiting commits could report success to a client of the sessions ``ended``.
+async def _could_report_success(session: ActingSession, killed: Collection[int]) -> bool:
+    """Return whether releasing the waiting commits could report success to a client in ``killed``.
 
-    Sessions opened since then do not count: they cannot start a statement that writes.
+    Connections opened after the KILL are ignored, because they cannot start a write.
     """
-    left = [client for client in await _clients(session) if client.id in ended]
+    left = [client for client in await _clients(session) if client.id in killed]
     if session.dialect.mariadb or any(not client.is_idle for client in left):
         return bool(left)
-    return bool(left) and not {client.id for client in left}.isdisjoint(await _in_transaction(session))
+    return bool(left) and not {client.id for client in left}.isdisjoint(await _ids_in_transaction(session))
 
 
-async def _in_transaction(session: ActingSession) -> set[int]:
+async def _ids_in_transaction(session: ActingSession) -> set[int]:
     rows = await session.read("SELECT trx_mysql_thread_id AS id FROM information_schema.innodb_trx")
     return {int(row["id"]) for row in rows}
 
@@ -125,7 +121,7 @@ async def _clients(session: ActingSession) -> list[_Client]:
     ]
 
 
-async def _free_waiting_commits(session: ActingSession, step: str) -> None:
+async def _release_waiting_commits(session: ActingSession, step: str) -> None:
     for names in (NEW_NAMES, OLD_NAMES):
         try:
             await session.act(f"SET GLOBAL {names.source_enabled} = 0", step=step)
@@ -137,7 +133,7 @@ async def _free_waiting_commits(session: ActingSession, step: str) -> None:
 async def end_client_sessions(
     session: ActingSession, *, step: str, users: Collection[str] | None = None
 ) -> frozenset[int]:
-    """Kill every client session that there is, or those of ``users``. Returns their numbers."""
+    """Kill all client connections, or only those of ``users``, and return their IDs."""
     ids = frozenset(
         client.id
         for client in await _clients(session)
@@ -147,40 +143,40 @@ async def end_client_sessions(
         try:
             await session.act(f"KILL {thread_id}", step=step)
         except StatementError as error:
-            if error.errno not in _NOT_KILLED:
+            if error.errno not in _IGNORED_KILL_ERRORS:
                 raise
     return ids
 
 
-async def _explained(session: ActingSession, error: StatementError, step: str) -> StatementError:
-    """The error with the sessions that could not be killed."""
-    ended = await end_client_sessions(session, step=step)
-    left = [f"{one.id} ({one.account})" for one in await _clients(session) if one.id in ended]
+async def _detailed_error(session: ActingSession, error: StatementError, step: str) -> StatementError:
+    """Retry the KILL, and return the error with a list of the connections that survived it."""
+    killed = await end_client_sessions(session, step=step)
+    left = [f"{client.id} ({client.account})" for client in await _clients(session) if client.id in killed]
     if not left:
         return error
-    text = f"{error.text}; connections that cannot be killed: {_listed(left)} ({advice_for(_NOT_OURS)})"
+    text = f"{error.text}; connections that cannot be killed: {_abridge(left)} ({advice_for(_KILL_DENIED)})"
     return StatementError(error.key, text, error.errno)
 
 
-def _listed(names: Sequence[str]) -> str:
-    more = len(names) - _NAMED_AT_MOST
-    return ", ".join(names[:_NAMED_AT_MOST]) + (f" and {more} more" if more > 0 else "")
+def _abridge(names: Sequence[str]) -> str:
+    more = len(names) - _MAX_LISTED
+    return ", ".join(names[:_MAX_LISTED]) + (f" and {more} more" if more > 0 else "")
 
 
 def is_fenced(instance: Instance) -> bool:
-    """As far as such a server can be: MariaDB before 12.0.1 has nothing like ``super_read_only``."""
+    """Return whether the server is fully read-only. MariaDB before 12.0.1 has no ``super_read_only``."""
     return instance.read_only and (
         instance.super_read_only or not dialect_for(instance.version).stops_privileged
     )
 
 
 async def accounts_not_bound(session: ActingSession) -> tuple[str, ...]:
-    """A finding, where there is no ``super_read_only``: the accounts that ``read_only`` does not bind."""
+    """Return a warning about accounts that bypass ``read_only`` on a server without ``super_read_only``."""
     statement = session.dialect.accounts_ignoring_read_only
     if not statement:
         return ()
     try:
-        # An account that may not read this gets only its own privileges, without an error.
+        # Without this privilege, the next query silently returns only the account's own grants.
         await session.read("SELECT 1 AS one FROM mysql.global_priv LIMIT 1")
         rows = await session.read(statement)
     except StatementError as error:
@@ -189,4 +185,4 @@ async def accounts_not_bound(session: ActingSession) -> tuple[str, ...]:
     accounts = [str(row["account"]) for row in rows if str(row["account"]).replace("'", "") != row["ours"]]
     if not accounts:
         return ()
-    return (f"read_only does not keep these accounts from writing: {_listed(accounts)}",)
+    return (f"these accounts can write despite read_only: {_abridge(accounts)}",)

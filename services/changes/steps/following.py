@@ -1,4 +1,4 @@
-"""Makes a server without a source a replica, with the channel name, options and account of another one."""
+"""Turns a server without a source into a replica, using another replica's channel settings and account."""
 
 from __future__ import annotations
 
@@ -40,9 +40,9 @@ _POSITION_ATTEMPTS = 50
 
 @implements(StepKind.FOLLOW)
 async def follow(step: Step, env: Environment, like: InstanceKey = NO_KEY) -> None:
-    """Point ``step.instance``, which has no source, to ``step.source``, and see that it receives.
+    """Point ``step.instance``, which has no source, to ``step.source``, and wait until it is connected.
 
-    ``like`` is the replica whose channel is copied; without one that is ``step.source``.
+    The channel settings are copied from ``like``, which defaults to ``step.source``.
     """
     session = await env.sessions.on(step.instance)
     channel = await channel_of(session)
@@ -50,14 +50,14 @@ async def follow(step: Step, env: Environment, like: InstanceKey = NO_KEY) -> No
         if channel["Replica_IO_Running"] != "Yes":
             await session.act(session.dialect.start_replica, step=str(step.number))
     elif channel is not None and channel["Replica_IO_Running"] != "No":
-        raise StepFailedError(step, f"it replicates from {configured_source(channel)}")
+        raise StepFailedError(step, f"it already replicates from {configured_source(channel)}")
     else:
-        await _create(step, env, step.source if like == NO_KEY else like)
+        await _create_channel(step, env, step.source if like == NO_KEY else like)
     await wait_receiving(step, env, await env.sessions.on(step.instance))
 
 
 async def copy_channel(step: Step, env: Environment, model: InstanceKey, to: InstanceKey) -> ChannelTemplate:
-    """The channel that ``to`` will get. It is read once, so the model may die afterwards."""
+    """Return a channel template for ``to``, copied from ``model``. It is cached in case ``model`` fails."""
     template = env.state.channels.get(to)
     if template is None:
         theirs, ours = await env.sessions.on(model), await env.sessions.on(to)
@@ -78,14 +78,14 @@ async def copy_channel(step: Step, env: Environment, model: InstanceKey, to: Ins
     return template
 
 
-async def _create(step: Step, env: Environment, model: InstanceKey) -> None:
+async def _create_channel(step: Step, env: Environment, model: InstanceKey) -> None:
     template = await copy_channel(step, env, model, step.instance)
     assert template.account is not None
     env.sessions.name_channel(step.instance, template.name)
     session = await env.sessions.on(step.instance)
     if step.semi_sync_replica:
         await semi_sync_replica_on(step, session)
-    options = {**template.options, **await _position(step, env, session), **template.account.options}
+    options = {**template.options, **await _start_options(step, env, session), **template.account.options}
     if options.get("SSL") != "1" and "PUBLIC_KEY_PATH" not in options:
         options["GET_PUBLIC_KEY"] = "1"  # the new source may not have cached the account's password yet
     await change_source(
@@ -93,11 +93,11 @@ async def _create(step: Step, env: Environment, model: InstanceKey) -> None:
     )
 
 
-async def _position(step: Step, env: Environment, session: ActingSession) -> dict[str, str]:
-    """The options that say where it begins.
+async def _start_options(step: Step, env: Environment, session: ActingSession) -> dict[str, str]:
+    """Return the CHANGE options that set the position at which replication starts.
 
-    Without GTID it begins at the present end of the source's binary log. That is right as long as the source
-    replicates from this server: what follows there are this server's own transactions, which it skips.
+    Without GTID, this is the current end of the source's binary log. That is correct while the source still
+    replicates from this server: any later events are this server's own transactions, which it skips.
     """
     if step.by_position:
         (row,) = await (await env.sessions.on(step.source)).binary_log_status()
@@ -118,17 +118,16 @@ async def _refuse_if_ahead(step: Step, env: Environment, session: ActingSession)
     try:
         source = await env.sessions.on(step.source)
     except ConnectError:
-        return  # as a replica of the dead successor, it is a candidate in the failover
+        return  # the new master is dead; as its replica, this server can be a failover candidate
     if ahead := await executed_on(session) - await executed_on(source):
         raise StepFailedError(
-            step,
-            f"accounts that read_only does not bind wrote transactions that {step.source} lacks: {ahead}",
+            step, f"accounts that bypass read_only wrote transactions that {step.source} lacks: {ahead}"
         )
 
 
 async def _set_replica_position(step: Step, session: ActingSession) -> str:
-    """MariaDB keeps a replica's position apart from what it wrote as a master. Returns the position."""
-    # With empty binary logs, a DBA has reset them and set the position.
+    """Set gtid_slave_pos, which omits a MariaDB master's own writes, to the binlog position. Return it."""
+    # Empty binary logs mean that a DBA has reset them and set the position manually.
     position = "COALESCE(NULLIF(@@global.gtid_binlog_pos, ''), @@global.gtid_slave_pos)"
     for _ in range(_POSITION_ATTEMPTS):
         try:
@@ -138,30 +137,30 @@ async def _set_replica_position(step: Step, session: ActingSession) -> str:
                 then="SELECT @@global.gtid_slave_pos AS place",
             )
         except StatementError as error:
-            if error.errno != _BEHIND_BINLOG:  # gtid_strict_mode, and a commit came in between
+            if error.errno != _BEHIND_BINLOG:  # raised under gtid_strict_mode by a concurrent commit
                 raise
         else:
             return str(row["place"])
-    raise StepFailedError(step, "it commits too often to set gtid_slave_pos: retry under less load")
+    raise StepFailedError(step, "concurrent commits prevented setting gtid_slave_pos: retry under less load")
 
 
 @implements(StepKind.REJOIN)
 async def rejoin(step: Step, env: Environment) -> None:
-    """``argument`` is the server whose account and settings it gets, ``gtid_set`` what it had as a master.
+    """Make a deposed master a replica. ``step.gtid_set`` holds the transactions that it had as the master.
 
-    What the deposed master has is read first: it takes no writes, so nothing is added to it meanwhile.
+    Its executed GTID set is read before the source's, because it is read-only and the set cannot grow.
     """
     session = await env.sessions.on(step.instance)
     if not await session.is_read_only():
-        raise StepFailedError(step, "it takes writes")
+        raise StepFailedError(step, "it is writable")
     executed = await executed_on(session)
-    theirs = await _logged_on(await env.sessions.on(step.source))
-    own = executed - theirs
-    if own:
+    theirs = await _logged_gtids(await env.sessions.on(step.source))
+    errant = executed - theirs
+    if errant:
         raise StepFailedError(
-            step, f"it has {many(own.count, 'transaction')} that {step.source} lacks: {own}"
+            step, f"it has {many(errant.count, 'transaction')} that {step.source} lacks: {errant}"
         )
-    # A fresh copy has been compared with its donor, which may have had no transactions.
+    # A rebuilt server was already compared with its donor, whose GTID set may have been empty.
     if step.gtid_set and (reason := forgotten(read_text(session, step.gtid_set), executed, theirs)):
         raise StepFailedError(step, reason)
     await follow(step, env, like=step.options_as(RejoinOptions).template)
@@ -169,22 +168,22 @@ async def rejoin(step: Step, env: Environment) -> None:
 
 @implements(StepKind.CHECK_NO_EXTRA)
 async def check_no_extra(step: Step, env: Environment) -> None:
-    """Neither executed nor in its relay log, beyond what ``source`` has and ``gtid_set`` allows."""
+    """Fail if the server has executed or retrieved transactions beyond its source's and ``step.gtid_set``."""
     session = await env.sessions.on(step.instance)
     channel, held = await channel_and_executed(session)
     if channel is not None:
         held = held | read_text(session, retrieved_by(channel))
     if (
         extra := held
-        - await _logged_on(await env.sessions.on(step.source))
+        - await _logged_gtids(await env.sessions.on(step.source))
         - read_text(session, step.gtid_set)
     ):
-        raise StepFailedError(step, f"it has {extra}, which {step.source} lacks")
+        raise StepFailedError(step, f"it has transactions that {step.source} lacks: {extra}")
 
 
-async def _logged_on(master: ActingSession) -> TransactionSet:
-    """A commit that waits for semi-sync reaches replicas before MySQL counts it as executed."""
+async def _logged_gtids(master: ActingSession) -> TransactionSet:
+    """Return the executed transactions plus those waiting for semi-sync, which replicas may already have."""
     if master.dialect.mariadb:
         return await executed_on(master)
-    (row,) = await master.read("SELECT @@global.gtid_owned AS owned")  # first: it may be executed meanwhile
+    (row,) = await master.read("SELECT @@global.gtid_owned AS owned")  # read first, so no commit is missed
     return read_text(master, re.sub(r"#\d+", "", row["owned"] or "")) | await executed_on(master)

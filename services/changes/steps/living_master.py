@@ -1,8 +1,8 @@
-"""Closing a master that lives, before another server takes its place.
+"""Sets a master that is still up read-only before it is replaced.
 
-If it cannot be closed, or no replica has all that it has, the recovery ends there and the master is opened
-again: there are never two that take writes, and nothing is lost. One that ends while it is closed, as MySQL
-does if its disk is full, is a dead master from then on, and is judged as one.
+If that fails, or no replica catches up, the recovery stops and the master is made writable again. Two servers
+are therefore never writable at once, and no transaction is lost. A master that exits during this step, as
+MySQL does on a full disk, is treated as a dead master.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ from services.planning.step_kinds import StepKind
 
 __all__ = ["as_closed", "close_master"]
 
-_DIALS = 3
+_CONNECT_ATTEMPTS = 3
 
 
 @implements(StepKind.CLOSE_MASTER)
 async def close_master(step: Step, env: Environment) -> None:
-    replicas = [one for key, one in env.state.before.items() if key != step.instance]
+    replicas = [server for key, server in env.state.before.items() if key != step.instance]
     if isinstance(none_of(Instance(key=step.instance), replicas), LogPrefix):
         raise StepFailedError(
             step, "it was not set read-only: without GTID it is unknown which replica has caught up"
         )
-    for _ in range(_DIALS):
+    for _ in range(_CONNECT_ATTEMPTS):
         try:
             session = await env.sessions.dial(step.instance)
             executed = str(await fence_and_read(step, env, session))
@@ -44,7 +44,7 @@ async def close_master(step: Step, env: Environment) -> None:
         except MySQLError as error:
             raise StepFailedError(step, f"it could not be set read-only: {error.reason}") from None
         await env.decide(step, executed)
-        missing = await _on_no_replica(as_closed(Instance(key=step.instance), executed), replicas, env)
+        missing = await _wait_for_any_replica(as_closed(Instance(key=step.instance), executed), replicas, env)
         if missing:
             raise StepFailedError(step, f"no replica has caught up with it: {missing}")
         await env.journal.note(f"{step.instance} is read-only, and a replica has caught up")
@@ -53,27 +53,27 @@ async def close_master(step: Step, env: Environment) -> None:
 
 
 def as_closed(master: Instance, executed: str) -> Instance:
-    """With what it had executed then, as `close_master` has decided."""
+    """Return the master with the executed GTID set that was recorded when it was set read-only."""
     return replace(master, executed_gtid_set=executed)
 
 
-async def _on_no_replica(master: Instance, replicas: Sequence[Instance], env: Environment) -> str:
-    """What the replica with the most lacks in the end; "" as soon as one has everything."""
+async def _wait_for_any_replica(master: Instance, replicas: Sequence[Instance], env: Environment) -> str:
+    """Wait for a replica to catch up and return "". On timeout, return what the most advanced one lacks."""
     deadline, none = time.monotonic() + env.timing.switch, none_of(master, replicas)
     executed = executed_by(master, like=none)
     while True:
-        reads = await asyncio.gather(*(_read(one, env) for one in replicas), return_exceptions=True)
+        reads = await asyncio.gather(*(_reread(replica, env) for replica in replicas), return_exceptions=True)
         missing = [
             executed - holdings.executed - holdings.retrieved
-            for holdings in (holdings_of(master, one, none) for one in reads if isinstance(one, Instance))
+            for holdings in (holdings_of(master, read, none) for read in reads if isinstance(read, Instance))
         ]
         if not all(missing):
             return ""
         if time.monotonic() > deadline:
-            return str(min(missing, key=lambda one: one.count)) if missing else "none is reachable"
+            return str(min(missing, key=lambda gap: gap.count)) if missing else "none is reachable"
         await asyncio.sleep(10 * env.timing.poll)
 
 
-async def _read(replica: Instance, env: Environment) -> Instance:
+async def _reread(replica: Instance, env: Environment) -> Instance:
     session = await env.sessions.on(replica.key)
     return await session.read_replica(replica, timeout=env.timing.statement)

@@ -1,8 +1,8 @@
-"""Moving a replica that works to another source, by GTID, without losing what it has retrieved.
+"""Moves a healthy replica to another source by GTID, without losing the transactions that it has retrieved.
 
-MySQL keeps the relay log while only the receiver is stopped. MariaDB discards it, and a source refuses a
-replica that is ahead of it. So there the new source first catches up with all that the replica has. A
-replica that cannot follow the new source goes on with its present one, with the threads that ran before.
+MySQL keeps the relay log if only the IO thread is stopped. MariaDB discards it, and a MariaDB source rejects
+a replica that is ahead of it, so the new source must first catch up with the replica. If the move fails, the
+replica returns to its previous source, and the threads that were running are restarted.
 """
 
 from __future__ import annotations
@@ -74,14 +74,14 @@ async def move(step: Step, env: Environment) -> None:
             await wait_receiving(step, env, session)
         await check_settings(step, session, known)
     except (StepFailedError, MySQLError) as error:
-        await _go_back(step, env, _Origin.of(step, channel), known, error)
+        await _restore_origin(step, env, _Origin.of(step, channel), known, error)
         raise
 
 
 async def _stop_receiver(step: Step, env: Environment, session: ActingSession, *, applies: bool) -> None:
-    """If the CHANGE will discard the relay log, the new source must be able to send all of it again."""
+    """Stop the IO thread. If the CHANGE will discard the relay log, check that the source can resend it."""
     if session.dialect.mariadb or not applies:
-        # Also beforehand: on MariaDB, any START discards the relay log once both threads are stopped.
+        # Check before the STOP too: on MariaDB, any START discards the relay log once both threads stop.
         await check_source_has_all(step, env, session)
     await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
     await check_source_has_all(step, env, session)
@@ -89,7 +89,7 @@ async def _stop_receiver(step: Step, env: Environment, session: ActingSession, *
 
 @dataclass(frozen=True, slots=True)
 class _Origin:
-    """Where a replica replicated from, and which threads ran."""
+    """A replica's source before the move, and which of its threads were running."""
 
     source: InstanceKey
     receives: bool
@@ -97,7 +97,7 @@ class _Origin:
 
     @classmethod
     def of(cls, step: Step, channel: Row) -> _Origin:
-        """An earlier term may have changed its source already: the plan has the one before."""
+        """Return the origin from the channel, or from the plan if an earlier leader changed the source."""
         source = configured_source(channel)
         origin = step.options_as(MoveOptions).origin
         if source == step.source and origin.hostname:
@@ -105,10 +105,10 @@ class _Origin:
         return cls(source, channel["Replica_IO_Running"] != "No", channel["Replica_SQL_Running"] == "Yes")
 
 
-async def _go_back(
+async def _restore_origin(
     step: Step, env: Environment, origin: _Origin, known: ChannelState, error: Exception
 ) -> None:
-    """Raises StepFailedError with both reasons if that fails too."""
+    """Restore the previous source and threads. If that fails too, raise StepFailedError with both errors."""
     number, timeout = str(step.number), env.timing.stop
     try:
         session = await env.sessions.on(step.instance)
@@ -138,7 +138,7 @@ async def check_source_has_all(step: Step, env: Environment, session: ActingSess
     if channel is None:
         raise StepFailedError(step, "it no longer has a replication channel")
     retrieved, applies = read_text(session, retrieved_by(channel)), channel["Replica_SQL_Running"] == "Yes"
-    if session.dialect.mariadb:  # which also refuses a replica that is ahead of it
+    if session.dialect.mariadb:  # a MariaDB source also rejects a replica that is ahead of it
         variable = "gtid_current_pos" if channel.get("Using_Gtid") == "Current_Pos" else "gtid_slave_pos"
         (row,) = await session.read(f"SELECT @@global.{variable} AS place")
         await wait_until_source_has(step, env, retrieved | read_text(session, row["place"]))
@@ -149,7 +149,7 @@ async def check_source_has_all(step: Step, env: Environment, session: ActingSess
 
 
 async def wait_until_source_has(step: Step, env: Environment, held: TransactionSet) -> None:
-    """As long as the new source makes progress."""
+    """Wait until the new source has executed ``held``. Fail if it stops making progress."""
     source = await env.sessions.on(step.source)
     deadline = time.monotonic() + env.timing.prepare
     lacking, since, backoff = held, time.monotonic(), env.timing.polling()
@@ -157,13 +157,13 @@ async def wait_until_source_has(step: Step, env: Environment, held: TransactionS
         theirs = await executed_on(source)
         now = held - theirs
         if isinstance(now, MariadbGtidSet) and isinstance(theirs, MariadbGtidSet):
-            now = now.in_domains_of(theirs)  # other domains are those of other sources
+            now = now.in_domains_of(theirs)  # the remaining domains belong to other sources
         if not now:
             return
         if now != lacking and time.monotonic() < deadline:
             lacking, since = now, time.monotonic()
         elif time.monotonic() - since > env.timing.no_progress:
             late = f"after {env.timing.no_progress:g} s"
-            raise StepFailedError(step, f"it has {lacking}, which {step.source} still lacks {late}")
+            raise StepFailedError(step, f"{step.source} still lacks its transactions {late}: {lacking}")
         await env.supervisor.reconsider(step, time.monotonic() - since)
         await asyncio.sleep(backoff.next())

@@ -1,11 +1,11 @@
-"""Moving a replica without GTID, to a place in the new source's binary log that is known exactly.
+"""Moves a replica without GTID to an exactly known position in the new source's binary log.
 
-Below a sibling: the appliers of both stop after the same transaction of their source, and the replica goes on
-where the sibling's own binary log ends. Up to the source of its source: the applier of that one stops, the
-replica executes all that is in its binary log, and goes on at the place that that one had reached.
+To move under a sibling, both appliers stop after the same transaction, and the replica resumes at the end of
+the sibling's binary log. To move up one level, the applier of the current source stops, and the replica
+applies the rest of that server's binary log and resumes at that server's executed position.
 
-Receivers go on meanwhile, so that a semi-synchronous source is not kept waiting. What is stopped is started
-again, whatever happens, and a replica that cannot follow the new source goes back to where it was.
+IO threads keep running meanwhile, so that a semi-sync source is not blocked. Stopped threads are always
+restarted, and a replica that cannot replicate from the new source returns to its previous one.
 """
 
 from __future__ import annotations
@@ -41,109 +41,111 @@ from services.planning.step_options import MoveOptions
 
 __all__ = ["connect_again", "move_below", "move_up"]
 
-_TRIES = 5
+_ATTEMPTS = 5
 
 
 @implements(StepKind.MOVE_BELOW)
 async def move_below(step: Step, env: Environment) -> None:
-    async with _both(step, env, step.source) as (replica, sibling):
-        if await _was_there(step, env, replica):
+    async with _session_pair(step, env, step.source) as (replica, sibling):
+        if await _resume_if_moved(step, env, replica):
             return
-        place = await _stop_at_same_place(step, env, replica, sibling)
-        await _act(step, env, replica, replica.dialect.stop_receiver)
-        # What the replica received beyond that place is discarded: the sibling must have it too.
-        received = _read(await _channel(step, replica))
-        await _wait(step, env, sibling, lambda channel: _read(channel) >= received, f"receive {received}")
-        end = await _log_end(step, sibling)
-        await _start(step, env, sibling)
-        await _point(step, env, replica, end, back=place)
+        place = await _stop_at_same_position(step, env, replica, sibling)
+        await _execute(step, env, replica, replica.dialect.stop_receiver)
+        # The replica discards the events after that position, so the sibling must have received them.
+        received = _read_pos(await _status(step, replica))
+        await _wait_until(
+            step, env, sibling, lambda channel: _read_pos(channel) >= received, f"receive {received}"
+        )
+        end = await _binlog_end(step, sibling)
+        await _try_start(step, env, sibling)
+        await _repoint(step, env, replica, end, back=place)
 
 
 @implements(StepKind.MOVE_UP)
 async def move_up(step: Step, env: Environment) -> None:
-    async with _both(step, env, step.options_as(MoveOptions).origin) as (replica, source):
-        if await _was_there(step, env, replica):
+    async with _session_pair(step, env, step.options_as(MoveOptions).origin) as (replica, source):
+        if await _resume_if_moved(step, env, replica):
             return
-        await _act(step, env, source, source.dialect.stop_applier)
-        end, place = await _log_end(step, source), _executed(await _channel(step, source))
-        await _wait(step, env, replica, partial(_has_executed, end), f"execute {end}")
-        await _act(step, env, replica, replica.dialect.stop_replica)
-        await _start(step, env, source)
-        await _point(step, env, replica, place, back=end)
+        await _execute(step, env, source, source.dialect.stop_applier)
+        end, place = await _binlog_end(step, source), _exec_pos(await _status(step, source))
+        await _wait_until(step, env, replica, partial(_has_executed, end), f"execute {end}")
+        await _execute(step, env, replica, replica.dialect.stop_replica)
+        await _try_start(step, env, source)
+        await _repoint(step, env, replica, place, back=end)
 
 
 async def connect_again(step: Step, env: Environment, session: ActingSession) -> None:
-    """To the present source, at the place up to which everything is executed. The rest is sent again."""
+    """Reconnect to the current source at the executed position. The source resends all later events."""
     try:
-        await _act(step, env, session, session.dialect.stop_applier)
-        await _act(step, env, session, session.dialect.stop_receiver)
-        place = _executed(await _channel(step, session))
+        await _execute(step, env, session, session.dialect.stop_applier)
+        await _execute(step, env, session, session.dialect.stop_receiver)
+        place = _exec_pos(await _status(step, session))
         source = await env.sessions.on(step.source)
         if place.log_file not in {str(row["Log_name"]) for row in await source.read("SHOW BINARY LOGS")}:
-            reason = f"{step.source} has purged {place.log_file}, where it would resume"
+            reason = f"{step.source} has purged {place.log_file}, which the replica needs to resume"
             raise StepFailedError(step, reason)
-        await _point(step, env, session, place, back=place)
+        await _repoint(step, env, session, place, back=place)
     finally:
-        await _start(step, env, session)
+        await _try_start(step, env, session)
 
 
 @asynccontextmanager
-async def _both(
+async def _session_pair(
     step: Step, env: Environment, partner: InstanceKey
 ) -> AsyncIterator[tuple[ActingSession, ActingSession]]:
-    """The replica and the other server whose applier is stopped. Both run at the end.
+    """Yield sessions on the replica and on ``partner``, and restart replication on both on exit.
 
-    An earlier term may have left them stopped, so one is started if the other is not reached.
+    An earlier leader may have left them stopped, so each is restarted even if the other is unreachable.
     """
-    found = await asyncio.gather(
+    results = await asyncio.gather(
         env.sessions.on(step.instance), env.sessions.on(partner), return_exceptions=True
     )
-    reached = [session for session in found if isinstance(session, ActingSession)]
+    reached = [session for session in results if isinstance(session, ActingSession)]
     try:
-        for error in found:
+        for error in results:
             if isinstance(error, BaseException):
                 raise error
         yield reached[0], reached[1]
     finally:
         for session in reached:
-            await _start(step, env, session)
+            await _try_start(step, env, session)
 
 
-async def _was_there(step: Step, env: Environment, replica: ActingSession) -> bool:
-    """An earlier term changed its source, and perhaps did not start it."""
-    if source_of(await _channel(step, replica), env) != step.source:
+async def _resume_if_moved(step: Step, env: Environment, replica: ActingSession) -> bool:
+    """Start the replica and return True if an earlier leader has already changed its source."""
+    if source_of(await _status(step, replica), env) != step.source:
         return False
-    await _act(step, env, replica, replica.dialect.start_replica)
+    await _execute(step, env, replica, replica.dialect.start_replica)
     await wait_receiving(step, env, replica)
     return True
 
 
-async def _stop_at_same_place(
+async def _stop_at_same_position(
     step: Step, env: Environment, replica: ActingSession, sibling: ActingSession
 ) -> BinlogCoordinates:
-    """Of their source's binary log."""
-    for _ in range(_TRIES):
+    """Stop both appliers at the same position in their source's binary log, and return that position."""
+    for _ in range(_ATTEMPTS):
         await asyncio.gather(
-            _act(step, env, replica, replica.dialect.stop_applier),
-            _act(step, env, sibling, sibling.dialect.stop_applier),
+            _execute(step, env, replica, replica.dialect.stop_applier),
+            _execute(step, env, sibling, sibling.dialect.stop_applier),
         )
-        ours, theirs = _executed(await _channel(step, replica)), _executed(await _channel(step, sibling))
+        ours, theirs = (_exec_pos(await _status(step, replica)), _exec_pos(await _status(step, sibling)))
         if ours == theirs:
             return ours
         behind, place = (replica, theirs) if ours < theirs else (sibling, ours)
         until = behind.dialect.start_until(quoted_file(place.log_file), place.log_pos)
-        await _act(step, env, behind, until)
-        await _wait(step, env, behind, partial(_has_executed, place), f"execute {place}")
-    raise StepFailedError(step, f"it and {sibling.key} do not stop at the same place of their source")
+        await _execute(step, env, behind, until)
+        await _wait_until(step, env, behind, partial(_has_executed, place), f"execute {place}")
+    raise StepFailedError(step, f"it could not be stopped at the same source position as {sibling.key}")
 
 
-async def _point(
+async def _repoint(
     step: Step, env: Environment, replica: ActingSession, place: BinlogCoordinates, *, back: BinlogCoordinates
 ) -> None:
-    """Both threads are stopped. If it cannot read there it is pointed to ``back`` in its present source."""
-    previous, known = configured_source(await _channel(step, replica)), await read_channel(replica)
+    """Point the replica to ``place`` on the new source. On failure, return it to ``back`` on the old one."""
+    previous, known = configured_source(await _status(step, replica)), await read_channel(replica)
     source = await source_endpoint(step, env)
-    await _act(step, env, replica, replica.dialect.stop_replica)
+    await _execute(step, env, replica, replica.dialect.stop_replica)
     await change_source(step, replica, source, at_position(place.log_file, place.log_pos), known=known)
     try:
         await _start_as_planned(step, env, replica)
@@ -151,8 +153,8 @@ async def _point(
             await wait_receiving(step, env, replica)
         await check_settings(step, replica, known)
     except (StepFailedError, MySQLError):
-        await _act(step, env, replica, replica.dialect.stop_replica)
-        if _executed(await _channel(step, replica)) == place:
+        await _execute(step, env, replica, replica.dialect.stop_replica)
+        if _exec_pos(await _status(step, replica)) == place:
             await change_source(
                 step, replica, previous, at_position(back.log_file, back.log_pos), known=known
             )
@@ -161,56 +163,56 @@ async def _point(
 
 async def _start_as_planned(step: Step, env: Environment, session: ActingSession) -> None:
     if start := start_statements(session, receiver=step.starts_receiver, applier=step.starts_applier):
-        await _act(step, env, session, *start)
+        await _execute(step, env, session, *start)
 
 
-async def _act(step: Step, env: Environment, session: ActingSession, *statements: str) -> None:
+async def _execute(step: Step, env: Environment, session: ActingSession, *statements: str) -> None:
     await session.act(*statements, step=str(step.number), timeout=env.timing.stop)
 
 
-async def _start(step: Step, env: Environment, session: ActingSession) -> None:
+async def _try_start(step: Step, env: Environment, session: ActingSession) -> None:
     try:
         await _start_as_planned(step, env, session)
     except MySQLError as error:
-        await env.journal.note(f"{session.key} could not be started again: {error}")
+        await env.journal.note(f"replication could not be restarted on {session.key}: {error}")
 
 
-async def _channel(step: Step, session: ActingSession) -> Row:
+async def _status(step: Step, session: ActingSession) -> Row:
     channel = await channel_of(session)
     if channel is None:
         raise StepFailedError(step, f"{session.key} has no replication channel")
     return channel
 
 
-def _executed(channel: Row) -> BinlogCoordinates:
+def _exec_pos(channel: Row) -> BinlogCoordinates:
     return BinlogCoordinates(str(channel["Relay_Source_Log_File"]), int(channel["Exec_Source_Log_Pos"]))
 
 
 def _has_executed(place: BinlogCoordinates, channel: Row) -> bool:
-    return _executed(channel) >= place
+    return _exec_pos(channel) >= place
 
 
-def _read(channel: Row) -> BinlogCoordinates:
+def _read_pos(channel: Row) -> BinlogCoordinates:
     return BinlogCoordinates(str(channel["Source_Log_File"]), int(channel["Read_Source_Log_Pos"]))
 
 
-async def _log_end(step: Step, session: ActingSession) -> BinlogCoordinates:
+async def _binlog_end(step: Step, session: ActingSession) -> BinlogCoordinates:
     rows = await session.read(session.dialect.binary_log_status)
     if not rows:
         raise StepFailedError(step, f"{session.key} has no binary log")
     return BinlogCoordinates(str(rows[0]["File"]), int(rows[0]["Position"]))
 
 
-async def _wait(
+async def _wait_until(
     step: Step, env: Environment, session: ActingSession, reached: Callable[[Row], bool], what: str
 ) -> None:
-    """As long as it moves."""
+    """Wait until the channel satisfies ``reached``. Fail if its positions stop advancing."""
     backoff, at, since = env.timing.polling(), "", time.monotonic()
-    while not reached(channel := await _channel(step, session)):
-        now = f"{_executed(channel)} of {_read(channel)}"
+    while not reached(channel := await _status(step, session)):
+        now = f"{_exec_pos(channel)} of {_read_pos(channel)}"
         if now != at:
             at, since = now, time.monotonic()
         if time.monotonic() - since > env.timing.no_progress:
-            why = channel["Last_SQL_Error"] or channel["Last_IO_Error"] or f"it stands at {now}"
-            raise StepFailedError(step, f"{session.key} does not {what}: {why}")
+            why = channel["Last_SQL_Error"] or channel["Last_IO_Error"] or f"it is stuck at {now}"
+            raise StepFailedError(step, f"{session.key} did not {what}: {why}")
         await asyncio.sleep(backoff.next())

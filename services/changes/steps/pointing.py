@@ -43,13 +43,13 @@ from services.planning.step_options import RepointOptions
 __all__ = ["point_and_start", "wait_receiving"]
 
 _STEADY_SECONDS = 0.1
-"""A source that refuses a connected replica does so within this time."""
+"""A source that rejects a replica after the login does so within this time."""
 
 
 async def point_and_start(
     step: Step, env: Environment, session: ActingSession, known: ChannelState | None = None
 ) -> None:
-    """To ``step.source``. A channel that has auto-position keeps its applier running, and its relay log."""
+    """Point the replica to ``step.source`` and start it. Auto-positioning keeps the applier and relay log."""
     source = await source_endpoint(step, env)
     await env.sessions.stopped(step.instance)
     known, dialect = known or await read_channel(session), session.dialect
@@ -81,12 +81,11 @@ async def point_and_start(
 
 
 async def _stop_before_surplus(step: Step, env: Environment, session: ActingSession, channel: Row) -> None:
-    """With both threads stopped, the CHANGE discards the relay log. The surplus may have been applied since
-    the plan was made."""
+    """Stop both threads, so that the CHANGE discards the unacknowledged transactions in the relay log."""
     await stop_both_threads(step, env, session)
     source, executed = await env.sessions.on(step.source), await executed_on(session)
     surplus = read_text(session, step.gtid_set) - await executed_on(source)
-    if surplus & executed:
+    if surplus & executed:  # they were applied after the plan was made
         raise StepFailedError(
             step,
             f"it has executed {surplus & executed}, which {step.source} lacks: replace its data with "
@@ -101,7 +100,7 @@ async def _stop_before_surplus(step: Step, env: Environment, session: ActingSess
 async def _stop_mariadb(
     step: Step, env: Environment, session: ActingSession, channel: Row, executed: TransactionSet
 ) -> None:
-    """The CHANGE discards the relay log, so the replica first applies what the new source has purged."""
+    """Stop a MariaDB replica. The CHANGE drops its relay log, so first apply what the new source purged."""
     if channel["Replica_IO_Running"] != "No":
         if step.starts_applier:
             await keep_applier_running(step, session)
@@ -124,10 +123,9 @@ async def _stop_mariadb(
 
 
 async def wait_receiving(step: Step, env: Environment, session: ActingSession) -> None:
-    """Until the source has begun to send: it may refuse a replica that is connected already.
+    """Wait until the source starts sending events, because it can still reject a replica after the login.
 
-    MySQL shows the name of the source's binary log from then on. MariaDB, and a channel without GTID, show
-    one before.
+    MySQL with GTID shows Source_Log_File only from that moment. MariaDB and non-GTID channels show it sooner.
     """
     deadline, backoff, since = time.monotonic() + env.timing.connect_replica, env.timing.polling(), math.inf
     while True:
@@ -140,5 +138,5 @@ async def wait_receiving(step: Step, env: Environment, session: ActingSession) -
         if now - since >= (_STEADY_SECONDS if is_shown_early else 0.0):
             return
         if (state == "No" and int(channel["Last_IO_Errno"])) or now > deadline:
-            raise StepFailedError(step, f"it does not receive from {step.source}: {why or 'no reason given'}")
+            raise StepFailedError(step, f"it cannot replicate from {step.source}: {why or 'no error given'}")
         await asyncio.sleep(backoff.next())

@@ -1,4 +1,4 @@
-"""What each kind of step does to its server. Every action may be repeated: a resumed plan does so."""
+"""The actions of a failover. Each is idempotent, because a resumed plan repeats it."""
 
 from __future__ import annotations
 
@@ -52,13 +52,13 @@ __all__ = [
 
 
 _UNKNOWN_VARIABLE = 1193
-_DIALS = 3
-"""A master that accepts the login and loses the connection is dialled so many times."""
+_CONNECT_ATTEMPTS = 3
+"""The number of connection attempts to a master that accepts the login but then drops the connection."""
 
 
 @implements(StepKind.STOP_RECEIVER)
 async def stop_receiver(step: Step, env: Environment) -> None:
-    """Having issued the STOP is enough: a receiver that hangs in a connect cannot acknowledge."""
+    """Stop the IO thread. If it hangs while connecting, issuing the STOP suffices: it cannot acknowledge."""
     session = await env.sessions.on(step.instance)
     options = step.options_as(ApplierOptions)
     if options.starts_applier:
@@ -96,24 +96,24 @@ async def cover(step: Step, env: Environment) -> None:
     try:
         await wait_executed(step, env, session)
     except StepFailedError:
-        await stop()  # it may still be promoted, without these transactions
+        await stop()  # the candidate may still be promoted without these transactions
         raise
     await stop()
 
 
 @implements(StepKind.DIAL_OLD_MASTER)
 async def dial_old_master(step: Step, env: Environment) -> None:
-    """Rule 12: if it answers, it is fenced first; with more on it than the candidate has, all is undone.
+    """Recheck the old master (rule 12 in docs/recovery.md). Fence it if it is up, and abort if it is ahead.
 
-    How it was is journalled before it is fenced, so that every abort, after a crash too, opens it again.
+    Its state is journalled before it is fenced, so that any rollback, even after a crash, can restore writes.
     """
     options = step.options_as(OldMasterOptions)
-    for _ in range(_DIALS):
+    for _ in range(_CONNECT_ATTEMPTS):
         try:
             session = await env.sessions.dial(step.instance)
             if options.has_lost_data:
                 if not await session.is_read_only():
-                    raise MasterAnswersError(step, "it has been made writable meanwhile")
+                    raise MasterAnswersError(step, "it has been made writable in the meantime")
                 remark("it is read-only")
                 return
             executed = await fence_and_read(step, env, session)
@@ -123,17 +123,17 @@ async def dial_old_master(step: Step, env: Environment) -> None:
                 return
             raise MasterAnswersError(step, f"it is reachable: {error.text}") from None
         except LostError:
-            continue  # it answered a moment ago: it is dead only if it does not answer when dialled again
+            continue  # it responded a moment ago, so only a failed reconnect proves that it is dead
         except StatementError as error:
             raise MasterAnswersError(step, f"it is reachable, but cannot be fenced: {error.text}") from None
         if not options.even_if_writable:
-            await env.journal.note(_compared(step, env, session, executed))
+            await env.journal.note(_check_old_master(step, env, session, executed))
         return
     raise MasterAnswersError(step, "it is reachable, but drops every connection")
 
 
-def _compared(step: Step, env: Environment, session: ActingSession, executed: TransactionSet) -> str:
-    """Explain why the failover may continue although its old master answers, or raise MasterAnswersError."""
+def _check_old_master(step: Step, env: Environment, session: ActingSession, executed: TransactionSet) -> str:
+    """Explain why the failover may continue although the old master is up, or raise MasterAnswersError."""
     is_read_only = env.state.before[step.instance].read_only
     if step.by_position and is_read_only:
         return f"{step.instance} is back, read-only; without GTID, its last transactions are not fetched"
@@ -151,7 +151,7 @@ def _compared(step: Step, env: Environment, session: ActingSession, executed: Tr
 
 
 async def fence_and_read(step: Step, env: Environment, session: ActingSession) -> TransactionSet:
-    """Close a master. Returns what it has executed then; how it was before is journalled."""
+    """Journal a master's current state, fence it, and return its executed GTID set."""
     variables = session.dialect.variables
     names = [name for name in ("read_only", "super_read_only") if name in variables]
     row = (await session.read(f"SELECT {', '.join(f'{variables[name]} AS {name}' for name in names)}"))[0]
@@ -170,9 +170,9 @@ async def fence_and_read(step: Step, env: Environment, session: ActingSession) -
 
 @implements(StepKind.SEMI_SYNC_SOURCE)
 async def semi_sync_source(step: Step, env: Environment) -> None:
-    """Rule 11: on, with the failed master's settings, and seen to be so, before the server is opened."""
+    """Apply and verify the old master's semi-sync settings before writes (rule 11 in docs/recovery.md)."""
     if step.semi_sync is None:
-        raise StepFailedError(step, "the plan gives no semi-sync settings")
+        raise StepFailedError(step, "the plan contains no semi-sync settings")
     session = await env.sessions.on(step.instance)
     wrong = await apply_semi_sync_source(session, step.semi_sync, enabled=True, step=str(step.number))
     if wrong:
@@ -182,7 +182,7 @@ async def semi_sync_source(step: Step, env: Environment) -> None:
 async def apply_semi_sync_source(
     session: ActingSession, wanted: SemiSync, *, enabled: bool, step: str
 ) -> str:
-    """Set the source side. Returns what is not as wanted afterwards, "" if all is."""
+    """Configure source-side semi-sync. Return a description of any settings that did not apply, or ""."""
     for names in dict.fromkeys((session.semi_sync_names, NEW_NAMES, OLD_NAMES)):
         settings = {
             names.wait_point: wanted.wait_point,
@@ -191,7 +191,7 @@ async def apply_semi_sync_source(
             names.wait_no_replica: str(int(wanted.wait_no_replica)),
             names.source_enabled: str(int(enabled)),
         }
-        if session.dialect.mariadb:  # which always waits for one
+        if session.dialect.mariadb:  # MariaDB always waits for exactly one replica
             del settings[names.wait_count]
         assignments = ", ".join(f"GLOBAL {name} = {value}" for name, value in settings.items())
         read_back = ", ".join(f"@@global.{name} AS {name}" for name in settings)
@@ -202,11 +202,11 @@ async def apply_semi_sync_source(
                 raise
             continue  # no such plugin
         session.semi_sync_names = names
-        found = {name: str(value) for name, value in rows[0].items()}
+        actual = {name: str(value) for name, value in rows[0].items()}
         return ", ".join(
-            f"{name} is {found.get(name)}" for name, value in settings.items() if found.get(name) != value
+            f"{name} is {actual.get(name)}" for name, value in settings.items() if actual.get(name) != value
         )
-    return "the semi-sync source plugin is not loaded there"
+    return "the semi-sync source plugin is not loaded"
 
 
 @implements(StepKind.FENCE)
@@ -231,15 +231,15 @@ async def open_for_writes(step: Step, env: Environment) -> None:
     except LostError as error:
         if error.timed_out:
             raise
-        # The server ends the session when this process pauses for a second. A newer term refuses the new one.
+        # The server drops the session if this process pauses for 1 s. Reconnecting fails under a newer term.
         session = await env.sessions.on(step.instance)
     for key in env.state.ahead.with_opening:
-        env.state.ahead.channels[key] = asyncio.ensure_future(_follower_channel(key, env))
+        env.state.ahead.channels[key] = asyncio.ensure_future(_prefetch_channel(key, env))
     await session.set_writable(step=str(step.number), timeout=env.timing.statement)
 
 
-async def _follower_channel(key: InstanceKey, env: Environment) -> ChannelState | None:
-    """None unless it is at rest and can be read at once: then the step that needs it reads it again."""
+async def _prefetch_channel(key: InstanceKey, env: Environment) -> ChannelState | None:
+    """Prefetch a replica's channel. Return None if it has a backlog or cannot be read immediately."""
     if (session := env.sessions.at_hand(key)) is None:
         return None
     before = env.state.before.get(key)
@@ -262,7 +262,7 @@ async def forget_source(step: Step, env: Environment) -> None:
     known = await read_channel(session)
     if known.status is None:
         return
-    if step.instance not in env.state.channels:  # the old master of a pair has no other model when it rejoins
+    if step.instance not in env.state.channels:  # in a two-server cluster, a rejoin has no other template
         template = ChannelTemplate(session.dialect.channel or "", options_in(known.settings))
         await env.remember_channel(step, step.instance, template)
     await stop_both_threads(step, env, session)
@@ -297,4 +297,4 @@ async def verify(step: Step, env: Environment) -> None:
         return
     if await session.is_read_only():
         raise StepFailedError(step, "it is read-only")
-    remark("it takes writes")
+    remark("it is writable")

@@ -26,7 +26,7 @@ from services.planning.step_options import CopyOptions
 __all__ = ["await_restart", "check_rebuild", "copy_data"]
 
 _NOT_SUPERVISED = 3707  # the clone is complete, and the server shuts down instead of restarting
-_LOOK_SECONDS = 0.2
+_POLL_SECONDS = 0.2
 _READ_SECONDS = 5.0
 _PROGRESS_SECONDS = 2.0
 _PROGRESS = "SELECT SUM(DATA) AS copied, SUM(ESTIMATE) AS total FROM performance_schema.clone_progress"
@@ -39,12 +39,12 @@ _MUST_MATCH = (
 )
 _SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "information_schema", "performance_schema"})
 _SHOW_ALL_SCHEMAS = ("SHOW DATABASES", "SELECT", "EVENT")
-_MARKER = "restart-pending.invalid:1"
-"""Added to the list of allowed donors, from which only a restart removes it."""
+_RESTART_MARKER = "restart-pending.invalid:1"
+"""A dummy entry in clone_valid_donor_list. Only a restart removes it, so its absence proves a restart."""
 
 
-async def _read(env: Environment, key: InstanceKey, *statements: str) -> list[list[Row]]:
-    """Without an acting session, which would end that of a failover on the donor."""
+async def _query(env: Environment, key: InstanceKey, *statements: str) -> list[list[Row]]:
+    """Query over a plain connection, because an ActingSession would kill a failover's session on a donor."""
     connection = await Connection.open(key, env.login, timeout=_READ_SECONDS)
     try:
         return await connection.query("; ".join(statements), timeout=_READ_SECONDS)
@@ -61,10 +61,10 @@ async def check_rebuild(step: Step, env: Environment) -> None:
         return
     plugins, settings, problems = {}, {}, []
     for key, ability in ((step.instance, Ability.CLONE), (step.source, Ability.DONATE)):
-        active, (settings[key],), grants, (row,) = await _read(
+        active, (settings[key],), grants, (row,) = await _query(
             env, key, _PLUGINS, _MUST_MATCH, SHOW_GRANTS, "SELECT @@version AS version"
         )
-        plugins[key] = {one["name"] for one in active}
+        plugins[key] = {plugin["name"] for plugin in active}
         if "clone" not in plugins[key]:
             problems.append(
                 f"{key} lacks the clone plugin: add plugin-load-add = mysql_clone.so to its option file"
@@ -85,8 +85,8 @@ async def check_rebuild(step: Step, env: Environment) -> None:
 
 
 async def _check_empty(step: Step, env: Environment) -> None:
-    """An account may not see the tables of a schema, so any schema counts as data."""
-    grants, rows = await _read(env, step.instance, SHOW_GRANTS, "SHOW DATABASES")
+    """Fail if the server has any user schema. Tables are not checked, as the account may not see them."""
+    grants, rows = await _query(env, step.instance, SHOW_GRANTS, "SHOW DATABASES")
     if schemas := sorted({row["Database"] for row in rows} - _SYSTEM_SCHEMAS):
         raise StepFailedError(
             step,
@@ -96,8 +96,8 @@ async def _check_empty(step: Step, env: Environment) -> None:
     if not any(is_granted(name, grants) for name in _SHOW_ALL_SCHEMAS):
         raise StepFailedError(
             step,
-            f"whether {step.instance} is empty is unknown: grant SHOW DATABASES ON *.* to orchestray's "
-            "account there",
+            f"cannot check whether {step.instance} is empty: grant SHOW DATABASES ON *.* to orchestray's "
+            "account on it",
         )
 
 
@@ -115,7 +115,7 @@ async def copy_data(step: Step, env: Environment) -> None:
 async def _clone(step: Step, env: Environment) -> None:
     session, donor, number = await env.sessions.on(step.instance), step.source, str(step.number)
     (clock,) = await session.act(
-        f"SET GLOBAL clone_valid_donor_list = {quoted_text(f'{donor},{_MARKER}')}",
+        f"SET GLOBAL clone_valid_donor_list = {quoted_text(f'{donor},{_RESTART_MARKER}')}",
         session.dialect.allow_privileged_writes,  # super_read_only refuses CLONE
         "SET SESSION lock_wait_timeout = 60, sql_mode = ''",
         step=number,
@@ -127,7 +127,7 @@ async def _clone(step: Step, env: Environment) -> None:
     )
     cloning = asyncio.ensure_future(session.act(clone, step=number, timeout=env.timing.copy))
     try:
-        await _follow(step, env, cloning)
+        await _track_progress(step, env, cloning)
         with secret_statement():
             cloning.result()
     except StatementError as error:
@@ -140,17 +140,17 @@ async def _clone(step: Step, env: Environment) -> None:
         cloning.cancel()
 
 
-async def _follow(step: Step, env: Environment, cloning: asyncio.Task[list[Row]]) -> None:
-    """Journals the progress, each percent once at most."""
+async def _track_progress(step: Step, env: Environment, cloning: asyncio.Task[list[Row]]) -> None:
+    """Wait for the clone to finish, and journal its progress at most once per percent."""
     began = read_at = time.monotonic()
     reported = -1
-    while not (await asyncio.wait({cloning}, timeout=_LOOK_SECONDS))[0]:
+    while not (await asyncio.wait({cloning}, timeout=_POLL_SECONDS))[0]:
         await env.supervisor.reconsider(step, time.monotonic() - began)
         if time.monotonic() - read_at < _PROGRESS_SECONDS:
             continue
         read_at = time.monotonic()
         with suppress(MySQLError):  # the table needs performance_schema and a grant
-            ((row,),) = await _read(env, step.instance, _PROGRESS)
+            ((row,),) = await _query(env, step.instance, _PROGRESS)
             copied, total = int(row["copied"] or 0), int(row["total"] or 0)
             if total and (percent := min(100, 100 * copied // total)) > reported:
                 reported, text = percent, f"{step.what}: {percent}% of {total >> 20} MiB"
@@ -158,15 +158,15 @@ async def _follow(step: Step, env: Environment, cloning: asyncio.Task[list[Row]]
 
 
 async def _has_completed(step: Step, env: Environment, *, since: str) -> bool:
-    """The restart can close the connection before the statement's reply is sent.
+    """Return whether the clone completed. The restart can close the connection before CLONE returns.
 
-    A server that crashed during the clone shows it in progress for ever, which only its restart reveals.
+    After a crash during the clone, the status stays "In Progress" forever, so a restart is checked for too.
     """
     query = _STATUS + quoted_text(since)
     began, restarted_at = time.monotonic(), math.inf
     while (waited := time.monotonic() - began) < env.timing.copy:
         try:
-            _, rows, donors = await _read(env, step.instance, "SET time_zone = '+00:00'", query, _DONORS)
+            _, rows, donors = await _query(env, step.instance, "SET time_zone = '+00:00'", query, _DONORS)
             if not rows or rows[0]["state"] != "In Progress":
                 return bool(rows) and rows[0]["state"] == "Completed"
             if _has_restarted(donors):
@@ -178,29 +178,29 @@ async def _has_completed(step: Step, env: Environment, *, since: str) -> bool:
         except MySQLError:
             pass  # it is restarting
         await env.supervisor.reconsider(step, waited)
-        await asyncio.sleep(_LOOK_SECONDS)
+        await asyncio.sleep(_POLL_SECONDS)
     return False
 
 
 def _has_restarted(donors: list[Row]) -> bool:
-    return not any(_MARKER in row["Value"] for row in donors)
+    return not any(_RESTART_MARKER in row["Value"] for row in donors)
 
 
 @implements(StepKind.AWAIT_RESTART)
 async def await_restart(step: Step, env: Environment) -> None:
-    """``gtid_set`` is what the donor had before the copy."""
+    """Wait for the server to restart, and check that it has ``step.gtid_set``, the donor's pre-copy set."""
     began, why = time.monotonic(), "it has not restarted"
     while (waited := time.monotonic() - began) < env.timing.copy:
         try:
             session = await env.sessions.on(step.instance)
-            # Until it shuts down, the server still answers, with its old GTIDs.
+            # Until it shuts down, the server is still reachable and reports its old GTIDs.
             if _has_restarted(await session.read(_DONORS)):
                 _check_copied(step, read_text(session, step.gtid_set), await executed_on(session))
                 return
         except MySQLError as error:
             why = str(error)
         await env.supervisor.reconsider(step, waited)
-        await asyncio.sleep(_LOOK_SECONDS)
+        await asyncio.sleep(_POLL_SECONDS)
     raise StepFailedError(step, f"it is not up after RebuildTimeoutSeconds: {why}")
 
 

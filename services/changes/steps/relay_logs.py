@@ -1,7 +1,7 @@
-"""What a server has executed and what its relay log still holds, in its flavour's terms (rule 1).
+"""Reads a server's executed and retrieved transactions, and protects relay logs (rule 1 in docs/recovery.md).
 
-MariaDB by GTID throws the relay log away at any START while both threads are stopped, and at every CHANGE
-MASTER. MySQL does so at a CHANGE while both threads are stopped.
+MariaDB with GTID discards the relay log at every CHANGE MASTER, and at any START while both threads are
+stopped. MySQL discards it at a CHANGE while both threads are stopped.
 """
 
 from __future__ import annotations
@@ -38,52 +38,52 @@ _APPLIER_SECONDS = 0.5
 
 
 async def channel_of(session: ActingSession) -> Row | None:
-    """The replication channel's status as texts, or None where none is configured."""
+    """Return the channel's status row with text values, or None if no channel is configured."""
     (channels,) = await session.read_texts(session.dialect.replica_status)
     return default_channel(channels, session.dialect.channel)
 
 
 def read_text(session: ActingSession, text: object) -> TransactionSet:
-    """What such a server, or a plan for it, wrote. Raises GtidSyntaxError."""
+    """Parse a GTID set in the format of the server's flavour. Raise GtidSyntaxError if it is invalid."""
     return parse_gtids(str(text or ""), mariadb=session.dialect.mariadb)
 
 
 async def channel_and_executed(session: ActingSession) -> tuple[Row | None, TransactionSet]:
-    """Both of one moment, in one exchange."""
+    """Read the channel status and the executed GTID set in one round trip, so that they are consistent."""
     dialect = session.dialect
-    channels, rows = await session.read_all(dialect.replica_status, _asked_for_executed(session))
+    channels, rows = await session.read_all(dialect.replica_status, _executed_query(session))
     return default_channel(channels, dialect.channel), read_text(session, rows[0]["executed"])
 
 
-def _asked_for_executed(session: ActingSession) -> str:
+def _executed_query(session: ActingSession) -> str:
     return f"SELECT {session.dialect.executed} AS executed"
 
 
 async def executed_on(session: ActingSession) -> TransactionSet:
-    rows = await session.read(_asked_for_executed(session))
+    rows = await session.read(_executed_query(session))
     return read_text(session, rows[0]["executed"])
 
 
 async def keep_nothing_unexecuted(
     step: Step, sessions: Sessions, session: ActingSession, channel: Row, executed: TransactionSet
 ) -> None:
-    """What it retrieved is executed by it, or contained in what the new source has executed."""
+    """Raise StepFailedError unless the new source can resend every unapplied transaction in the relay log."""
     if session.dialect.mariadb and channel.get("Using_Gtid") == "No" and is_torn(channel):
-        at, to = _places(channel)
-        raise StepFailedError(step, f"it does not use GTID, and executed up to {at} of {to} only")
+        at, to = _executed_and_read_positions(channel)
+        raise StepFailedError(step, f"it does not use GTID, and has retrieved {to} but applied only {at}")
     left = read_text(session, retrieved_by(channel)) - executed
     if not left:
         return
     source = await sessions.on(step.source)
     if lacking := left - await executed_on(source):
-        raise StepFailedError(step, f"its relay log holds what {step.source} does not have: {lacking}")
+        raise StepFailedError(step, f"its relay log has transactions that {step.source} lacks: {lacking}")
     is_discarded = session.dialect.mariadb or channel["Replica_SQL_Running"] != "Yes"
     if is_discarded and (purged := left & await purged_on(source)):
-        raise StepFailedError(step, f"its relay log holds what {step.source} has purged: {purged}")
+        raise StepFailedError(step, f"its relay log has transactions that {step.source} has purged: {purged}")
 
 
 async def purged_on(session: ActingSession) -> TransactionSet:
-    """What the server has executed and can no longer send to a replica."""
+    """Return the transactions that the server has executed but can no longer send to a replica."""
     if session.dialect.mariadb:
         return read_text(session, binlog_start_of(await session.read(session.dialect.binary_log_start)))
     (row,) = await session.read("SELECT @@global.gtid_purged AS purged")
@@ -91,8 +91,8 @@ async def purged_on(session: ActingSession) -> TransactionSet:
 
 
 async def keep_applier_running(step: Step, session: ActingSession) -> None:
-    """Before the receiver is stopped. An applier that cannot go on is left: then its relay log is lost to us,
-    and the plan is made knowing that."""
+    """Start a MariaDB replica's SQL thread before its IO thread is stopped, to preserve the relay log.
+    If the thread cannot run, no error is raised: the plan then treats the relay log as lost."""
     if not session.dialect.mariadb:
         return
     channel = await channel_of(session)
@@ -106,7 +106,7 @@ async def keep_applier_running(step: Step, session: ActingSession) -> None:
 
 
 async def start_would_discard(session: ActingSession) -> str:
-    """What a START would throw away of the relay log; "" if nothing."""
+    """Return the transactions that a START would discard from the relay log, or "" if there are none."""
     if not session.dialect.mariadb:
         return ""
     channel, executed = await channel_and_executed(session)
@@ -118,17 +118,17 @@ async def start_would_discard(session: ActingSession) -> str:
 
 
 def has_backlog(session: ActingSession, channel: Row, executed: TransactionSet) -> bool:
-    """After ``pin_relay_log`` the positions are equal, and only the GTIDs show what is left."""
+    """Return whether the relay log has unapplied events. After ``pin_relay_log``, only GTIDs reveal them."""
     return is_torn(channel) or bool(read_text(session, retrieved_by(channel)) - executed)
 
 
 def is_torn(channel: Row) -> bool:
-    """Its applier stands before what was retrieved last: in the middle of something, or stopped."""
-    executed, read = _places(channel)
+    """Return whether the executed position trails the read position, as when mid-transaction or stopped."""
+    executed, read = _executed_and_read_positions(channel)
     return executed != read
 
 
-def _places(channel: Row) -> tuple[str, str]:
+def _executed_and_read_positions(channel: Row) -> tuple[str, str]:
     return (
         f"{channel['Relay_Source_Log_File']}:{channel['Exec_Source_Log_Pos']}",
         f"{channel['Source_Log_File']}:{channel['Read_Source_Log_Pos']}",

@@ -12,7 +12,7 @@ from services.mysql.session import ActingSession
 __all__ = ["NO_ACCOUNT", "ChannelTemplate", "ReplicationAccount", "read_account"]
 
 NO_ACCOUNT = (
-    "the account that replicas use is not known: let orchestray's account read it on {source} (GRANT SELECT "
+    "the replication account is unknown: let orchestray's account read it on {source} (GRANT SELECT "
     "ON mysql.slave_master_info; MySQL 5.7 fills that table only with master_info_repository = TABLE), or "
     "set ReplicationCredentialsQuery, which MariaDB always needs"
 )
@@ -20,7 +20,7 @@ NO_ACCOUNT = (
 
 @dataclass(frozen=True, slots=True)
 class ReplicationAccount:
-    """In the order of the columns of ``ReplicationCredentialsQuery``. Paths are on the replica's host."""
+    """Credentials, in the column order of ``ReplicationCredentialsQuery``. Paths are local to the replica."""
 
     user: str
     password: str = field(repr=False)
@@ -38,7 +38,7 @@ class ReplicationAccount:
 
 @dataclass(frozen=True, slots=True)
 class ChannelTemplate:
-    """A copy of a channel, which outlives the original. It is journalled without the account."""
+    """A copy of a channel's settings that outlives the channel. It is journalled without the account."""
 
     name: str = ""
     options: Mapping[str, str] = field(default_factory=dict)
@@ -46,9 +46,9 @@ class ChannelTemplate:
 
 
 async def read_account(session: ActingSession, query: str = "") -> ReplicationAccount | None:
-    """The account of the replica at the other end of ``session``; None if it cannot be read.
+    """Read the account with which a replica connects to its source. Return None if it cannot be read.
 
-    Without a ``query`` it is read from the table in which MySQL keeps it; MariaDB has none.
+    Without ``query``, the account is read from mysql.slave_master_info, which MariaDB does not have.
     """
     if query:
         with secret_statement():
@@ -59,7 +59,7 @@ async def read_account(session: ActingSession, query: str = "") -> ReplicationAc
         return None
     try:
         rows = await session.read(session.dialect.kept_account)
-    except StatementError:  # no SELECT on it
+    except StatementError:  # no SELECT privilege on the table
         return None
     return (
         ReplicationAccount(str(rows[0]["user"]), str(rows[0]["password"]))

@@ -1,7 +1,7 @@
-"""What a replica has retrieved and not executed, before something discards its relay log.
+"""Applies a replica's relay log before a change that would discard it.
 
-It is executed first. Where the applier cannot do that (it stopped with an error, or has to wait), the relay
-log may go only if the source still has all that is in it.
+If the applier cannot apply it, because of an error or a delay, the relay log may be discarded only if the
+source still has all of its transactions.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ __all__ = ["execute_retrieved", "why_not_retrieved_again"]
 
 @implements(StepKind.EXECUTE_RETRIEVED)
 async def execute_retrieved(step: Step, env: Environment) -> None:
-    """Stop the receiver, and wait until all that it retrieved is executed. If that fails, it runs again."""
+    """Stop the IO thread and wait until the relay log is applied. On failure, restart the IO thread."""
     session = await env.sessions.on(step.instance)
     await env.sessions.stopped(step.instance)
     channel = await channel_of(session)
@@ -48,21 +48,21 @@ async def execute_retrieved(step: Step, env: Environment) -> None:
         await keep_applier_running(step, session)
         await session.act(session.dialect.stop_receiver, step=number, timeout=env.timing.stop)
     try:
-        await _wait(step, env, session)
+        await _wait_applied(step, env, session)
     except (StepFailedError, MySQLError) as error:
         reason = error.reason
-        if not _applies_all(step) and isinstance(error, NoProgressError):
+        if not _must_apply_all(step) and isinstance(error, NoProgressError):
             lost = await why_not_retrieved_again(env, session)
             if not lost:
                 return
-            reason = f"{reason}, and its relay log would be discarded, but {lost}"
+            reason = f"{reason}; its relay log cannot be discarded, because {lost}"
         if channel["Replica_IO_Running"] != "No":
             with contextlib.suppress(MySQLError):
                 await session.act(session.dialect.start_receiver, step=number, timeout=env.timing.stop)
         raise StepFailedError(step, reason) from None
 
 
-async def _wait(step: Step, env: Environment, session: ActingSession) -> None:
+async def _wait_applied(step: Step, env: Environment, session: ActingSession) -> None:
     channel, executed = await channel_and_executed(session)
     if channel is None:
         return
@@ -72,20 +72,20 @@ async def _wait(step: Step, env: Environment, session: ActingSession) -> None:
     retrieved = read_text(session, retrieved_by(channel))
     if retrieved <= executed:
         return
-    if int(channel.get("SQL_Delay") or 0) and not _applies_all(step):
+    if int(channel.get("SQL_Delay") or 0) and not _must_apply_all(step):
         raise NoProgressError(step, f"it is delayed by {channel['SQL_Delay']} s")
-    if not _applies_all(step):  # one that lags far behind is not waited for
+    if not _must_apply_all(step):  # do not wait for a replica that lags far behind
         env = replace(env, timing=replace(env.timing, drain_within=env.timing.no_progress))
     await wait_executed(replace(step, gtid_set=str(retrieved)), env, session)
 
 
-def _applies_all(step: Step) -> bool:
-    """Steps of other kinds also apply the relay log, and have no such option."""
+def _must_apply_all(step: Step) -> bool:
+    """Return whether the step must apply the whole relay log. Not every step kind has this option."""
     return isinstance(step.options, RelayLogOptions) and step.options.applies_all
 
 
 async def why_not_retrieved_again(env: Environment, session: ActingSession) -> str:
-    """Why a part of the relay log would be lost: "" if all is executed, or its source still has it."""
+    """Return why discarding the relay log would lose data, or "" if it is applied or can be fetched again."""
     channel, executed = await channel_and_executed(session)
     if channel is None:
         return ""
@@ -96,11 +96,11 @@ async def why_not_retrieved_again(env: Environment, session: ActingSession) -> s
     source = source_of(channel, env)
     source = InstanceKey(source.hostname.lstrip("/"), source.port)
     try:
-        there = await env.sessions.on(source)
-        lacking = left - await executed_on(there)
-        logs = {str(row["Log_name"]) for row in await there.read("SHOW BINARY LOGS")}
+        source_session = await env.sessions.on(source)
+        lacking = left - await executed_on(source_session)
+        logs = {str(row["Log_name"]) for row in await source_session.read("SHOW BINARY LOGS")}
     except MySQLError as error:
-        return f"whether its source still has that is not known: {error}"
+        return f"its source could not be checked for those transactions: {error}"
     if lacking:
         return f"{source} does not have {lacking}"
     file = str(channel["Relay_Source_Log_File"] or "")

@@ -22,7 +22,7 @@ _EVENTS = (
 
 
 async def set_scheduler(session: ActingSession, state: str, *, step: str) -> None:
-    """On MariaDB a change needs SUPER, so none is made without need."""
+    """Set event_scheduler only if its value differs, because changing it requires SUPER on MariaDB."""
     (row,) = await session.read("SELECT @@global.event_scheduler AS state")
     if (row["state"] == "ON") != (state == "ON"):
         await session.act(f"SET GLOBAL event_scheduler = {state}", step=step)
@@ -40,27 +40,27 @@ async def stop_scheduler(step: Step, env: Environment) -> None:
 
 @implements(StepKind.ENABLE_EVENTS)
 async def enable_events(step: Step, env: Environment) -> None:
-    """The statements are replicated, which disables the events on the old master when it follows."""
+    """Enable the events on the new master. The statements replicate, which disables them on the old one."""
     session, failures = await env.sessions.on(step.instance), []
     wanted = {(event.schema, event.name) for event in step.options_as(EventOptions).events}
     (scheduler,), events = await session.read_all("SELECT @@global.event_scheduler AS state", _EVENTS)
     for event in events:
         is_wanted = (event["db"], event["name"]) in wanted
-        if is_wanted and (why := await _alter(step, session, event, "ENABLE")):
+        if is_wanted and (why := await _alter_event(step, session, event, "ENABLE")):
             failures.append(f"event {event['db']}.{event['name']} was not enabled: {why}")
     dormant = [
-        f"{one['db']}.{one['name']}"
-        for one in events
-        if one["status"] == "ENABLED" and (one["db"], one["name"]) not in wanted
+        f"{event['db']}.{event['name']}"
+        for event in events
+        if event["status"] == "ENABLED" and (event["db"], event["name"]) not in wanted
     ]
     if dormant and scheduler["state"] != "ON":
         failures.append(
             f"the event scheduler stays off, because it would also run {', '.join(dormant)}: disable or drop "
-            "that, then SET GLOBAL event_scheduler = ON"
+            "those events, then SET GLOBAL event_scheduler = ON"
         )
     else:
         await start_scheduler(step, env)
-    for schema, name in sorted(wanted - {(one["db"], one["name"]) for one in events}):
+    for schema, name in sorted(wanted - {(event["db"], event["name"]) for event in events}):
         await env.journal.note(
             f"event {schema}.{name} has been dropped, or the account lacks EVENT on {step.instance}"
         )
@@ -70,7 +70,7 @@ async def enable_events(step: Step, env: Environment) -> None:
 
 @implements(StepKind.DISABLE_EVENTS)
 async def disable_events(step: Step, env: Environment) -> None:
-    """Give the events of a rebuilt server the status that they have on any replica, without a GTID."""
+    """Disable a rebuilt server's events, as on any replica, without generating a GTID."""
     session, number = await env.sessions.on(step.instance), str(step.number)
     (server,), events = await session.read_all("SELECT @@version AS version", _EVENTS)
     enabled = [event for event in events if event["status"] == "ENABLED"]
@@ -82,7 +82,7 @@ async def disable_events(step: Step, env: Environment) -> None:
         await session.read("SET SESSION sql_log_bin = 0")
         if not session.dialect.mariadb:
             await session.act(session.dialect.allow_privileged_writes, step=number)
-        failures = [why for event in enabled if (why := await _alter(step, session, event, status))]
+        failures = [why for event in enabled if (why := await _alter_event(step, session, event, status))]
     except StatementError as error:
         failures = [error.reason]
     finally:
@@ -94,8 +94,8 @@ async def disable_events(step: Step, env: Environment) -> None:
         await stop_scheduler(step, env)
 
 
-async def _alter(step: Step, session: ActingSession, event: Row, status: str) -> str:
-    """ALTER EVENT replaces the definer and the character set with those of the session. Returns an error."""
+async def _alter_event(step: Step, session: ActingSession, event: Row, status: str) -> str:
+    """Set an event's status, keeping the definer and charset that ALTER resets. Return an error, or ""."""
     user, _, host = event["definer"].rpartition("@")
     definer = f"{_quoted(user)}@{_quoted(host)}" if host else _quoted(user)
     alter = f"ALTER DEFINER = {definer} EVENT {_quoted(event['db'])}.{_quoted(event['name'])} {status}"

@@ -1,8 +1,8 @@
-"""Acting on single transactions: skipping the one that failed, and errant ones.
+"""Skips a failed transaction, and fixes errant transactions.
 
-With parallel workers the first transaction that is not executed need not be the one that failed. So the
-applier first fails once more, with one worker. What was found is journalled before anything is skipped or
-wiped: a repetition does the same, and does not go on to the next.
+With parallel workers, the first unexecuted transaction is not necessarily the one that failed, so the failure
+is first reproduced with a single worker. The result is journalled before anything is skipped or reset, so
+that a repeated step targets the same transaction instead of the next one.
 """
 
 from __future__ import annotations
@@ -38,52 +38,52 @@ from services.planning.step_options import Threads
 __all__ = ["forget_errant", "inject_empty", "skip_transaction"]
 
 _GTID = re.compile(r"GTID_NEXT= *'([^']+)'|GTID ([0-9]+-[0-9]+-[0-9]+)")
-_EVENTS, _PAGES = 500, 40
+_PAGE_SIZE, _MAX_PAGES = 500, 40
 _FAILS_WITHIN_SECONDS = 10.0
-_AT = "at "
-"""Before the place of a transaction that has no GTID."""
-_WORKERS = "workers "
-"""Before the number of workers that the applier had, while it runs with one."""
+_POSITION_TAG = "at "
+"""The journal prefix for the position of a transaction that has no GTID."""
+_WORKERS_TAG = "workers "
+"""The journal prefix for the original worker count, recorded while the applier runs with one worker."""
 _BATCH = 32
-"""Empty transactions in one round trip: each commit waits for the disk, and perhaps for a replica."""
+"""Empty transactions per round trip. Each commit waits for the disk, and possibly for a replica."""
 
 
 @implements(StepKind.SKIP_TRANSACTION)
 async def skip_transaction(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
-    if env.state.decided.get(step.number, _WORKERS).startswith(_WORKERS):
-        what = await _failed(step, env, session)
-        if not what:
+    if env.state.decided.get(step.number, _WORKERS_TAG).startswith(_WORKERS_TAG):
+        failed = await _find_failed_transaction(step, env, session)
+        if not failed:
             return
-        await env.decide(step, what)
-    what = env.state.decided[step.number]
-    if what.startswith(_AT):
-        await _skip_by_position(step, session, what)
+        await env.decide(step, failed)
+    failed = env.state.decided[step.number]
+    if failed.startswith(_POSITION_TAG):
+        await _skip_by_position(step, session, failed)
     elif session.dialect.mariadb:
-        await _skip_on_mariadb(step, env, session, what)
-    elif not await executed_on(session) >= GtidSet.parse(what):
-        await _commit_empty(step, session, [what])
-    await env.journal.note(f"{step.instance}: the transaction {what} is skipped")
+        await _skip_on_mariadb(step, env, session, failed)
+    elif not await executed_on(session) >= GtidSet.parse(failed):
+        await _commit_empty(step, session, [failed])
+    await env.journal.note(f"{step.instance}: skipped transaction {failed}")
 
 
-async def _failed(step: Step, env: Environment, session: ActingSession) -> str:
-    """The GTID of the transaction that failed; without GTIDs ``at file:position``. "" if none fails now."""
-    await _fail_with_one_worker(step, env, session)
+async def _find_failed_transaction(step: Step, env: Environment, session: ActingSession) -> str:
+    """Return the failed transaction's GTID, or ``at file:position`` without GTID, or "" if none fails."""
+    await _retry_with_one_worker(step, env, session)
     channel, executed = await channel_and_executed(session)
     if channel is None:
         raise StepFailedError(step, "it no longer has a replication channel")
     if not int(channel["Last_SQL_Errno"]):
         return ""
     if not await _has_gtids(session, channel):
-        return _place(channel)
-    found = await _next_transactions(session, channel, executed)
-    if not found:
-        raise StepFailedError(step, "the transaction that failed is not in its relay log")
-    if session.dialect.mariadb and len({gtid.partition("-")[0] for gtid in found}) > 1:
+        return _position_label(channel)
+    pending = await _next_transactions(session, channel, executed)
+    if not pending:
+        raise StepFailedError(step, "the failed transaction is not in its relay log")
+    if session.dialect.mariadb and len({gtid.partition("-")[0] for gtid in pending}) > 1:
         raise StepFailedError(
-            step, "its source writes in several GTID domains: it is not certain which failed"
+            step, "the failed transaction is ambiguous: its source writes to several GTID domains"
         )
-    return found[0]
+    return pending[0]
 
 
 async def _has_gtids(session: ActingSession, channel: Row) -> bool:
@@ -93,21 +93,21 @@ async def _has_gtids(session: ActingSession, channel: Row) -> bool:
     return str(row["mode"]) == "ON"
 
 
-def _place(channel: Row) -> str:
-    return f"{_AT}{channel['Relay_Source_Log_File']}:{channel['Exec_Source_Log_Pos']}"
+def _position_label(channel: Row) -> str:
+    return f"{_POSITION_TAG}{channel['Relay_Source_Log_File']}:{channel['Exec_Source_Log_Pos']}"
 
 
-async def _fail_with_one_worker(step: Step, env: Environment, session: ActingSession) -> None:
-    """MySQL: until the applier has stopped again, or goes on. MariaDB's stops at the first that failed."""
+async def _retry_with_one_worker(step: Step, env: Environment, session: ActingSession) -> None:
+    """Rerun MySQL's applier with one worker until it fails or times out. MariaDB stops at the right GTID."""
     if session.dialect.mariadb:
         return
     workers, number = session.dialect.workers, str(step.number)
     (row,) = await session.read(f"SELECT @@global.{workers} AS workers")
-    count = int(env.state.decided.get(step.number, "").removeprefix(_WORKERS) or row["workers"])
+    count = int(env.state.decided.get(step.number, "").removeprefix(_WORKERS_TAG) or row["workers"])
     before = await channel_of(session)
     if before is None or count <= 1:
         return
-    await env.decide(step, f"{_WORKERS}{count}")
+    await env.decide(step, f"{_WORKERS_TAG}{count}")
     try:
         await session.act(f"SET GLOBAL {workers} = 1", session.dialect.start_applier, step=number)
         deadline = time.monotonic() + _FAILS_WITHIN_SECONDS
@@ -119,39 +119,39 @@ async def _fail_with_one_worker(step: Step, env: Environment, session: ActingSes
         await session.act(f"SET GLOBAL {workers} = {count}", step=number)
     seen = int(before["Last_SQL_Errno"])
     if channel and seen != STOPPED_BY_ANOTHER_WORKER and int(channel["Last_SQL_Errno"]) not in (0, seen):
-        errors = f"{channel['Last_SQL_Errno']}, before {seen}"
-        reason = f"it fails for another reason now (error {errors}): {channel['Last_SQL_Error']}"
+        errors = f"{channel['Last_SQL_Errno']}, previously {seen}"
+        reason = f"its SQL thread now fails with a different error ({errors}): {channel['Last_SQL_Error']}"
         raise StepFailedError(step, reason)
 
 
 def _has_failed(channel: Row) -> bool:
-    """While its workers end, the error may still change."""
+    """Return whether the applier has fully stopped with an error. The error can change as workers exit."""
     return channel["Replica_SQL_Running"] == "No" and int(channel["Last_SQL_Errno"]) != 0
 
 
 async def _next_transactions(session: ActingSession, channel: Row, executed: TransactionSet) -> list[str]:
-    """GTIDs in the relay log that are not executed, from the applier's place on, of one page of events."""
+    """Return the next unexecuted GTIDs after the applier's position, from one page of relay log events."""
     file, position, skipped = str(channel["Relay_Log_File"]), int(channel["Relay_Log_Pos"]), 0
-    for _ in range(_PAGES):
+    for _ in range(_MAX_PAGES):
         events = await session.read(
-            session.dialect.relay_log_events(quoted_file(file), position, skip=skipped, limit=_EVENTS)
+            session.dialect.relay_log_events(quoted_file(file), position, skip=skipped, limit=_PAGE_SIZE)
         )
         matches = [match for event in events if (match := _GTID.search(str(event["Info"])))]
         gtids = [match[1] or match[2] for match in matches]
-        left = [gtid for gtid in gtids if not executed >= _one(gtid, mariadb=session.dialect.mariadb)]
+        left = [gtid for gtid in gtids if not executed >= _as_set(gtid, mariadb=session.dialect.mariadb)]
         if left:
             return left
         following = [name for event in events if (name := next_relay_log(event, file))]
         if following:
             file, position, skipped = following[-1], 4, 0
-        elif len(events) < _EVENTS:
+        elif len(events) < _PAGE_SIZE:
             return []
         else:
-            skipped += _EVENTS
+            skipped += _PAGE_SIZE
     return []
 
 
-def _one(gtid: str, *, mariadb: bool) -> TransactionSet:
+def _as_set(gtid: str, *, mariadb: bool) -> TransactionSet:
     if not mariadb:
         return GtidSet.parse(gtid)
     domain_and_server, _, sequence = gtid.rpartition("-")
@@ -160,30 +160,30 @@ def _one(gtid: str, *, mariadb: bool) -> TransactionSet:
 
 async def _skip_by_position(step: Step, session: ActingSession, place: str) -> None:
     channel = await channel_of(session)
-    if channel is not None and _place(channel) == place:
+    if channel is not None and _position_label(channel) == place:
         await session.act(session.dialect.skip_one, step=str(step.number))
 
 
 async def _skip_on_mariadb(step: Step, env: Environment, session: ActingSession, gtid: str) -> None:
-    """Its position is put behind the transaction; what follows is read from the source again."""
+    """Advance gtid_slave_pos past the transaction. Later events are fetched from the source again."""
     (row,) = await session.read("SELECT @@global.gtid_slave_pos AS place")
     domain = gtid.partition("-")[0]
-    position = {one.partition("-")[0]: one for one in str(row["place"] or "").split(",") if one}
+    position = {entry.partition("-")[0]: entry for entry in str(row["place"] or "").split(",") if entry}
     if int(position.get(domain, "0-0-0").rpartition("-")[2]) >= int(gtid.rpartition("-")[2]):
         return
     lost = await why_not_retrieved_again(env, session)
     if lost:
-        raise StepFailedError(step, f"it cannot be skipped without discarding the relay log, but {lost}")
+        raise StepFailedError(step, f"skipping the transaction would discard its relay log, and {lost}")
     place = quoted_text(",".join({**position, domain: gtid}.values()))
     await session.act(session.dialect.stop_replica, step=str(step.number), timeout=env.timing.stop)
     await session.act(f"SET GLOBAL gtid_slave_pos = {place}", step=str(step.number))
 
 
 async def _commit_empty(step: Step, session: ActingSession, gtids: list[str]) -> None:
-    """Behind one guard: between these statements there must be none other. A session that fails is ended."""
-    each = "; ".join(f"SET SESSION GTID_NEXT = {quoted_text(gtid)}; BEGIN; COMMIT" for gtid in gtids)
+    """Commit empty transactions under one guard, as nothing may run between them. Disconnect on failure."""
+    batch = "; ".join(f"SET SESSION GTID_NEXT = {quoted_text(gtid)}; BEGIN; COMMIT" for gtid in gtids)
     try:
-        await session.act(f"{each}; SET SESSION GTID_NEXT = 'AUTOMATIC'", step=str(step.number), timeout=5.0)
+        await session.act(f"{batch}; SET SESSION GTID_NEXT = 'AUTOMATIC'", step=str(step.number), timeout=5.0)
     except MySQLError:
         await session.close()  # its GTID_NEXT would be used by the next statement
         raise
@@ -191,20 +191,20 @@ async def _commit_empty(step: Step, session: ActingSession, gtids: list[str]) ->
 
 @implements(StepKind.INJECT_EMPTY)
 async def inject_empty(step: Step, env: Environment) -> None:
-    """What the master has by now is left out, so that a repetition does the rest."""
+    """Inject the empty transactions that the master still lacks, so that a repeated step does the rest."""
     session = await env.sessions.on(step.instance)
     missing = GtidSet.parse(step.gtid_set) - GtidSet.parse(str(await executed_on(session)))
-    each = missing.each()
-    while batch := list(islice(each, _BATCH)):
+    gtids = missing.each()
+    while batch := list(islice(gtids, _BATCH)):
         await _commit_empty(step, session, batch)
     left = GtidSet.parse(step.gtid_set) - GtidSet.parse(str(await executed_on(session)))
     if left:
-        raise StepFailedError(step, f"it does not have {left}")
+        raise StepFailedError(step, f"it still lacks {left} after the empty transactions were injected")
 
 
 @implements(StepKind.FORGET_ERRANT)
 async def forget_errant(step: Step, env: Environment) -> None:
-    """The set to keep is journalled first: between the wipe and the SET the server has none."""
+    """Remove errant GTIDs. Journal the set to keep first, as the server has none between RESET and SET."""
     session = await env.sessions.on(step.instance)
     executed = GtidSet.parse(str(await executed_on(session)))
     errant = GtidSet.parse(step.gtid_set)
@@ -214,13 +214,13 @@ async def forget_errant(step: Step, env: Environment) -> None:
     if executed == kept:
         return
     if executed - errant not in (kept, GtidSet.EMPTY):
-        reason = f"it has executed {executed}, which is neither what it had nor nothing"
-        raise StepFailedError(step, f"{reason}; it should have executed {kept}")
+        reason = f"its executed GTID set has changed unexpectedly to {executed}"
+        raise StepFailedError(step, f"{reason}; expected {kept}")
     wipe, number = session.dialect.wipe_binary_logs, str(step.number)
     try:
         await session.act(wipe, step=number, timeout=env.timing.stop)
         await session.act(f"SET GLOBAL gtid_purged = {quoted_text(str(kept))}", step=number)
-        found = await executed_on(session)
+        actual = await executed_on(session)
     except MySQLError as error:
         reason = f"{error.reason}; gtid_purged has to be set to {kept}"
         if isinstance(error, StatementError) and GtidSet.parse(str(await executed_on(session))) == executed:
@@ -228,5 +228,5 @@ async def forget_errant(step: Step, env: Environment) -> None:
             if step.threads is not Threads.DEFAULT:
                 await session.act(session.dialect.start_replica, step=number, timeout=env.timing.stop)
         raise StepFailedError(step, reason) from None
-    if found != kept:
-        raise StepFailedError(step, f"it has executed {found} now, and should have {kept}")
+    if actual != kept:
+        raise StepFailedError(step, f"its executed GTID set is {actual} after the reset; expected {kept}")

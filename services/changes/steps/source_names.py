@@ -1,8 +1,8 @@
-"""The names of sources: those that replicas use for them, and those that replicas are configured with.
+"""Translates between a server's instance key and the host names that replicas use for it.
 
-A server has one name here; replicas may use another. The source that they report is translated before it is
-compared. If a name is registered for a host (``register-hostname-unresolve``), replicas are configured with
-that one, provided that it leads to the same server.
+A replica may know its source by another name, so the reported source is translated before comparison. If a
+name is registered for a host (``register-hostname-unresolve``), replicas are configured with that name,
+provided that it resolves to the same server.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ __all__ = ["configured_source", "named_as_known", "names_of", "source_endpoint",
 
 
 def names_of(instances: Iterable[Instance]) -> dict[InstanceKey, InstanceKey]:
-    """For ``Environment.names``."""
+    """Map each alternative name of the instances to its instance key, for ``ChangeState.names``."""
     return {name: instance.key for instance in instances for name in instance.also_known_as}
 
 
 def named_as_known(read: Instance, env: Environment) -> Instance:
-    """What was read of a replica, with its source under the name that it has here."""
+    """Return the replica's state, with its source renamed to the known instance key."""
     known = env.state.names.get(read.master_key)
     return read if known is None else replace(read, master_key=known)
 
@@ -39,13 +39,13 @@ def configured_source(channel: Row) -> InstanceKey:
 
 
 def source_of(channel: Row, env: Environment) -> InstanceKey:
-    """The server that a channel replicates from."""
+    """Return the instance key of the server that a channel replicates from."""
     key = configured_source(channel)
     return env.state.names.get(key, key)
 
 
 async def source_endpoint(step: Step, env: Environment) -> InstanceKey:
-    """The source to configure on the step's instance. Raises StepFailedError for an invalid host name."""
+    """Return the source address to configure. Raise StepFailedError if its host name is invalid."""
     host = await _source_host(step, env)
     try:
         quoted_host(host)
@@ -55,7 +55,7 @@ async def source_endpoint(step: Step, env: Environment) -> InstanceKey:
 
 
 async def _source_host(step: Step, env: Environment) -> str:
-    """The name registered for the source if it leads to that server, else the one that orchestray uses."""
+    """Return the source's registered name if it resolves to that server, or else the key's host name."""
     if not step.source_name or step.source_name == step.source.hostname:
         return step.source.hostname
     named = InstanceKey(step.source_name, step.source.port)
@@ -66,7 +66,7 @@ async def _source_host(step: Step, env: Environment) -> str:
     is_same = await asyncio.shield(env.state.same[pair])
     if is_same:
         return step.source_name
-    why = "leads to another server" if is_same is False else "cannot be reached"
+    why = "resolves to another server" if is_same is False else "is unreachable"
     await env.journal.note(
         f"{step.instance} is pointed to {step.source.hostname}, because the registered name {named} {why}; "
         f"remove it with `orchestray -c deregister-hostname-unresolve -i {step.source}`"

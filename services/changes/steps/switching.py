@@ -1,17 +1,16 @@
-"""The moment of a planned takeover in which no server takes writes, as short as it can be.
+"""Performs the switch of a planned takeover, keeping the write pause as short as possible.
 
-1. The old master is closed. That waits for statements that write, and nobody else can write meanwhile, so it
-   is given up after ``Timing.close``, and tried once more. Where read-only does not bind every account, the
-   sessions of those that it does not bind are ended. Then what it has executed is read.
-2. The new one waits until it has executed the same. Replicas that both masters need for acknowledgements
-   change sides.
-3. It is opened, with semi-synchronous replication as the old one had it.
+1. Set the old master read-only. This waits for running writes and blocks new ones, so it is cancelled after
+   ``Timing.close`` and retried once. Kill the connections of accounts that bypass read_only, and read the
+   executed position.
+2. Wait for the new master to reach that position. Move the semi-sync replicas that both masters need.
+3. Make the new master writable, with the old master's semi-sync settings.
 
-Clients behind a proxy wait there from before 1 until after 3.
+A proxy holds its clients from before step 1 until after step 3.
 
-If anything fails before the new one is sent the statement that opens it, the old one is opened again. If that
-statement gets no reply, it is not known whether the new one is open: then nothing else is opened, and the
-journal is resumed.
+If anything fails before the statement of step 3 is sent, the old master is made writable again. If that
+statement gets no reply, the new master may be writable, so no other server is made writable and the takeover
+is resumed from its journal.
 """
 
 from __future__ import annotations
@@ -46,33 +45,33 @@ _ATTEMPTS = 2
 async def switch(step: Step, env: Environment) -> None:
     for _ in range(_ATTEMPTS - 1):
         try:
-            await _switch(step, env)
-        except _NotClosedError as error:
+            await _attempt_switch(step, env)
+        except _ReadOnlyTimeoutError as error:
             await env.journal.note(f"{error}; trying again")
             await asyncio.sleep(env.timing.close)
         else:
             return
-    await _switch(step, env)
+    await _attempt_switch(step, env)
 
 
-class _NotClosedError(StepFailedError):
-    """The old master could not be closed in time, and is open."""
+class _ReadOnlyTimeoutError(StepFailedError):
+    """The old master could not be set read-only in time, and is still writable."""
 
 
-async def _switch(step: Step, env: Environment) -> None:
+async def _attempt_switch(step: Step, env: Environment) -> None:
     new, old = await env.sessions.on(step.instance), await env.sessions.on(step.source)
     number = str(step.number)
-    if step.semi_sync is not None:  # its settings take long to look up; switching it on does not
+    if step.semi_sync is not None:  # applying the settings is slow, but enabling semi-sync later is fast
         wrong = await apply_semi_sync_source(new, step.semi_sync, enabled=False, step=number)
         if wrong:
             raise StepFailedError(step, f"semi-sync could not be configured: {wrong}")
-    unbound = await _users_not_bound(old)
-    beside = await old.second_session(timeout=env.timing.statement)
+    privileged = await _users_bypassing_read_only(old)
+    second = await old.second_session(timeout=env.timing.statement)
     try:
         async with env.clients.held(env.cluster_id, step.source, step.instance, env.journal.note):
-            await _hand_over(step, env, (old, beside), new, unbound)
+            await _hand_over(step, env, (old, second), new, privileged)
     finally:
-        await beside.close()
+        await second.close()
 
 
 async def _hand_over(
@@ -80,57 +79,57 @@ async def _hand_over(
     env: Environment,
     on_old: tuple[ActingSession, ActingSession],
     new: ActingSession,
-    unbound: Collection[str] | None,
+    privileged: Collection[str] | None,
 ) -> None:
-    (old, beside), number = on_old, str(step.number)
+    (old, second), number = on_old, str(step.number)
     semi_sync = [f"SET GLOBAL {new.semi_sync_names.source_enabled} = 1"] if step.semi_sync is not None else []
-    clock = asyncio.ensure_future(new.read_clock())  # beside the closing, where it costs no time
+    clock = asyncio.ensure_future(new.read_clock())  # runs concurrently, so it does not extend the pause
     clock.add_done_callback(ignore_outcome)
     began = time.monotonic()
     try:
-        executed = await _close(step, env, old, beside)
+        executed = await _set_read_only(step, env, old, second)
         await clock
-        if unbound is None or unbound:
-            executed = await _end_unbound(step, env, old, unbound)
+        if privileged is None or privileged:
+            executed = await _kill_privileged(step, env, old, privileged)
         await _wait_executed(step, env, new, executed)
         await env.supervisor.during_switch()
-    except Exception as error:  # including those of the journal
-        await _open_again(step, env, error)
+    except Exception as error:  # including journal errors
+        await _restore_old_master(step, env, error)
         raise
     try:
         await new.set_writable(*semi_sync, step=number, timeout=env.timing.statement)
     except LostError as error:
-        unknown = f"whether {step.instance} is writable is unknown: {error}"
+        unknown = f"it is unknown whether {step.instance} is writable: {error}"
         raise RecoveryInterruptedError(unknown) from None
     except (MySQLError, MandateOverError) as error:
-        await _open_again(step, env, error)
+        await _restore_old_master(step, env, error)
         raise
     seconds = round(time.monotonic() - began, 3)
     await env.journal.note(Note.of(NoteCode.PAUSE, f"writes paused for {seconds:.3f} s", seconds=seconds))
 
 
-async def _close(step: Step, env: Environment, old: ActingSession, beside: ActingSession) -> str:
-    """Returns what it has executed then. Given up from ``beside`` if it has to wait for too long."""
-    closing = asyncio.ensure_future(
+async def _set_read_only(step: Step, env: Environment, old: ActingSession, second: ActingSession) -> str:
+    """Set the old master read-only and return its position. Cancel the SET from ``second`` on timeout."""
+    pending_set = asyncio.ensure_future(
         old.act(
             old.dialect.set_read_only,
             step=str(step.number),
             then=position_query(step, old),
         )
     )
-    await asyncio.wait({closing}, timeout=env.timing.close + round_trips.allowance(3, old.key.hostname))
-    if not closing.done():
-        in_the_way = await blocking_sessions(beside, longer_than=0)
-        await beside.act(f"KILL QUERY {old.thread_id}", step=str(step.number))
+    await asyncio.wait({pending_set}, timeout=env.timing.close + round_trips.allowance(3, old.key.hostname))
+    if not pending_set.done():
+        blockers = await blocking_sessions(second, longer_than=0)
+        await second.act(f"KILL QUERY {old.thread_id}", step=str(step.number))
         try:
-            await closing
+            await pending_set
         except StatementError as error:
             if error.errno != _INTERRUPTED:
                 raise
             why = f"{step.source} could not be set read-only within {env.timing.close:g} s"
-            named = f": {listed(in_the_way)}" if in_the_way else ""
-            raise _NotClosedError(step, f"{why}{named}") from None
-    return position_in(await closing)
+            named = f": {listed(blockers)}" if blockers else ""
+            raise _ReadOnlyTimeoutError(step, f"{why}{named}") from None
+    return position_in(await pending_set)
 
 
 async def _wait_executed(step: Step, env: Environment, new: ActingSession, executed: str) -> None:
@@ -142,40 +141,38 @@ async def _wait_executed(step: Step, env: Environment, new: ActingSession, execu
 _USER = re.compile(r"'(.*)'@'[^']*'")
 
 
-async def _users_not_bound(session: ActingSession) -> Collection[str] | None:
-    """The users that may write on a read-only server; None if that cannot be read."""
+async def _users_bypassing_read_only(session: ActingSession) -> Collection[str] | None:
+    """Return the users that can write despite read_only, or None if the grants cannot be read."""
     statement = session.dialect.accounts_ignoring_read_only
     if not statement:
         return ()
     try:
-        # An account that may not read this gets only its own privileges, without an error.
+        # Without this privilege, the next query silently returns only the account's own grants.
         await session.read("SELECT 1 AS one FROM mysql.global_priv LIMIT 1")
         rows = await session.read(statement)
     except StatementError:
         return None
-    return {found[1] for row in rows if (found := _USER.fullmatch(str(row["account"])))}
+    return {match[1] for row in rows if (match := _USER.fullmatch(str(row["account"])))}
 
 
-async def _end_unbound(
+async def _kill_privileged(
     step: Step, env: Environment, old: ActingSession, users: Collection[str] | None
 ) -> str:
-    """End their sessions; of all, if it is not known whose. Returns what the server has executed then."""
-    ended = await end_client_sessions(old, step=str(step.number), users=users)
+    """Kill the connections of ``users``, or of all clients if it is None. Return the position afterwards."""
+    killed = await end_client_sessions(old, step=str(step.number), users=users)
     deadline = time.monotonic() + env.timing.switch
-    while ended:  # one that was committing may still end well
+    while killed:  # a killed session may still finish its commit
         if time.monotonic() > deadline:
-            raise StepFailedError(
-                step, f"privileged connections to {step.source} do not end: {sorted(ended)}"
-            )
-        ended &= {int(row["Id"]) for row in await old.read("SHOW PROCESSLIST")}
+            raise StepFailedError(step, f"killed connections to {step.source} did not exit: {sorted(killed)}")
+        killed &= {int(row["Id"]) for row in await old.read("SHOW PROCESSLIST")}
     return await position_of(step, old)
 
 
-async def _open_again(step: Step, env: Environment, error: Exception) -> None:
-    """The old master takes writes as before. Raises RecoveryInterruptedError if that is not known."""
+async def _restore_old_master(step: Step, env: Environment, error: Exception) -> None:
+    """Make the old master writable if it was before. Raise RecoveryInterruptedError if that is uncertain."""
     if env.state.before[step.source].read_only:
         return
-    for attempt in (1, 2):  # an interruption that came late ends the next statement
+    for attempt in (1, 2):  # a late KILL QUERY can interrupt the first attempt
         try:
             old = await env.sessions.on(step.source)
             await old.set_writable(step=f"{step.number}-undo", timeout=env.timing.statement)

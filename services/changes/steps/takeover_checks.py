@@ -1,7 +1,7 @@
-"""The checks and waits of a takeover before writes stop.
+"""The checks and waits that precede the write pause of a takeover.
 
-Each would otherwise prolong the pause or end in a rollback: the candidate lags or has errant transactions,
-or a client's statement blocks setting the master read-only.
+They catch conditions that would prolong the pause or force a rollback: a candidate that lags or has errant
+transactions, and client statements that would block setting the master read-only.
 """
 
 from __future__ import annotations
@@ -33,43 +33,43 @@ __all__ = [
     "wait_for_all",
 ]
 
-_SHORT, _TOLERABLE = 0.2, 0.7
-"""Lag as a share of ``Timing.switch``: what is aimed for, and what is accepted once it stops shrinking."""
+_TARGET_LAG, _TOLERABLE_LAG = 0.2, 0.7
+"""The target lag, and the lag accepted once it stops shrinking, as fractions of ``Timing.switch``."""
 _STEADY_SECONDS = 2.0
 _SLICE_SECONDS = 0.5
 
 
 @implements(StepKind.CHECK_TAKEOVER)
 async def check_takeover(step: Step, env: Environment) -> None:
-    """``step.instance`` is to take the place of ``step.source``, which still takes writes."""
+    """Check that ``step.instance`` is ready to replace ``step.source``, which is still writable."""
     new, old = await env.sessions.on(step.instance), await env.sessions.on(step.source)
     if step.stage == 1:
         for finding in await accounts_not_bound(old):
             await env.journal.note(f"{step.source}: {finding}")
     if not step.by_position:
-        await _see_nothing_errant(step, env, new, old)
+        await _check_no_errant(step, env, new, old)
     await wait_until_unblocked(step, env, old)
     await _catch_up(step, env, new, old)
 
 
 async def predict_takeover(step: Step, env: Environment) -> None:
-    """The same for a dry run, without killing connections or waiting for the lag to shrink."""
+    """Run the takeover checks for a dry run, without killing connections or waiting for the lag to shrink."""
     new, old = await env.sessions.on(step.instance), await env.sessions.on(step.source)
     if not step.by_position:
-        await _see_nothing_errant(step, env, new, old)
+        await _check_no_errant(step, env, new, old)
     if not step.options_as(TakeoverOptions).kills_blockers:
         await wait_until_unblocked(step, env, old)
 
 
 async def _catch_up(step: Step, env: Environment, new: ActingSession, old: ActingSession) -> None:
-    """Chase the master's position until the remaining gap fits into the write pause."""
+    """Wait until the candidate's lag is small enough to be cleared during the write pause."""
     timing, least = env.timing, math.inf
     began = improved_at = time.monotonic()
     while True:
         lag, now = await _time_to_reach(step, env, new, await position_of(step, old)), time.monotonic()
         if lag < least:
             least, improved_at = lag, now
-        share = _TOLERABLE if now - improved_at > _STEADY_SECONDS else _SHORT
+        share = _TOLERABLE_LAG if now - improved_at > _STEADY_SECONDS else _TARGET_LAG
         if lag <= share * timing.switch + round_trips.allowance(1, new.key.hostname):
             return
         if now - improved_at > max(timing.catch_up, 2 * _STEADY_SECONDS) or now - began > timing.prepare:
@@ -89,17 +89,17 @@ async def _time_to_reach(step: Step, env: Environment, new: ActingSession, posit
             why = channel.get("Last_SQL_Error") or "no error"
             raise StepFailedError(step, f"its SQL thread has stopped: {why}")
         if waited > env.timing.catch_up:
-            late = f"it has not executed what {step.source} had {waited:.0f} s ago"
+            late = f"it has not reached the position that {step.source} had {waited:.0f} s ago"
             raise StepFailedError(step, f"{late} (ReasonableMaintenanceReplicationLagSeconds)")
     return time.monotonic() - began
 
 
-async def _see_nothing_errant(step: Step, env: Environment, new: ActingSession, old: ActingSession) -> None:
-    """With semi-sync a replica may execute a transaction a moment before its master has committed it."""
-    deadline, own = time.monotonic() + env.timing.switch, await executed_on(new)
-    while own := own - await executed_on(old):
+async def _check_no_errant(step: Step, env: Environment, new: ActingSession, old: ActingSession) -> None:
+    """Fail on errant transactions. Retry first: a semi-sync replica can commit just before its master."""
+    deadline, errant = time.monotonic() + env.timing.switch, await executed_on(new)
+    while errant := errant - await executed_on(old):
         if time.monotonic() > deadline:
-            raise StepFailedError(step, f"it has transactions that {step.source} lacks: {own}")
+            raise StepFailedError(step, f"it has transactions that {step.source} lacks: {errant}")
         await asyncio.sleep(env.timing.poll)
 
 
@@ -108,7 +108,7 @@ async def position_of(step: Step, session: ActingSession) -> str:
 
 
 def position_query(step: Step, session: ActingSession) -> str:
-    """For all that a master has executed."""
+    """Return the query for a master's current position, as a GTID set or as a file and offset."""
     if step.by_position:
         return session.dialect.binary_log_status
     mariadb = session.dialect.mariadb
@@ -117,24 +117,24 @@ def position_query(step: Step, session: ActingSession) -> str:
 
 
 def position_in(rows: list[Row]) -> str:
-    """The result of ``position_query``, as ``wait_for_all`` wants it."""
+    """Convert the result of ``position_query`` to the format that ``wait_for_all`` expects."""
     row = rows[0]
     return str(row["place"] or "").replace("\n", "") if "place" in row else f"{row['File']}:{row['Position']}"
 
 
 async def wait_for_all(step: Step, session: ActingSession, place: str, seconds: float) -> bool:
-    """Whether the replica has executed it within that time."""
-    rows = await session.read(_wait(step, session, place, seconds), timeout=seconds + 1.0)
+    """Wait up to ``seconds`` for the replica to reach the position ``place``, and return whether it did."""
+    rows = await session.read(_wait_query(step, session, place, seconds), timeout=seconds + 1.0)
     late = rows[0]["late"]
     return late is not None and (int(late) >= 0 if step.by_position else int(late) == 0)
 
 
-def _wait(step: Step, session: ActingSession, place: str, seconds: float) -> str:
+def _wait_query(step: Step, session: ActingSession, place: str, seconds: float) -> str:
     dialect = session.dialect
     if step.by_position:
         file, _, position = place.rpartition(":")
         function = "MASTER_POS_WAIT" if dialect.mariadb or dialect.since < (8, 4) else "SOURCE_POS_WAIT"
-        # Whole seconds on MySQL.
+        # MySQL accepts only whole seconds.
         return f"SELECT {function}({quoted_file(file)}, {int(position)}, {math.ceil(seconds)}) AS late"
     function = "MASTER_GTID_WAIT" if dialect.mariadb else "WAIT_FOR_EXECUTED_GTID_SET"
     return f"SELECT {function}({quoted_text(place)}, {seconds:g}) AS late"

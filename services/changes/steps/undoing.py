@@ -1,4 +1,4 @@
-"""The actions of a rollback. Each restores one aspect of a server from ``Environment.before``."""
+"""The actions of a rollback. Each restores one aspect of a server from ``ChangeState.before``."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ __all__ = [
 ]
 
 _NOT_A_REPLICA = frozenset({1200, 3074, 1617})
-"""It has no source; it has no such channel, on MySQL and on MariaDB."""
+"""The errors for a server without a source, and for an unknown channel on MySQL and on MariaDB."""
 
 
 def _label(step: Step) -> str:
@@ -35,7 +35,7 @@ def _label(step: Step) -> str:
 
 @implements(StepKind.RESTORE_WRITES)
 async def restore_writes(step: Step, env: Environment) -> None:
-    """Of a master that was set read-only, and was not replaced."""
+    """Restore the read-only and semi-sync settings of a master that was fenced but not replaced."""
     session, before = await env.sessions.on(step.instance), env.state.before[step.instance]
     if before.semi_sync_master_enabled:  # fencing or a restart may have disabled it
         await restore_semi_sync_source(step, env)
@@ -78,24 +78,22 @@ async def restore_source(step: Step, env: Environment) -> None:
 
 @implements(StepKind.RESTORE_THREADS)
 async def restore_threads(step: Step, env: Environment) -> None:
-    """An SQL thread is stopped again only if the change may have started it (``START_APPLIER``)."""
+    """Restore the replication threads. Stop the SQL thread only if the change may have started it."""
     session, before = await env.sessions.on(step.instance), env.state.before[step.instance]
     dialect, label = session.dialect, _label(step)
     await env.sessions.stopped(before.key)
     starts = before.receiver_state is not ThreadState.STOPPED or before.applier_state is ThreadState.RUNNING
     held = await start_would_discard(session) if starts else ""
     if held and await why_not_retrieved_again(env, session):
-        raise StepFailedError(
-            step, f"both its threads are stopped, and a start would discard its relay log: {held}"
-        )
+        raise StepFailedError(step, f"replication stays stopped: START would discard its relay log: {held}")
     try:
         if before.receiver_state is not ThreadState.STOPPED:
-            # It waits for a STOP that an earlier term issued.
+            # The START may have to wait for a STOP that an earlier leader issued.
             await session.act(dialect.start_receiver, step=label, timeout=env.timing.stop)
         if before.applier_state is ThreadState.RUNNING:
             await session.act(dialect.start_applier, step=label)
         elif before.applier_state is ThreadState.STOPPED and step.options_as(ApplierOptions).starts_applier:
             await session.act(dialect.stop_applier, step=label)
     except StatementError as error:
-        if error.errno not in _NOT_A_REPLICA:  # it is no replica any more: nothing to start
+        if error.errno not in _NOT_A_REPLICA:  # a server that is not a replica has nothing to start
             raise

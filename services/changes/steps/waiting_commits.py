@@ -1,10 +1,10 @@
 """Releases commits that were already waiting when a replica began to acknowledge.
 
-A replica does not acknowledge what it received earlier, but each acknowledgement covers all before it. So a
-statement that changes no data is written to the binary log.
+A replica does not acknowledge events that it received earlier, but each acknowledgement covers all preceding
+events. Writing a no-op statement to the binary log therefore releases the commits.
 
-On MariaDB a second waiting commit holds the lock of the binary log, and nothing can be written. There the
-replica reconnects by file and position for a moment: the master counts that position as acknowledged.
+On MariaDB, a second waiting commit holds the binary log lock, so nothing can be written. Instead, the replica
+briefly reconnects by file and position, and the master treats that position as acknowledged.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _COUNTERS = (
 
 @implements(StepKind.RELEASE_WRITES)
 async def release_writes(step: Step, env: Environment) -> None:
-    """``step.source`` is a replica that acknowledges now."""
+    """Release the master's waiting commits. ``step.source`` is a replica that has begun to acknowledge."""
     master = await env.sessions.on(step.instance)
     on_replica = replace(step, instance=step.source, source=step.instance, threads=Threads.BOTH)
     if step.number in env.state.decided:  # interrupted while it replicated by position
@@ -56,7 +56,7 @@ async def release_writes(step: Step, env: Environment) -> None:
 
 
 async def commit_counters(master: ActingSession) -> tuple[int, int]:
-    """How many sessions wait for an acknowledgement, and how many commits have had one."""
+    """Return the number of sessions waiting for an acknowledgement, and of acknowledged commits."""
     waiting, acknowledged = (
         sum(int(row["Value"]) for row in rows) for rows in await master.read_all(*_COUNTERS)
     )
@@ -76,7 +76,7 @@ async def _is_stuck(env: Environment, master: ActingSession) -> bool:
 
 
 async def _can_reconnect(step: Step, env: Environment) -> bool:
-    """That discards its relay log, so it has to apply it first."""
+    """Return whether the replica can reconnect by position, for which it must first apply its relay log."""
     if step.instance == NO_KEY:
         return False
     replica = await env.sessions.on(step.instance)
