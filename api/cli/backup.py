@@ -1,4 +1,4 @@
-"""``orchestray backup``, ``restore`` and ``raft recover`` work on the files of this host's node."""
+"""``orchestray backup``, ``restore`` and ``raft recover``, which work directly on the local node's files."""
 
 from __future__ import annotations
 
@@ -26,18 +26,18 @@ from services.store.errors import StoreError
 __all__ = ["run"]
 
 _DESCRIPTIONS = {
-    "backup": "Write the store to a file, while the node runs or not.",
-    "restore": "Replace the store by a backup. Stop all nodes first. Under raft, restore on one node only.",
-    "raft recover": "Make this stopped raft member a new cluster, after a majority was lost for good.",
+    "backup": "Back up the store to a file. The node may be running or stopped.",
+    "restore": "Restore the store from a backup. Stop all nodes first. With raft, restore on one node only.",
+    "raft recover": "Start a new raft cluster from this stopped member, after permanent loss of quorum.",
 }
 _HEALTH_SECONDS = 10.0
-_ADD_OTHERS = (
-    "Start it. Then start each other node with an empty RaftDataDir, and run `orchestray raft add HOST`."
+_ADD_MEMBERS_ADVICE = (
+    "Start it. Then start every other node with an empty RaftDataDir, and run `orchestray raft add HOST`."
 )
 
 
 def run(words: Sequence[str]) -> int:
-    """``words`` begin with the command."""
+    """Run the subcommand named by the first argument, and return the exit status."""
     name, *rest = words
     parser = argparse.ArgumentParser(prog=f"orchestray {name}", description=_DESCRIPTIONS[name])
     parser.add_argument("--config", action="append", metavar="FILE", help="the node's configuration")
@@ -47,28 +47,28 @@ def run(words: Sequence[str]) -> int:
         parser.add_argument("--replace", action="store_true", help=f"replace {replaced}")
     if name == "backup":
         parser.add_argument(
-            "--even-if-stale", action="store_true", help="of a raft member that is not healthy"
+            "--even-if-stale", action="store_true", help="back up even if this raft member is unhealthy"
         )
     if name == "restore":
         parser.add_argument("--verify", action="store_true", help="only check the backup")
-    given = parser.parse_args(rest)
+    args = parser.parse_args(rest)
     try:
-        print({"backup": _back_up, "restore": _restore, "raft recover": _recover}[name](given))
+        print({"backup": _back_up, "restore": _restore, "raft recover": _recover}[name](args))
     except (BackupError, ConfigurationError, PreflightError, RaftError, StoreError) as error:
         print(f"orchestray: {error}", file=sys.stderr)
         return 1
     return 0
 
 
-def _settings(given: argparse.Namespace) -> Settings:
-    return load([Path(file) for file in given.config] if given.config else None).settings
+def _load_settings(args: argparse.Namespace) -> Settings:
+    return load([Path(file) for file in args.config] if args.config else None).settings
 
 
 @contextlib.contextmanager
-def _stopped(settings: Settings) -> Iterator[None]:
+def _lock_stopped_node(settings: Settings) -> Iterator[None]:
     directory = settings.node_directory()
     if directory.exists() and directory.stat().st_uid != os.geteuid():
-        raise PreflightError(f"{directory} belongs to another user: run this as the user of the service")
+        raise PreflightError(f"{directory} belongs to another user: run this command as the service user")
     with contextlib.ExitStack() as held:
         try:
             held.enter_context(NodeLock(directory))
@@ -82,7 +82,7 @@ def _stopped(settings: Settings) -> Iterator[None]:
 
 
 def _why_stale(settings: Settings) -> str:
-    """Return why this raft member may lack changes, or "". An election is waited for."""
+    """Return why this raft member may be out of date, or "". Waits for a running election to finish."""
     deadline = time.monotonic() + _HEALTH_SECONDS
     while True:
         try:
@@ -91,46 +91,48 @@ def _why_stale(settings: Settings) -> str:
             if time.monotonic() > deadline:
                 return f"is not healthy ({settings.own_url}/api/raft-health returns {error.code})"
         except (OSError, ValueError, HTTPException) as error:
-            return f"does not answer at {settings.own_url} ({getattr(error, 'reason', error)})"
+            return f"is unreachable at {settings.own_url} ({getattr(error, 'reason', error)})"
         else:
             return ""
         time.sleep(0.2)
 
 
-def _back_up(given: argparse.Namespace) -> str:
-    if given.file.exists() and not (given.replace and given.file.is_file()):
-        raise BackupError(f"{given.file} exists: name another file, or add --replace")
-    settings = _settings(given)
-    if settings.RaftEnabled and not given.even_if_stale and (why := _why_stale(settings)):
+def _back_up(args: argparse.Namespace) -> str:
+    if args.file.exists() and not (args.replace and args.file.is_file()):
+        raise BackupError(f"{args.file} exists: choose another file name, or add --replace")
+    settings = _load_settings(args)
+    if settings.RaftEnabled and not args.even_if_stale and (why := _why_stale(settings)):
         raise BackupError(
-            f"this raft member {why}, so its state may be outdated: back up a healthy one, or add "
+            f"this raft member {why}, so its state may be outdated: back up a healthy member, or add "
             "--even-if-stale"
         )
-    backup, checksum = asyncio.run(back_up(settings, given.file))
-    return f"wrote {given.file}: {many(backup.servers, 'server')}, sha256 of the state {checksum}"
+    backup, checksum = asyncio.run(back_up(settings, args.file))
+    return f"wrote {args.file}: {many(backup.servers, 'server')}, sha256 of the state {checksum}"
 
 
-def _restore(given: argparse.Namespace) -> str:
-    backup = read_backup(given.file)
-    what = f"the state of {backup.made_at}, with {many(backup.servers, 'server')}"
-    if given.verify:
-        return f"{given.file} is intact: {what}"
-    settings = _settings(given)
-    with _stopped(settings):
-        asyncio.run(restore(settings, backup, replaces=given.replace))
+def _restore(args: argparse.Namespace) -> str:
+    backup = read_backup(args.file)
+    contents = f"the state as of {backup.made_at}, with {many(backup.servers, 'server')}"
+    if args.verify:
+        return f"{args.file} is intact: {contents}"
+    settings = _load_settings(args)
+    with _lock_stopped_node(settings):
+        asyncio.run(restore(settings, backup, replaces=args.replace))
     next_step = (
-        f"This node is a new raft cluster. {_ADD_OTHERS}" if settings.RaftEnabled else "Start the nodes."
+        f"This node forms a new raft cluster. {_ADD_MEMBERS_ADVICE}"
+        if settings.RaftEnabled
+        else "Start the nodes."
     )
-    return f"restored {what}\nMake sure that any master replaced since then is read-only.\n{next_step}"
+    return f"restored {contents}\nMake sure that any master replaced since then is read-only.\n{next_step}"
 
 
-def _recover(given: argparse.Namespace) -> str:
-    settings = _settings(given)
+def _recover(args: argparse.Namespace) -> str:
+    settings = _load_settings(args)
     if not settings.RaftEnabled:
         raise ConfigurationError(["RaftEnabled: is false, so there is nothing to recover"])
-    with _stopped(settings):
+    with _lock_stopped_node(settings):
         survivor = asyncio.run(recover_raft(settings))
-    lines = [f"This node is a new raft cluster, with its log up to entry {survivor.last_index}."]
+    lines = [f"This node forms a new raft cluster, with its log up to entry {survivor.last_index}."]
     if survivor.others:
-        lines.append(f"It refuses {', '.join(survivor.others)}, and lacks any change that only they had.")
-    return "\n".join([*lines, _ADD_OTHERS])
+        lines.append(f"It rejects {', '.join(survivor.others)}. Changes stored only there are lost.")
+    return "\n".join([*lines, _ADD_MEMBERS_ADVICE])

@@ -1,4 +1,4 @@
-"""``orchestray check``: would a failover work on these servers? Starts no node and changes nothing."""
+"""``orchestray check``: reports whether a failover would work. It starts no node and changes nothing."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ from services.views.words import many
 
 __all__ = ["run"]
 
-_NO_SEEDS = 'no server to start from: set "DiscoverySeeds": ["db1:3306"], or name a server after the options'
+_NO_SEEDS = 'no servers to check: set "DiscoverySeeds": ["db1:3306"], or pass a server on the command line'
 
 
 def run(words: Sequence[str]) -> int:
-    """0: no problem; 1: problems; 2: a wrong command line."""
+    """Print the report. Return 0 if there are no problems and 1 otherwise; a usage error exits with 2."""
     parser = argparse.ArgumentParser(
         prog="orchestray check",
         description="Read the servers and report whether a failover would work. Nothing is changed.",
@@ -42,38 +42,38 @@ def run(words: Sequence[str]) -> int:
     )
     parser.add_argument("--config", action="append", metavar="FILE", help="configuration file (JSON)")
     parser.add_argument("--json", action="store_true", help="print the report as JSON")
-    parser.add_argument("servers", nargs="*", metavar="HOST:PORT", help="in addition to DiscoverySeeds")
-    given = parser.parse_args(words)
-    report = _report(given.config, given.servers)
-    sys.stdout.write(f"{json.dumps(report, indent=2)}\n" if given.json else "\n".join([*_lines(report), ""]))
+    parser.add_argument("servers", nargs="*", metavar="HOST:PORT", help="seeds to add to DiscoverySeeds")
+    args = parser.parse_args(words)
+    report = _build_report(args.config, args.servers)
+    sys.stdout.write(f"{json.dumps(report, indent=2)}\n" if args.json else "\n".join([*_as_text(report), ""]))
     return 1 if report["CountProblems"] else 0
 
 
-def _report(files: list[str] | None, servers: Sequence[str]) -> dict[str, Any]:
+def _build_report(files: list[str] | None, servers: Sequence[str]) -> dict[str, Any]:
     errors, warnings, clusters = list[str](), list[str](), list[dict[str, Any]]()
     try:
         loaded = load([Path(file) for file in files] if files else None)
         settings, warnings = loaded.settings, list(loaded.warnings)
         refuse_unsupported(settings)
         seeds = [
-            InstanceKey.parse(one, settings.DefaultInstancePort)
-            for one in (*settings.DiscoverySeeds, *servers)
+            InstanceKey.parse(seed, settings.DefaultInstancePort)
+            for seed in (*settings.DiscoverySeeds, *servers)
         ]
     except (ConfigurationError, ValueError) as error:
         errors = str(error).splitlines()
     else:
         inventory = asyncio.run(survey(replace(settings, ObserveOnly=True), seeds))
-        clusters = list(_clusters(inventory, settings))
+        clusters = list(_cluster_reports(inventory, settings))
         if not clusters:
             errors = ["the discovery filters exclude every seed" if seeds else _NO_SEEDS]
-    problems = len(errors) + sum(len(one["Problems"]) for one in clusters)
+    problems = len(errors) + sum(len(cluster["Problems"]) for cluster in clusters)
     return {"CountProblems": problems, "Errors": errors, "Warnings": warnings, "Clusters": clusters}
 
 
-def _clusters(inventory: Inventory, settings: Settings) -> Iterator[dict[str, Any]]:
+def _cluster_reports(inventory: Inventory, settings: Settings) -> Iterator[dict[str, Any]]:
     now = time.monotonic()
     topology, findings = inventory.topology(now), inventory.findings(now)
-    for cluster in sorted(topology.clusters, key=lambda one: one.alias):
+    for cluster in sorted(topology.clusters, key=lambda cluster: cluster.alias):
         outlook = hindrances(suppose_death(cluster, topology, settings), settings, Holding(acting="check"))
         gaps, master = gaps_in(outlook, topology, findings.of(cluster.name)), outlook.supposed.master
         summary: dict[str, Any] = {**cluster_outlook_to_wire(outlook)}
@@ -89,7 +89,7 @@ def _clusters(inventory: Inventory, settings: Settings) -> Iterator[dict[str, An
 
 
 async def _rebuild_notes(cluster: Cluster, master: Instance | None, settings: Settings) -> list[str]:
-    """Name the grant and the tables that would make the delete gate refuse an automatic rebuild."""
+    """Return notes on a missing grant or non-InnoDB tables that would block an automatic rebuild."""
     effective = settings_for(settings, cluster.name, cluster.alias)
     if effective.RejoinPolicy != "rebuild" or master is None or not master.is_last_check_valid:
         return []
@@ -109,7 +109,7 @@ async def _rebuild_notes(cluster: Cluster, master: Instance | None, settings: Se
     return []
 
 
-def _lines(report: dict[str, Any]) -> Iterator[str]:
+def _as_text(report: dict[str, Any]) -> Iterator[str]:
     yield from (f"error: {text}" for text in report["Errors"])
     yield from (f"warning: {text}" for text in report["Warnings"])
     for cluster in report["Clusters"]:

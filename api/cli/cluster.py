@@ -1,4 +1,4 @@
-"""``orchestray up|down|status|reload``: a node's actors in a Ray cluster that runs already."""
+"""``orchestray up|down|status|reload``: manages a node's actors in an existing Ray cluster."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ from services.model.request_errors import NodeError
 
 __all__ = ["run"]
 
-_RESTARTED_SECONDS = 150.0
-"""For a head that is restarted on a busy host: if ``up`` fails, systemd restarts the whole head again."""
+_READY_AFTER_RESTART_SECONDS = 150.0
+"""Allows for a Ray head restarting on a busy host. If ``up`` times out, systemd restarts the head again."""
 
 
 def run(argv: Sequence[str]) -> int:
-    """Do one command; 0 if it was done, 1 if it failed (why is on stderr), 2 for unknown arguments."""
+    """Run a subcommand. Return 0 on success, 1 on failure (reason on stderr), or 2 for a usage error."""
     try:
         arguments = _parser().parse_args(argv)
-    except SystemExit as stop:  # argparse has printed why
+    except SystemExit as stop:  # argparse has printed the reason
         return int(stop.code or 0)
-    os.environ.setdefault("RAY_AUTH_MODE", "token")  # Ray reads it when it is imported, and then no more
+    os.environ.setdefault("RAY_AUTH_MODE", "token")  # Ray reads this variable only once, on import
     from actors import node
 
     address = arguments.ray_address
@@ -35,36 +35,36 @@ def run(argv: Sequence[str]) -> int:
         node.connect(address)
     except (ConnectionError, ValueError, RuntimeError) as error:
         reason = " ".join(str(error).split())
-        return _fail(f"no Ray cluster at {address}: {reason} (is RAY_AUTH_TOKEN that of the cluster?)")
+        return _fail(f"no Ray cluster at {address}: {reason} (does RAY_AUTH_TOKEN match the cluster's?)")
     try:
-        return _do(arguments)
+        return _run_subcommand(arguments)
     except (ConfigurationError, NodeError, node.NodeNotReadyError) as error:
         return _fail(str(error))
 
 
-def _do(arguments: argparse.Namespace) -> int:
+def _run_subcommand(arguments: argparse.Namespace) -> int:
     from actors import node
 
     if arguments.command == "up":
         files = tuple(arguments.config or _default_files())
-        patience = {"ready_seconds": _RESTARTED_SECONDS} if arguments.wait else {}
-        for imported in asyncio.run(node.up(files, strict=arguments.strict_config, **patience)):
+        timeouts = {"ready_seconds": _READY_AFTER_RESTART_SECONDS} if arguments.wait else {}
+        for imported in asyncio.run(node.up(files, strict=arguments.strict_config, **timeouts)):
             print(f"store: {imported}")
     elif arguments.command == "down":
         asyncio.run(node.down())
     elif arguments.command == "reload":
-        late = asyncio.run(node.reload())
-        print("configuration reloaded" + (f"; not before a restart: {', '.join(late)}" if late else ""))
+        keys = asyncio.run(node.reload())
+        print("configuration reloaded" + (f"; restart required for: {', '.join(keys)}" if keys else ""))
     else:
         states = asyncio.run(node.status())
         for state in states:
-            print(f"{state.name}: {state.state or 'works'}")
+            print(f"{state.name}: {state.state or 'healthy'}")
         return 1 if any(state.state for state in states) else 0
     return 0
 
 
 def _await_ray(address: str, seconds: float) -> None:
-    """Wait until the port accepts connections, or time is up: then ``connect`` reports what is wrong."""
+    """Wait until Ray's port accepts connections. On timeout, return and let ``connect`` report the error."""
     host, _, port = address.rpartition(":")
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline and port.isdigit():
@@ -84,10 +84,10 @@ def _fail(text: str) -> int:
 def _default_files() -> list[str]:
     from services.config import DEFAULT_LOCATIONS
 
-    found = [str(path) for path in DEFAULT_LOCATIONS if path.is_file()]
-    if not found:
-        raise ConfigurationError(["no configuration file: name one with --config FILE"])
-    return found
+    files = [str(path) for path in DEFAULT_LOCATIONS if path.is_file()]
+    if not files:
+        raise ConfigurationError(["no configuration file found: specify one with --config FILE"])
+    return files
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -96,10 +96,10 @@ def _parser() -> argparse.ArgumentParser:
     )
     commands = parser.add_subparsers(dest="command", required=True, metavar="up|down|status|reload")
     for name, text in (
-        ("up", "start the actors, or adopt those that run, and return when they work"),
-        ("down", "stop them and release the lease"),
-        ("status", "show their state; exit status 1 if one does not work"),
-        ("reload", "have them read the configuration again, all or nothing"),
+        ("up", "start the actors, or adopt running ones, and wait until they are ready"),
+        ("down", "stop the actors and release the lease"),
+        ("status", "show the state of the actors; exit status 1 if any is unhealthy"),
+        ("reload", "reload the configuration; if it is invalid, nothing changes"),
     ):
         command = commands.add_parser(name, help=text)
         command.add_argument(
@@ -112,7 +112,7 @@ def _parser() -> argparse.ArgumentParser:
                 type=float,
                 default=0,
                 metavar="SECONDS",
-                help="wait so long for a Ray head that is still starting",
+                help="how long to wait for a Ray head that is still starting",
             )
-            command.add_argument("--strict-config", action="store_true", help="unknown keys are errors")
+            command.add_argument("--strict-config", action="store_true", help="treat unknown keys as errors")
     return parser

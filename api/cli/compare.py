@@ -1,6 +1,6 @@
-"""``orchestray compare --with URL``: where this node and a running orchestrator see something else.
+"""``orchestray compare --with URL``: lists the differences between this node and a running orchestrator.
 
-Both only answer reads. The exit status is 0 if they agree, 1 if not, 2 for a wrong command line.
+It sends only read requests. The exit status is 0 if they agree, 1 if they differ, and 2 for a usage error.
 """
 
 from __future__ import annotations
@@ -18,54 +18,54 @@ __all__ = ["differences", "run"]
 
 Instance = Mapping[str, Any]
 
-_FACTS: Mapping[str, Callable[[Instance], object]] = {
-    "source": lambda one: _name(one["MasterKey"]),
-    "cluster": lambda one: one["SuggestedClusterAlias"] or one["ClusterName"],
-    "cluster alias": lambda one: one.get("ClusterAlias", ""),
-    "reachable": lambda one: one["IsLastCheckValid"],
-    "read-only": lambda one: one["ReadOnly"],
-    "receiver running": lambda one: one["ReplicationIOThreadRuning"],
-    "applier running": lambda one: one["ReplicationSQLThreadRuning"],
-    "downtimed": lambda one: one["IsDowntimed"],
-    "promotion rule": lambda one: one["PromotionRule"] or "neutral",
-    "data center": lambda one: one["DataCenter"],
+_COMPARED_PROPERTIES: Mapping[str, Callable[[Instance], object]] = {
+    "source": lambda instance: _address(instance["MasterKey"]),
+    "cluster": lambda instance: instance["SuggestedClusterAlias"] or instance["ClusterName"],
+    "cluster alias": lambda instance: instance.get("ClusterAlias", ""),
+    "reachable": lambda instance: instance["IsLastCheckValid"],
+    "read-only": lambda instance: instance["ReadOnly"],
+    "IO thread running": lambda instance: instance["ReplicationIOThreadRuning"],
+    "SQL thread running": lambda instance: instance["ReplicationSQLThreadRuning"],
+    "downtimed": lambda instance: instance["IsDowntimed"],
+    "promotion rule": lambda instance: instance["PromotionRule"] or "neutral",
+    "data center": lambda instance: instance["DataCenter"],
 }
-"""What must be the same of a server. Positions and lags are of different moments."""
+"""The server properties to compare. Positions and lag are omitted: they are sampled at different times."""
 
 
 def run(words: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(
-        prog="orchestray compare", description="Where this node and a running orchestrator differ."
+        prog="orchestray compare", description="Compare this node's view with a running orchestrator's."
     )
-    parser.add_argument("--with", dest="other", metavar="URL", required=True, help="API of orchestrator")
-    parser.add_argument("--with-auth", metavar="USER:PASSWORD", default="", help="login there")
-    parser.add_argument("-U", "--api", metavar="URL", default="", help="this node (ORCHESTRATOR_API)")
-    parser.add_argument("-b", "--auth", metavar="USER:PASSWORD", default="", help="login here")
+    parser.add_argument("--with", dest="other", metavar="URL", required=True, help="orchestrator's API URL")
+    parser.add_argument("--with-auth", metavar="USER:PASSWORD", default="", help="login for orchestrator")
+    parser.add_argument("-U", "--api", metavar="URL", default="", help="this node's URL (ORCHESTRATOR_API)")
+    parser.add_argument("-b", "--auth", metavar="USER:PASSWORD", default="", help="login for this node")
     try:
-        given = parser.parse_args(words)
-    except SystemExit as stop:  # argparse has printed why
+        args = parser.parse_args(words)
+    except SystemExit as stop:  # argparse has printed the reason
         return int(stop.code or 0)
-    own = given.api or os.environ.get("ORCHESTRATOR_API") or "http://localhost:3000"
+    own = args.api or os.environ.get("ORCHESTRATOR_API") or "http://localhost:3000"
     try:
-        here, there = api_of(own.split()[0], auth=given.auth), api_of(given.other, auth=given.with_auth)
-        found = list(differences(_seen_by(here), _seen_by(there)))
+        here, there = api_of(own.split()[0], auth=args.auth), api_of(args.other, auth=args.with_auth)
+        lines = list(differences(_fetch_state(here), _fetch_state(there)))
     except ClientError as error:
         print(f"orchestray: {error}", file=sys.stderr)
         return 2
-    for line in found:
+    for line in lines:
         print(line)
-    print(f"{len(found) or 'no'} difference{'' if len(found) == 1 else 's'} from {masked(there.url)}")
-    return 1 if found else 0
+    print(f"{len(lines) or 'no'} difference{'' if len(lines) == 1 else 's'} from {masked(there.url)}")
+    return 1 if lines else 0
 
 
-def _seen_by(api: Api) -> tuple[list[Instance], list[Mapping[str, Any]]]:
-    """Servers and findings."""
+def _fetch_state(api: Api) -> tuple[list[Instance], list[Mapping[str, Any]]]:
+    """Fetch all instances, each with its cluster alias, and the replication analysis."""
     instances, analysis = api.get("all-instances"), api.get("replication-analysis")
     if not isinstance(instances, list) or not isinstance(analysis, dict):
-        raise ClientError(f"{masked(api.url)} is no API of orchestrator")
-    aliases = {one["ClusterName"]: one["ClusterAlias"] for one in api.get("clusters-info") or ()}
+        raise ClientError(f"{masked(api.url)} is not an orchestrator API")
+    aliases = {info["ClusterName"]: info["ClusterAlias"] for info in api.get("clusters-info") or ()}
     named: list[Instance] = [
-        {**one, "ClusterAlias": aliases.get(one["ClusterName"], "")} for one in instances
+        {**server, "ClusterAlias": aliases.get(server["ClusterName"], "")} for server in instances
     ]
     return named, analysis.get("Details") or []
 
@@ -74,32 +74,32 @@ def differences(
     here: tuple[Iterable[Instance], Iterable[Mapping[str, Any]]],
     there: tuple[Iterable[Instance], Iterable[Mapping[str, Any]]],
 ) -> Iterator[str]:
-    """A line for each, in the order of the servers."""
-    ours, theirs = ({_name(one["Key"]): one for one in side[0]} for side in (here, there))
+    """Yield one line per difference: first the server properties, then the findings, sorted by server."""
+    ours, theirs = ({_address(server["Key"]): server for server in side[0]} for side in (here, there))
     for name in sorted(ours.keys() | theirs.keys()):
         if name not in ours:
-            yield f"{name}: known there alone"
+            yield f"{name}: known only to orchestrator"
         elif name not in theirs:
-            yield f"{name}: known here alone"
+            yield f"{name}: known only to orchestray"
         else:
-            for what, fact in _FACTS.items():
-                own, other = fact(ours[name]), fact(theirs[name])
+            for label, value_of in _COMPARED_PROPERTIES.items():
+                own, other = value_of(ours[name]), value_of(theirs[name])
                 if own != other:
-                    yield f"{name}: {what} is {_shown(own)} here, {_shown(other)} there"
-    found, found_there = _findings(here[1]), _findings(there[1])
-    for name, code in sorted(found ^ found_there):
-        yield f"{name}: {code} is found {'here' if (name, code) in found else 'there'} alone"
+                    yield f"{name}: {label} is {_format(own)} in orchestray, {_format(other)} in orchestrator"
+    reported, reported_there = _findings(here[1]), _findings(there[1])
+    for name, code in sorted(reported ^ reported_there):
+        yield f"{name}: only {'orchestray' if (name, code) in reported else 'orchestrator'} reports {code}"
 
 
 def _findings(analysis: Iterable[Mapping[str, Any]]) -> set[tuple[str, str]]:
-    return {(_name(one["AnalyzedInstanceKey"]), str(one["Analysis"])) for one in analysis} - {("", "")}
+    return {(_address(row["AnalyzedInstanceKey"]), str(row["Analysis"])) for row in analysis} - {("", "")}
 
 
-def _name(key: Mapping[str, Any]) -> str:
+def _address(key: Mapping[str, Any]) -> str:
     return f"{key['Hostname']}:{key['Port']}" if key["Hostname"] not in ("", "_") else ""
 
 
-def _shown(value: object) -> str:
+def _format(value: object) -> str:
     if isinstance(value, bool):
         return "true" if value else "false"
     return str(value) or "none"

@@ -1,4 +1,4 @@
-"""After a failover in the sandbox: a summary, and what to try next."""
+"""Summarizes a failover in the sandbox, and suggests what to try next."""
 
 from __future__ import annotations
 
@@ -18,26 +18,26 @@ _REPLY_SECONDS = 2.0
 
 
 class DemoSummary:
-    """``event`` is called by the narrator's thread."""
+    """Builds a summary of each sandbox failover. ``event`` is called from the event polling thread."""
 
     def __init__(self, settings: Settings) -> None:
         self._node, self._url = OwnNode(settings), settings.own_url
         self._due: float | None = None
-        self._told: set[str] = set()
+        self._summarized_uids: set[str] = set()
 
     def event(self, event: Mapping[str, Any]) -> None:
         if self._due is not None or event["Kind"] == "recovery":
             self._due = time.monotonic() + _QUIET_SECONDS
 
     def lines(self) -> list[str]:
-        """Once for each failover, when the log has become quiet."""
+        """Return the summary of a new failover, only once, and only after the events have stopped."""
         if self._due is None or time.monotonic() < self._due:
             return []
         self._due = None
         with contextlib.suppress(OSError, ValueError, http.client.HTTPException):
             for last in self._node.get("api/v2/recoveries", _REPLY_SECONDS)["Recoveries"][:1]:
-                if last["NoWritesMs"] is not None and last["UID"] not in self._told:
-                    self._told.add(last["UID"])
+                if last["NoWritesMs"] is not None and last["UID"] not in self._summarized_uids:
+                    self._summarized_uids.add(last["UID"])
                     return self._summary(last)
         return []
 

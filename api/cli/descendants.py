@@ -1,4 +1,4 @@
-"""The descendants of this process: adopts orphaned ones, and ends all of them."""
+"""Adopts orphaned descendants of this process, and kills all its descendants at shutdown."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ _PR_SET_CHILD_SUBREAPER = 36
 
 
 def adopt_orphans() -> None:
-    """From now on, children of a descendant that dies become children of this process."""
+    """Make this process a subreaper, so that it becomes the parent of any orphaned descendant."""
     ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
 
 def end_descendants(limit_seconds: float) -> bool:
-    """Kill all, and reap our children, until none is left. False if some are left after the limit."""
+    """Kill all descendants and reap the children. Return False if any remain after ``limit_seconds``."""
     deadline = time.monotonic() + limit_seconds
-    while living := _descendants(os.getpid()):
+    while remaining := _descendants(os.getpid()):
         if time.monotonic() > deadline:
             return False
-        for pid in living:
+        for pid in remaining:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         with contextlib.suppress(ChildProcessError):
@@ -36,18 +36,18 @@ def end_descendants(limit_seconds: float) -> bool:
 
 
 def _descendants(pid: int) -> list[int]:
-    found: list[int] = []
+    pids: list[int] = []
     children = _children(pid)
     while children:
-        found += children
+        pids += children
         children = [grandchild for child in children for grandchild in _children(child)]
-    return found
+    return pids
 
 
 def _children(pid: int) -> list[int]:
-    found: list[int] = []
-    with contextlib.suppress(OSError):  # it ended meanwhile
+    pids: list[int] = []
+    with contextlib.suppress(OSError):  # the process may have exited
         for task in Path(f"/proc/{pid}/task").iterdir():
             with contextlib.suppress(OSError):
-                found += [int(word) for word in (task / "children").read_text().split()]
-    return found
+                pids += [int(word) for word in (task / "children").read_text().split()]
+    return pids

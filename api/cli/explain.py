@@ -1,6 +1,6 @@
-"""``orchestray rehearse CLUSTER``, ``explain UID``, ``replay UID``: ``orchestray -c``, shorter.
+"""``orchestray rehearse CLUSTER``, ``explain UID`` and ``replay UID``: shortcuts for ``orchestray -c``.
 
-The other options are those of ``orchestray -c``; ``--json`` prints the reply of the API.
+They accept the options of ``orchestray -c``, and ``--json`` to print the raw API response.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ _SUBJECTS = {
     "explain": ("UID", "--uid", "v2/recoveries/{}"),
     "replay": ("UID", "--uid", "v2/recoveries/{}"),
 }
-"""By command: what it is about, the client's option for that, and the path."""
+"""Maps each command to its argument's name, the equivalent client option, and the API path."""
 
 
 def run(words: Sequence[str]) -> int:
-    """``words`` begin with the command. Returns the exit status; 2 for a wrong command line."""
+    """Run the subcommand named by the first argument. Return the exit status, 2 for a usage error."""
     name, *rest = words
     subject_name, option, path = _SUBJECTS[name]
     options = [word for word in rest if word != "--json"]

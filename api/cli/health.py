@@ -1,4 +1,4 @@
-"""``orchestray health``: whether the node on this host serves; for the health check of a container."""
+"""``orchestray health``: checks that the local node is up. It is meant for container health checks."""
 
 from __future__ import annotations
 
@@ -17,28 +17,26 @@ from services.config import ConfigurationError, load
 __all__ = ["note_sources", "run"]
 
 _SOURCES_FILE = "ORCHESTRAY_SOURCES_FILE"
-"""The image sets it, because its health check cannot know the container's start line."""
-_SECONDS = 2.0
+"""The container image sets this variable, because its health check cannot see the node's command line."""
+_TIMEOUT_SECONDS = 2.0
 
 
 def note_sources(sources: Iterable[Path]) -> None:
     if file := os.environ.get(_SOURCES_FILE):
-        with contextlib.suppress(OSError):  # the health check reports it
-            Path(file).write_text(json.dumps([str(one.absolute()) for one in sources]))
+        with contextlib.suppress(OSError):  # the health check will report the missing file
+            Path(file).write_text(json.dumps([str(source.absolute()) for source in sources]))
 
 
 def run(words: Sequence[str]) -> int:
-    parser = argparse.ArgumentParser(
-        prog="orchestray health", description="Check that the local node serves."
-    )
-    parser.add_argument("--config", action="append", metavar="FILE", help="its configuration")
-    parser.add_argument("--ready", action="store_true", help="also require that it knows a leader")
-    given = parser.parse_args(words)
+    parser = argparse.ArgumentParser(prog="orchestray health", description="Check that the local node is up.")
+    parser.add_argument("--config", action="append", metavar="FILE", help="the node's configuration file")
+    parser.add_argument("--ready", action="store_true", help="also require that the node knows a leader")
+    args = parser.parse_args(words)
     try:
-        noted = os.environ.get(_SOURCES_FILE)
-        files = given.config or (json.loads(Path(noted).read_text()) if noted else None)
+        sources_file = os.environ.get(_SOURCES_FILE)
+        files = args.config or (json.loads(Path(sources_file).read_text()) if sources_file else None)
         node = OwnNode(load(files and [Path(file) for file in files]).settings)
-        print(node.get("health/ready" if given.ready else "health/live", _SECONDS)["status"])
+        print(node.get("health/ready" if args.ready else "health/live", _TIMEOUT_SECONDS)["status"])
     except (ConfigurationError, OSError, ValueError, http.client.HTTPException) as error:
         print(f"orchestray: the node is not healthy: {error}", file=sys.stderr)
         return 1

@@ -1,4 +1,4 @@
-"""``orchestray import --from FILE``: reads orchestrator's backend here, and has a running node add it."""
+"""``orchestray import --from FILE``: reads orchestrator's backend and sends the rows to a running node."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ from services.store.orchestrator_tables import Found, read_backend
 
 __all__ = ["run"]
 
-_PART_CHARACTERS = 30_000
-"""As our rows, a part still fits into one raft command."""
-_SQLITE = b"SQLite format 3\0"
+_BATCH_CHARACTERS = 30_000
+"""The size of a batch, small enough to fit into one raft command once the rows are converted."""
+_SQLITE_HEADER = b"SQLite format 3\0"
 
 
 def run(words: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(
         prog="orchestray import",
-        description="Add what people have registered in orchestrator. What is registered here stays.",
+        description="Import orchestrator's downtimes, tags and other registrations. Existing ones are kept.",
     )
     parser.add_argument(
         "--from",
@@ -42,18 +42,18 @@ def run(words: Sequence[str]) -> int:
         required=True,
         help="orchestrator's configuration, or its SQLite file",
     )
-    parser.add_argument("--dry-run", action="store_true", help="say what is there, and add nothing")
-    parser.add_argument("-U", "--api", metavar="URL", default="", help="a node (ORCHESTRATOR_API)")
-    parser.add_argument("-b", "--auth", metavar="USER:PASSWORD", default="", help="login there")
-    given = parser.parse_args(words)
+    parser.add_argument("--dry-run", action="store_true", help="only show what would be imported")
+    parser.add_argument("-U", "--api", metavar="URL", default="", help="URL of a node (ORCHESTRATOR_API)")
+    parser.add_argument("-b", "--auth", metavar="USER:PASSWORD", default="", help="login for the node")
+    args = parser.parse_args(words)
     try:
-        found = asyncio.run(read_backend(_backend_in(given.source)))
-        if given.dry_run:
-            lines = _foreseen(found)
+        contents = asyncio.run(read_backend(_backend_from_file(args.source)))
+        if args.dry_run:
+            lines = _dry_run_report(contents)
         else:
-            options = parse(["-U", given.api], environment_with_profile(os.environ))
-            api = choose_api(options.api, auth=given.auth or options.auth, header=options.headers_auth)
-            lines = _sent(found, api)
+            options = parse(["-U", args.api], environment_with_profile(os.environ))
+            api = choose_api(options.api, auth=args.auth or options.auth, header=options.headers_auth)
+            lines = _send_to_node(contents, api)
     except (ClientError, ConfigurationError, StoreError) as error:
         print(f"orchestray: {error}", file=sys.stderr)
         return 1
@@ -61,49 +61,49 @@ def run(words: Sequence[str]) -> int:
     return 0
 
 
-def _backend_in(file: Path) -> Backend:
+def _backend_from_file(file: Path) -> Backend:
     try:
         with file.open("rb") as opened:
-            if opened.read(len(_SQLITE)) == _SQLITE:
+            if opened.read(len(_SQLITE_HEADER)) == _SQLITE_HEADER:
                 return SQLiteBackend(file.absolute())
     except OSError as error:
         raise ClientError(f"{file} cannot be read: {error.strerror} (--from)") from None
     settings = load([file]).settings
     if not settings.uses_sqlite and not settings.MySQLOrchestratorHost:
-        raise ClientError(f"{file} names no backend: give the configuration that orchestrator runs with")
+        raise ClientError(f"{file} defines no backend database: pass the file that orchestrator runs with")
     return backend_of(settings)
 
 
-def _foreseen(found: Found) -> tuple[str, ...]:
-    rows, unreadable = converted(found.tables, Settings(), utc_now())
-    counts = {name: len(some) for name, some in rows.items()}
-    return "dry run; a node that has none of it would say:", *report_of(
-        counts, unreadable.items(), found.left
+def _dry_run_report(contents: Found) -> tuple[str, ...]:
+    rows, unreadable = converted(contents.tables, Settings(), utc_now())
+    counts = {name: len(table_rows) for name, table_rows in rows.items()}
+    return "dry run; an import into an empty node would report:", *report_of(
+        counts, unreadable.items(), contents.left
     )
 
 
-def _sent(found: Found, api: Api) -> tuple[str, ...]:
+def _send_to_node(contents: Found, api: Api) -> tuple[str, ...]:
     added, unreadable = Counter[str](), Counter[str]()
-    for part in _parts(found.tables):
+    for batch in _batches(contents.tables):
         try:
-            details = api.post("import", part)
+            details = api.post("import", batch)
         except ClientError as error:
             raise ClientError(
-                f"{error}; {added.total()} rows were added, and the import may be repeated"
+                f"{error}; {added.total()} rows were added, and it is safe to repeat the import"
             ) from None
         added.update(details["Added"])
         unreadable.update(details["Unreadable"])
-    return report_of(added, unreadable.items(), found.left)
+    return report_of(added, unreadable.items(), contents.left)
 
 
-def _parts(tables: Tables) -> Iterator[Tables]:
-    part: Tables = {}
+def _batches(tables: Tables) -> Iterator[Tables]:
+    batch: Tables = {}
     size = 0
     for name, rows in tables.items():
         for row in rows:
-            if size > _PART_CHARACTERS:
-                yield part
-                part, size = {}, 0
-            part.setdefault(name, []).append(row)
+            if size > _BATCH_CHARACTERS:
+                yield batch
+                batch, size = {}, 0
+            batch.setdefault(name, []).append(row)
             size += len(json.dumps(row))
-    yield part
+    yield batch

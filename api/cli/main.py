@@ -1,4 +1,4 @@
-"""The command ``orchestray``. It imports only what the given subcommand needs."""
+"""The entry point of ``orchestray``. It imports only the modules that the subcommand needs."""
 
 from __future__ import annotations
 
@@ -21,23 +21,23 @@ Work with a running node (ORCHESTRATOR_API or -U, by default http://localhost:30
   orchestray -c topology -a CLUSTER   show a replication tree
   orchestray -c replication-analysis  list current failures
   orchestray rehearse CLUSTER         show what would happen if the master died now
-  orchestray explain UID              show what a recovery decided and did; `replay` decides again
+  orchestray explain UID              show what a recovery decided and did; `replay` recomputes it
   orchestray -c help                  list all client commands
 
 Migrate from orchestrator:
   orchestray import --from FILE       import its downtimes, tags and promotion rules
-  orchestray compare --with URL       list where both see a topology differently
+  orchestray compare --with URL       list the differences between its view and this node's
 
 Operate the nodes:
   orchestray raft status              list the raft members; also add, remove, replace and recover
-  orchestray backup FILE              write the store to a file; `restore` reads it
+  orchestray backup FILE              back up the store to a file; `restore` restores it
 
 Other commands:
   up, down, status, reload            manage a node inside an existing Ray cluster
   sandbox                             start and stop test servers
-  analyze                             analyse a topology in a file
+  analyze                             analyse a topology saved in a file
   access-token                        create a login token
-  health                              check that the node on this host serves
+  health                              check that the local node is up
   completion                          print a script for shell completion
 
 `orchestray help COMMAND` explains one command. `orchestray --version` prints the version."""
@@ -63,13 +63,13 @@ SUBCOMMANDS = {
     "status": "api.cli.cluster",
     "up": "api.cli.cluster",
 }
-_ON_LINUX = frozenset({"serve", "sandbox", "up"})
-_OF_SEVERAL = frozenset({"api.cli.backup", "api.cli.cluster", "api.cli.explain"})
-"""Modules with several commands: they get the command's name too."""
+_LINUX_ONLY = frozenset({"serve", "sandbox", "up"})
+_MULTI_COMMAND_MODULES = frozenset({"api.cli.backup", "api.cli.cluster", "api.cli.explain"})
+"""The modules that implement several subcommands, and so receive the subcommand as their first argument."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command; the exit status."""
+    """Run the subcommand on the command line, and return its exit status."""
     words = list(sys.argv[1:] if argv is None else argv)
     if words[:1] == ["help"] and len(words) > 1:
         words = [words[1], "--help"] if words[1] in SUBCOMMANDS else ["-c", words[1], "--help"]
@@ -82,20 +82,20 @@ def main(argv: Sequence[str] | None = None) -> int:
 
         print(f"orchestray {VERSION}")
         return 0
-    if command in _ON_LINUX and sys.platform != "linux":
+    if command in _LINUX_ONLY and sys.platform != "linux":
         advice = "on macOS use a Linux container or virtual machine, and on Windows WSL 2"
         print(f"orchestray {command} needs Linux: {advice}", file=sys.stderr)
         return 1
     if command not in SUBCOMMANDS and not command.startswith("-"):
-        print(f"orchestray: no command {command!r}{_advice(command)}", file=sys.stderr)
+        print(f"orchestray: unknown command {command!r}{_suggest_command(command)}", file=sys.stderr)
         return 1
     module = SUBCOMMANDS.get(command, "api.cli.client.main")
-    keeps_name = module in _OF_SEVERAL or command not in SUBCOMMANDS
+    keeps_name = module in _MULTI_COMMAND_MODULES or command not in SUBCOMMANDS
     status: int = importlib.import_module(module).run(words if keeps_name else words[1:])
     return status
 
 
-def _advice(typed: str) -> str:
+def _suggest_command(typed: str) -> str:
     from api.cli.client.commands import COMMANDS
     from api.cli.client.help import suggestion
 

@@ -1,4 +1,4 @@
-"""Prints the events of a running node in the terminal; they are polled over the API."""
+"""Polls the API of a running node for events, and prints them in the terminal."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ _WAIT_SECONDS = 20
 
 
 class Narrator:
-    """A daemon thread that polls; it ends with the process."""
+    """Polls for events in a daemon thread, which runs until the process exits."""
 
     def __init__(self, settings: Settings, print_event: Callable[[Mapping[str, Any]], None]) -> None:
         self._node = OwnNode(settings)
         self._print_event = print_event
-        self._seen = 0
+        self._last_seq = 0
 
     def start(self) -> None:
         threading.Thread(target=self._run, name="narrator", daemon=True).start()
@@ -31,12 +31,12 @@ class Narrator:
         while True:
             try:
                 events = self._node.get(
-                    f"api/events?since={self._seen}&wait={_WAIT_SECONDS}", _WAIT_SECONDS + 5
+                    f"api/events?since={self._last_seq}&wait={_WAIT_SECONDS}", _WAIT_SECONDS + 5
                 )
             except (OSError, ValueError, http.client.HTTPException):
                 time.sleep(0.5)
                 continue
             for event in events:
-                self._seen = event["Seq"]
+                self._last_seq = event["Seq"]
                 self._print_event(event)
             time.sleep(0.05)

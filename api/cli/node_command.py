@@ -1,6 +1,6 @@
-"""``orchestray up``, ``down`` and ``reload`` as ``serve`` runs them: commands for the node inside its Ray.
+"""Runs ``orchestray up``, ``down`` and ``reload`` as child processes of ``orchestray serve``.
 
-Each imports Ray, which takes a second of processor time; a fork of the node's fork server has it already.
+Importing Ray costs each command a second of CPU time, unless it is forked from the node's fork server.
 """
 
 from __future__ import annotations
@@ -21,25 +21,25 @@ __all__ = ["Command", "ForkedCommand", "OwnCommand"]
 
 _CONNECT_SECONDS = 5.0
 _MODULE = "api.cli.main"
-_ORCHESTRAY = "import sys; sys.path[0] = sys.argv.pop(1); from api.cli.main import main; sys.exit(main())"
-"""The command, with the folder of our packages in place of the one in which it is started."""
-_PACKAGES = Path(__file__).resolve().parents[2]
+_LAUNCH_SCRIPT = "import sys; sys.path[0] = sys.argv.pop(1); from api.cli.main import main; sys.exit(main())"
+"""Runs ``orchestray`` with the package root in place of the working directory in ``sys.path``."""
+_PACKAGE_ROOT = Path(__file__).resolve().parents[2]
 
 
 class Command(Protocol):
-    """A running one. At the end of its block it is ended if it still runs."""
+    """A running command. Leaving the ``with`` block kills it if it has not exited."""
 
     def __enter__(self) -> Command: ...
 
     def __exit__(self, *_: object) -> None: ...
 
     def poll(self) -> int | None:
-        """The exit status; None while it runs."""
+        """Return the exit status, or None while the command is running."""
         ...
 
 
 class ForkedCommand:
-    """Raises OSError if there is no fork server."""
+    """A command started by the fork server. The constructor raises OSError if that server is down."""
 
     def __init__(self, forks: str, words: Sequence[str], environment: Mapping[str, str], output: int) -> None:
         self._connection = socket.socket(socket.AF_UNIX)
@@ -62,7 +62,7 @@ class ForkedCommand:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._connection.close()  # which ends it
+        self._connection.close()  # closing the connection terminates the command
 
     def poll(self) -> int | None:
         with contextlib.suppress(BlockingIOError):
@@ -75,11 +75,11 @@ class ForkedCommand:
 
 
 class OwnCommand:
-    """In an interpreter of its own."""
+    """A command that runs in a new Python interpreter."""
 
     def __init__(self, words: Sequence[str], environment: Mapping[str, str], output: int) -> None:
         self._process = subprocess.Popen(
-            dying_with_us(signal.SIGKILL, sys.executable, "-c", _ORCHESTRAY, str(_PACKAGES), *words),
+            dying_with_us(signal.SIGKILL, sys.executable, "-c", _LAUNCH_SCRIPT, str(_PACKAGE_ROOT), *words),
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,

@@ -1,9 +1,9 @@
-"""The command ``orchestrator``, for start lines and scripts that were written for that program.
+"""A drop-in ``orchestrator`` command, for existing service definitions and scripts.
 
-orchestrator [-config FILE] http        a node, as ``orchestray serve``
-orchestrator [-config FILE] -c COMMAND …    client of the node with that configuration, as ``orchestray -c``
+orchestrator [-config FILE] http            runs a node, like ``orchestray serve``
+orchestrator [-config FILE] -c COMMAND …    sends a command to the configured node, like ``orchestray -c``
 
-Flags are written as Go programs accept them: ``-config FILE``, ``--config=FILE``, ``-debug``.
+Flags follow the Go syntax: ``-config FILE``, ``--config=FILE``, ``-debug``.
 """
 
 from __future__ import annotations
@@ -20,20 +20,20 @@ from services.version import VERSION
 __all__ = ["run"]
 
 _USAGE = """\
-usage: orchestrator [-config FILE] http            run a node, as `orchestray serve`
+usage: orchestrator [-config FILE] http            run a node, like `orchestray serve`
        orchestrator [-config FILE] -c COMMAND …    send a command to the node with that configuration
 
 `orchestray -c help` lists the commands, and `orchestray help COMMAND` explains one."""
-_ABOUT_LOGS = frozenset({"debug", "quiet", "stack", "verbose"})
-_WITHOUT_EFFECT = frozenset(
+_LOGGING_FLAGS = frozenset({"debug", "quiet", "stack", "verbose"})
+_IGNORED_FLAGS = frozenset(
     {
         "ignore-raft-setup", "strict", "grab-election", "enable-database-update", "skip-binlog-search",
         "skip-continuous-registration", "skip-unresolve", "skip-unresolve-check",
     }
 )  # fmt: skip
-"""They concern a command that works on the backend by itself, or Pseudo-GTID. Here a node does the work."""
-_SWITCHES = _ABOUT_LOGS | _WITHOUT_EFFECT | {"version", "help", "h", "discovery", "noop"}
-_OF_CLIENT = {
+"""Flags for Pseudo-GTID or for direct backend access. They are ignored, because a node runs each command."""
+_SWITCHES = _LOGGING_FLAGS | _IGNORED_FLAGS | {"version", "help", "h", "discovery", "noop"}
+_CLIENT_OPTIONS = {
     "c": "-c", "command": "-c", "i": "-i", "instance": "-i", "d": "-d", "destination": "-d", "s": "-s",
     "sibling": "-s", "a": "-a", "alias": "-a", "owner": "-o", "reason": "-r", "duration": "-u",
     "promotion-rule": "-R", "pool": "-l", "t": "-t", "tag": "-t", "hostname": "-H", "binlog": "-n",
@@ -46,9 +46,7 @@ class _UsageError(Exception):
 
 
 @dataclass(slots=True)
-class _Line:
-    """What a command line says."""
-
+class _CommandLine:
     configuration: str = ""
     mode: str = ""
     switches: dict[str, str] = field(default_factory=dict)
@@ -63,7 +61,7 @@ def run(argv: Sequence[str]) -> int:
         return 2
 
 
-def _run(line: _Line) -> int:
+def _run(line: _CommandLine) -> int:
     if "version" in line.switches:
         print(f"orchestray {VERSION}")
         return 0
@@ -72,9 +70,9 @@ def _run(line: _Line) -> int:
         return 0
     if line.mode == "http":
         if line.client:
-            raise _UsageError(f"{line.client[0]} belongs to a command, and http starts a node")
+            raise _UsageError(f"{line.client[0]} is a client option, and cannot be combined with http")
         if line.switches.get("discovery") == "false":
-            raise _UsageError("-discovery=false: a node always polls the servers that it shows")
+            raise _UsageError("-discovery=false is not supported: a node always polls its servers")
         from api.cli import serve
 
         return serve.run(["--config", line.configuration] if line.configuration else [])
@@ -84,12 +82,12 @@ def _run(line: _Line) -> int:
 
         return access_token.run([f"--config={line.configuration}", f"--owner={options.get('-o', '')}"])
     if line.client:
-        return _client(line, options)
-    raise _UsageError("says neither http nor -c COMMAND")
+        return _run_client(line, options)
+    raise _UsageError("specify either http or -c COMMAND")
 
 
-def _client(line: _Line, options: dict[str, str]) -> int:
-    """Queries the node that has this configuration, unless the environment names others."""
+def _run_client(line: _CommandLine, options: dict[str, str]) -> int:
+    """Send the command to the node in the configuration file, unless ORCHESTRATOR_API is set."""
     from api.cli.client import main as client
     from services.config import ConfigurationError, load
 
@@ -116,19 +114,19 @@ def _client(line: _Line, options: dict[str, str]) -> int:
         ):
             os.environ["ORCHESTRATOR_AUTH_USER"] = settings.HTTPAuthUser
             os.environ["ORCHESTRATOR_AUTH_PASSWORD"] = settings.HTTPAuthPassword.reveal()
-    return max(client.run([*line.client, *instance]) for instance in _instances(options))
+    return max(client.run([*line.client, *instance]) for instance in _instance_arguments(options))
 
 
-def _instances(options: dict[str, str]) -> list[list[str]]:
-    """``-i`` may be a list, and defaults to this host. The command runs once for each entry."""
+def _instance_arguments(options: dict[str, str]) -> list[list[str]]:
+    """Return the extra arguments for each run: one run per host in ``-i``, which defaults to this host."""
     from api.cli.client.commands import COMMANDS
 
     name, given = options.get("-c", ""), options.get("-i", "")
-    if name in ("submit-pool-instances", "search"):  # their -i is one text
+    if name in ("submit-pool-instances", "search"):  # these take -i as a single string
         return [[]]
     if given:
         listed = given.replace(",", " ").split()
-        return [["-i", one] for one in listed] if len(listed) > 1 else [[]]
+        return [["-i", host] for host in listed] if len(listed) > 1 else [[]]
     needs = COMMANDS[name].needs if name in COMMANDS else ()
     is_missing = "instance" in needs or ("instance|alias" in needs and "-a" not in options)
     return [
@@ -136,21 +134,21 @@ def _instances(options: dict[str, str]) -> list[list[str]]:
     ]
 
 
-def _parse(argv: Sequence[str]) -> _Line:
-    line, words = _Line(), list(argv)
+def _parse(argv: Sequence[str]) -> _CommandLine:
+    line, words = _CommandLine(), list(argv)
     while words:
         word = words.pop(0)
         if not word.startswith("-"):
             if word not in ("http", "cli") or line.mode:
-                raise _UsageError(f"does not know {word!r}")
+                raise _UsageError(f"unexpected argument {word!r}")
             line.mode = word
             continue
         name, equals, value = word.removeprefix("-").removeprefix("-").partition("=")
         if name in _SWITCHES:
             line.switches[name] = value.lower() if equals else "true"
             continue
-        if name != "config" and name not in _OF_CLIENT:
-            raise _UsageError(f"does not know the flag {word}")
+        if name != "config" and name not in _CLIENT_OPTIONS:
+            raise _UsageError(f"unknown flag {word}")
         if not equals:
             if not words:
                 raise _UsageError(f"{word} needs a value")
@@ -158,5 +156,5 @@ def _parse(argv: Sequence[str]) -> _Line:
         if name == "config":
             line.configuration = value
         else:
-            line.client += [_OF_CLIENT[name], value]
+            line.client += [_CLIENT_OPTIONS[name], value]
     return line

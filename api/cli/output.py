@@ -1,4 +1,4 @@
-"""The lines that ``orchestray serve`` prints: for people, or as JSON for programs that collect logs."""
+"""Formats the output of ``orchestray serve`` as plain text, or as JSON for log collectors."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ __all__ = ["Output"]
 
 
 class Output:
-    """For people until ``follow`` says otherwise."""
+    """Prints log lines. The format is plain text until the settings have been applied."""
 
     def __init__(self) -> None:
         self._as_json = False
 
     def follow(self, settings: Settings) -> None:
-        """``LogFormat``."""
+        """Choose plain text or JSON according to ``LogFormat``."""
         wanted = settings.LogFormat
         self._as_json = wanted == "json" or (wanted == "auto" and not sys.stdout.isatty())
 
     def say(self, text: str) -> None:
-        """A line of ``serve`` itself."""
+        """Print a message from the ``serve`` process itself."""
         now = datetime.now(timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
         self._print({"at": now, "kind": "serve", "message": text}, text)
 
     def event(self, event: Mapping[str, Any]) -> None:
-        """One of ``/api/events``."""
+        """Print an event from ``/api/events``."""
         at, kind, message = event["At"], event["Kind"], event["Message"]
         line = {"at": at, "kind": kind, "message": message}
         key = event.get("Instance") or {}

@@ -1,4 +1,4 @@
-"""Requests to the node on this host, by its configuration: its port or socket, TLS and password."""
+"""Sends requests to the local node, using the port or socket, TLS files and password in its settings."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from services.host.tls_files import current_context
 
 __all__ = ["OwnNode"]
 
-_LONGEST_REPLY = 16 * 1024 * 1024
+_MAX_REPLY_BYTES = 16 * 1024 * 1024
 
 
 class _UnixHandler(urllib.request.AbstractHTTPHandler):
@@ -26,7 +26,7 @@ class _UnixHandler(urllib.request.AbstractHTTPHandler):
 
 
 class OwnNode:
-    """Without the environment's proxy, which must not get the node's password."""
+    """An HTTP client for the local node. It bypasses proxies, which must not see the node's password."""
 
     def __init__(self, settings: Settings) -> None:
         self._url = settings.own_url
@@ -35,7 +35,7 @@ class OwnNode:
             pair = f"{settings.HTTPAuthUser}:{settings.HTTPAuthPassword.reveal()}"
             self._headers["Authorization"] = "Basic " + base64.b64encode(pair.encode()).decode()
         self._settings = settings
-        self._opener()  # unusable TLS files are reported at once
+        self._opener()  # fail early if the TLS files are unusable
 
     def _opener(self) -> urllib.request.OpenerDirector:
         handlers: list[urllib.request.BaseHandler] = [urllib.request.ProxyHandler({}), _UnixHandler()]
@@ -46,7 +46,7 @@ class OwnNode:
         return urllib.request.build_opener(*handlers)
 
     def _new_context(self) -> ssl.SSLContext:
-        """The node's certificate is known, and names another address than 127.0.0.1."""
+        """Trust the node's own certificate. Skip the host name check, as it is not issued for 127.0.0.1."""
         settings = self._settings
         context = ssl.create_default_context(cafile=settings.SSLCertFile)
         context.check_hostname = False
@@ -56,7 +56,7 @@ class OwnNode:
         return context
 
     def get(self, path: str, timeout: float) -> Any:
-        """Raises OSError, ValueError or HTTPException."""
+        """Request a path and return the parsed JSON. Raises OSError, ValueError or HTTPException."""
         request = urllib.request.Request(f"{self._url}/{path}", headers=self._headers)  # noqa: S310
         with self._opener().open(request, timeout=timeout) as reply:
-            return json.loads(reply.read(_LONGEST_REPLY))
+            return json.loads(reply.read(_MAX_REPLY_BYTES))

@@ -1,4 +1,4 @@
-"""Checks that ``orchestray serve`` makes before it starts Ray, so that mistakes are reported at once."""
+"""Checks that ``orchestray serve`` runs before it starts Ray, so that errors are reported immediately."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ __all__ = ["NodeLock", "PreflightError", "check_place", "check_settings"]
 
 
 class PreflightError(Exception):
-    """The node cannot be started as it is configured, for the reason in the message."""
+    """The node cannot start with its current configuration."""
 
 
 def check_settings(settings: Settings) -> None:
-    """Raises ConfigurationError for settings that are valid and cannot be used together, or on this host."""
+    """Raise ConfigurationError if valid settings conflict with each other or cannot be used on this host."""
     refuse_unsupported(settings)
     refuse_moved_member(settings)
 
 
 def check_place(settings: Settings, stop: threading.Event) -> None:
-    """Wait for the actors of a predecessor, and check that the ports are free. Raises PreflightError."""
+    """Wait for the previous run's actors to exit, then raise PreflightError unless the ports are free."""
     await_predecessor(settings.node_directory(), stop.is_set)
     addresses = {"ListenAddress": settings.ListenAddress, "HAProxyAgentAddress": settings.HAProxyAgentAddress}
     with ExitStack() as probes:
@@ -58,9 +58,9 @@ def check_place(settings: Settings, stop: threading.Event) -> None:
 
 
 class NodeLock:
-    """The lock of the node's directory, which is made if missing. The kernel releases it if the process dies.
+    """An exclusive lock on the node directory. The kernel releases it if the process dies.
 
-    Raises PreflightError on entering.
+    Entering the context creates the directory if it is missing, and raises PreflightError on failure.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -73,8 +73,8 @@ class NodeLock:
             self._fd = os.open(self._directory / "serve.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
             raise PreflightError(
-                f"the node's directory {self._directory} cannot be made: {error.strerror} "
-                "(it is beside SQLite3DataFile, or what NodeDirectory names)"
+                f"cannot create the node directory {self._directory}: {error.strerror} "
+                "(it is next to SQLite3DataFile, unless NodeDirectory is set)"
             ) from None
         try:
             fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -82,8 +82,8 @@ class NodeLock:
             holder = os.pread(self._fd, 20, 0).decode(errors="replace").strip()
             os.close(self._fd)
             raise PreflightError(
-                f"orchestray serve runs already on {self._directory} (process {holder}): stop it, or give "
-                "this one its own SQLite3DataFile or NodeDirectory"
+                f"orchestray serve is already running on {self._directory} (process {holder}): stop it, or "
+                "give this node its own SQLite3DataFile or NodeDirectory"
             ) from None
         os.ftruncate(self._fd, 0)
         os.pwrite(self._fd, f"{os.getpid()}\n".encode(), 0)

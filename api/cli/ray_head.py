@@ -1,6 +1,6 @@
-"""The Ray head of ``orchestray serve``: a child in a session of its own, so that it receives no Ctrl-C.
+"""Runs the Ray head for ``orchestray serve``, in a separate session so that Ctrl-C does not reach it.
 
-If the supervisor dies, the kernel ends the head (PR_SET_PDEATHSIG), and the head ends all that it started.
+If the supervisor dies, the kernel terminates the head (PR_SET_PDEATHSIG), which then stops its own children.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from services.host.processor_time import LoadAwareDeadline
 __all__ = ["HeadFailedError", "RayHead"]
 
 _START_SECONDS = 60.0
-_TRIES = 3  # a port that was free may be taken by the time that Ray listens on it
+_TRIES = 3  # another process may take a free port before Ray binds it
 _LOG_LINES = 15
 
 _RAY_SETTINGS = {
@@ -36,40 +36,40 @@ _RAY_SETTINGS = {
     # On Linux too, this keeps Ray on 127.0.0.1. With any other address it listens on all interfaces.
     "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",
     "RAY_DISABLE_IMPORT_WARNING": "1",
-    "RAY_GRACEFUL_SHUTDOWN_DRAIN_TIMEOUT_S": "0",  # the head ends at once when this process does
+    "RAY_GRACEFUL_SHUTDOWN_DRAIN_TIMEOUT_S": "0",  # the head exits as soon as this process does
     "RAY_worker_niceness": "0",  # with Ray's default of 15, failovers wait for other programs on a busy host
-    # When memory is short, Ray would kill its workers, which are our actors, or let the kernel kill them.
+    # Under memory pressure, Ray would kill its workers (orchestray's actors), or let the OOM killer do so.
     "RAY_memory_monitor_refresh_ms": "0",
     "RAY_worker_oom_score_adjustment": "0",
     "RAY_worker_maximum_startup_concurrency": "4",
-    "RAY_worker_register_timeout_seconds": "600",  # after 60 it ends those that a busy host has not started
+    "RAY_worker_register_timeout_seconds": "600",  # the default of 60 kills slow starters on a busy host
     "RAY_health_check_period_ms": "1000",
     "RAY_health_check_timeout_ms": "2000",
     "RAY_health_check_failure_threshold": "5",
     "RAY_USAGE_STATS_ENABLED": "0",
-    # Each 100 ms it looks whether objects are to be freed, or are late that come from other hosts.
+    # By default, Ray checks every 100 ms for objects to free and for overdue transfers from other hosts.
     "RAY_raylet_check_gc_period_milliseconds": "10000",
     "RAY_object_manager_timer_freq_ms": "1000",
     "RAY_gcs_pull_resource_loads_period_milliseconds": "10000",
 }
-_FOR_DASHBOARD_ONLY = {
+_NO_METRICS_SETTINGS = {
     "RAY_enable_metrics_collection": "0",
     "RAY_event_stats": "0",
     "RAY_metrics_report_interval_ms": "60000",
     "RAY_task_events_report_interval_ms": "0",
 }
-"""What each process collects for the dashboard takes a quarter of an idle actor's processor time."""
+"""Disables the dashboard's metrics, whose collection takes a quarter of an idle actor's CPU time."""
 
 
-_PACKAGES = Path(__file__).resolve().parents[2]
+_PACKAGE_ROOT = Path(__file__).resolve().parents[2]
 
 
 class HeadFailedError(Exception):
-    """Ray, or the actors in it, could not be started, for the reason in the message."""
+    """Ray or the node's actors failed to start."""
 
 
 class RayHead:
-    """One head, without workers. ``directory`` must be short: Ray puts sockets below it."""
+    """A single-node Ray cluster. The path of ``directory`` must be short, as Ray creates sockets in it."""
 
     def __init__(self, directory: Path, *, dashboard: bool, token_file: Path) -> None:
         self.token_file = token_file
@@ -78,11 +78,11 @@ class RayHead:
         self._port = self._dashboard_port = 0
         self._forks = ""
         self.fast_start_error = ""
-        """Why a plain ``ray start`` was used; empty if it was not."""
+        """The error that caused the fallback to a plain ``ray start``, or "" if there was none."""
         self._child: subprocess.Popen[bytes] | None = None
         self._token = os.environ.get("RAY_AUTH_TOKEN") or secrets.token_hex(32)
-        unused = {} if dashboard else _FOR_DASHBOARD_ONLY
-        self._environment = {**os.environ, **_RAY_SETTINGS, **unused, "RAY_AUTH_TOKEN": self._token}
+        metrics = {} if dashboard else _NO_METRICS_SETTINGS
+        self._environment = {**os.environ, **_RAY_SETTINGS, **metrics, "RAY_AUTH_TOKEN": self._token}
 
     @property
     def address(self) -> str:
@@ -93,7 +93,7 @@ class RayHead:
         return f"http://{LOOPBACK}:{self._dashboard_port}" if self._dashboard_port else ""
 
     def start(self, stop: threading.Event) -> None:
-        """Start it and wait until it answers, or until ``stop``. Raises HeadFailedError or OSError."""
+        """Start the head and wait until it listens or ``stop`` is set. Raises HeadFailedError or OSError."""
         fd = os.open(self.token_file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
         with os.fdopen(fd, "w") as file:
             file.write(self._token)
@@ -114,24 +114,24 @@ class RayHead:
         log = directory / "head.log"
         with log.open("wb") as output:
             self._child = subprocess.Popen(
-                dying_with_us(signal.SIGTERM, sys.executable, *self._command(directory)),
+                dying_with_us(signal.SIGTERM, sys.executable, *self._head_arguments(directory)),
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.STDOUT,
                 env=self._environment,
-                cwd=_PACKAGES,  # its workers import from there, not from the folder of the caller
+                cwd=_PACKAGE_ROOT,  # workers must import from here, not from the caller's directory
                 start_new_session=True,
             )
-        patience = LoadAwareDeadline(_START_SECONDS)
-        while not _listens(LOOPBACK, self._port) and not stop.is_set():
-            if self._child.poll() is not None or patience.is_over:
+        deadline = LoadAwareDeadline(_START_SECONDS)
+        while not _is_listening(LOOPBACK, self._port) and not stop.is_set():
+            if self._child.poll() is not None or deadline.is_over:
                 tail = "\n".join(log.read_text(errors="replace").splitlines()[-_LOG_LINES:])
                 self._child.kill()
                 self._child.wait()
                 raise HeadFailedError(f"Ray did not start:\n{tail}")
             stop.wait(0.05)
 
-    def _command(self, directory: Path) -> list[str]:
+    def _head_arguments(self, directory: Path) -> list[str]:
         self._port, agent_port, dashboard_port = _free_ports(3)
         self._dashboard_port = dashboard_port if self._dashboard else 0
         self._forks = str(directory / "forks")
@@ -149,43 +149,42 @@ class RayHead:
     def orchestray(
         self, command: str, *words: str, given_up: Callable[[], bool], patience: LoadAwareDeadline
     ) -> tuple[int, str]:
-        """Run ``orchestray up|down|reload`` against this head; returns its exit status and its output.
+        """Run ``orchestray up|down|reload`` against this head, and return its exit status and output.
 
-        It is killed when ``given_up`` returns True, when the head ends, and when ``patience`` is over.
+        The command is killed if ``given_up`` returns True, the head exits, or ``patience`` expires.
         """
         words = (command, "--ray-address", self.address, *words)
-        late = f"orchestray {command} took longer than {patience.seconds:g} s"
-        with tempfile.TemporaryFile() as output, self._started(words, output) as process:
+        timeout_message = f"orchestray {command} took longer than {patience.seconds:g} s"
+        with tempfile.TemporaryFile() as output, self._start_command(words, output) as process:
             while (status := process.poll()) is None:
-                is_late = patience.is_over
-                if self.exit_code() is not None or given_up() or is_late:
-                    return 1, late if is_late else "interrupted"
+                timed_out = patience.is_over
+                if self.exit_code() is not None or given_up() or timed_out:
+                    return 1, timeout_message if timed_out else "interrupted"
                 time.sleep(0.02)
             output.seek(0)
             text = output.read().decode(errors="replace").strip()
         return status, text.removeprefix("orchestray: ")
 
-    def _started(self, words: Sequence[str], output: IO[bytes]) -> Command:
+    def _start_command(self, words: Sequence[str], output: IO[bytes]) -> Command:
         with contextlib.suppress(OSError):
             return ForkedCommand(self._forks, words, self._environment, output.fileno())
-        # There is no fork server any more, perhaps because the program was upgraded.
+        # The fork server is gone, perhaps because orchestray was upgraded.
         return OwnCommand(words, self._environment, output.fileno())
 
     def exit_code(self) -> int | None:
-        """None while it runs, and before it was started."""
+        """Return the head's exit status, or None if it is running or has not been started."""
         return self._child.poll() if self._child is not None else None
 
 
 def _free_ports(number: int) -> list[int]:
-    """Different ports outside the range from which the kernel serves requests for any free port: agents of
-    another head that is starting make such requests."""
+    """Return distinct free ports outside the ephemeral range, where another head's agents may take them."""
     ports: set[int] = set()
     while len(ports) < number:
         ports.add(free_port())
     return sorted(ports)
 
 
-def _listens(host: str, port: int) -> bool:
+def _is_listening(host: str, port: int) -> bool:
     with socket.socket() as probe:
         probe.settimeout(0.5)
         return probe.connect_ex((host, port)) == 0

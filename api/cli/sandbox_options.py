@@ -1,4 +1,4 @@
-"""The options of a sandbox: the same for ``serve --sandbox`` and ``sandbox up``."""
+"""The command-line options shared by ``serve --sandbox`` and ``sandbox up``."""
 
 from __future__ import annotations
 
@@ -10,45 +10,45 @@ from services.sandbox.topology import TopologySpec
 __all__ = ["add_sandbox_options", "given_options", "sandbox_image", "sandbox_spec"]
 
 _REPLICAS = 3
-_NAMES = ("replicas", "intermediate", "semi_sync", "self_healing", "server_version", "image")
+_OPTION_NAMES = ("replicas", "intermediate", "semi_sync", "self_healing", "server_version", "image")
 
 
 def add_sandbox_options(parser: argparse._ActionsContainer) -> None:
-    parser.add_argument("--replicas", type=int, metavar="N", help=f"replicas of the master ({_REPLICAS})")
+    parser.add_argument("--replicas", type=int, metavar="N", help=f"number of replicas (default {_REPLICAS})")
     parser.add_argument(
         "--intermediate",
         action="store_true",
         default=None,
-        help="one more replica, below the last of them, which is an intermediate master then",
+        help="add a replica of the last replica, making that an intermediate master",
     )
     parser.add_argument(
         "--semi-sync",
         action=argparse.BooleanOptionalAction,
-        help="lossless semi-synchronous replication, one acknowledgement (yes, if there is a replica)",
+        help="use lossless semi-sync with one acknowledgement (default: on, if there is a replica)",
     )
     parser.add_argument(
         "--self-healing",
         action="store_true",
         default=None,
-        help="orchestray manages semi-sync, and rejoins or rebuilds a restarted master",
+        help="let orchestray manage semi-sync, and rejoin or rebuild a restarted master",
     )
     parser.add_argument(
         "--server-version",
         metavar="VERSION",
-        help="of the servers, such as 5.7, 8.0 or 8.4; MySQL is fetched",
+        help="server version, such as 5.7, 8.0 or 8.4; MySQL is downloaded",
     )
     parser.add_argument(
-        "--image", metavar="IMAGE", help=f"for docker: an image with MySQL 8.4 or newer ({DEFAULT_IMAGE})"
+        "--image", metavar="IMAGE", help=f"Docker image with MySQL 8.4 or newer (default: {DEFAULT_IMAGE})"
     )
 
 
 def given_options(arguments: argparse.Namespace) -> list[str]:
-    """The options on the command line, as they are written there."""
-    return [f"--{name.replace('_', '-')}" for name in _NAMES if getattr(arguments, name) is not None]
+    """Return the sandbox options that were passed, in their command-line spelling."""
+    return [f"--{name.replace('_', '-')}" for name in _OPTION_NAMES if getattr(arguments, name) is not None]
 
 
 def sandbox_spec(arguments: argparse.Namespace) -> TopologySpec:
-    """Raises SandboxError for what cannot be set up."""
+    """Build the topology specification from the options. Raises SandboxError if it cannot be set up."""
     replicas = _REPLICAS if arguments.replicas is None else arguments.replicas
     semi_sync = replicas > 0 if arguments.semi_sync is None else arguments.semi_sync
     return TopologySpec(

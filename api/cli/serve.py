@@ -1,8 +1,8 @@
-"""``orchestray serve``: a whole node in the foreground, Ray included, in one process tree.
+"""``orchestray serve``: runs a complete node, including Ray, in the foreground as one process tree.
 
-This process supervises: it starts a Ray head, runs ``orchestray up`` against it, prints the node's events,
-and stops everything on Ctrl-C or SIGTERM. It does not import Ray, so that it survives Ray's failures; if Ray
-dies, it ends what is left and exits with status 1.
+This process is the supervisor. It starts a Ray head, runs ``orchestray up`` against it, prints the node's
+events, and stops everything on Ctrl-C or SIGTERM. It does not import Ray, so that it survives Ray's failures.
+If Ray dies, it kills the remaining processes and exits with status 1.
 """
 
 from __future__ import annotations
@@ -40,18 +40,18 @@ __all__ = ["run"]
 _UP_SECONDS = 180.0
 _DOWN_SECONDS = 4.0
 _RELOAD_SECONDS = 30.0
-_END_SECONDS = 3.0
+_KILL_SECONDS = 3.0
 _WATCH_SECONDS = 0.2
 
 
 def run(argv: Sequence[str]) -> int:
-    """Serve until a signal. 0: stopped by it; 1: failed, the reason is on stderr; 2: wrong arguments."""
+    """Run until signalled, then return 0. Return 1 on failure (reason on stderr), or 2 for a usage error."""
     try:
         arguments = _parse(argv)
-    except SystemExit as stop:  # argparse has printed why
+    except SystemExit as stop:  # argparse has printed the reason
         return int(stop.code or 0)
     try:
-        return _Service(arguments).run()
+        return _Supervisor(arguments).run()
     except _StoppedError:
         return 0
     except (ConfigurationError, PreflightError, HeadFailedError, NoFreePortError, SandboxError) as error:
@@ -61,25 +61,23 @@ def run(argv: Sequence[str]) -> int:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="orchestray serve", description="Run a node here, with its own Ray."
+        prog="orchestray serve", description="Run a node in the foreground, with its own Ray cluster."
     )
     parser.add_argument("--config", action="append", metavar="FILE", help="configuration file (JSON)")
-    parser.add_argument(
-        "--port", type=_port, help="of the page and the API, in place of that of ListenAddress"
-    )
-    parser.add_argument("--strict-config", action="store_true", help="unknown keys are errors")
+    parser.add_argument("--port", type=_parse_port, help="web and API port (overrides ListenAddress)")
+    parser.add_argument("--strict-config", action="store_true", help="treat unknown keys as errors")
     parser.add_argument("--dashboard", action="store_true", help="also run the Ray dashboard")
-    sandbox = parser.add_argument_group("sandbox", "real servers on 127.0.0.1, as long as the node runs")
+    sandbox = parser.add_argument_group("sandbox", "test servers on 127.0.0.1 that stop with the node")
     sandbox.add_argument(
-        "--sandbox", nargs="?", choices=KINDS, const=DEFAULT_KIND, help=f"start one ({DEFAULT_KIND})"
+        "--sandbox", nargs="?", choices=KINDS, const=DEFAULT_KIND, help=f"start a sandbox ({DEFAULT_KIND})"
     )
     add_sandbox_options(sandbox)
     return parser
 
 
-def _port(text: str) -> int:
+def _parse_port(text: str) -> int:
     if not text.isascii() or not text.isdigit() or not 0 < int(text) < 65536:
-        raise argparse.ArgumentTypeError("give a number from 1 to 65535")
+        raise argparse.ArgumentTypeError("must be a number from 1 to 65535")
     return int(text)
 
 
@@ -87,17 +85,17 @@ def _parse(argv: Sequence[str]) -> argparse.Namespace:
     parser = _parser()
     arguments = parser.parse_args(argv)
     if not arguments.sandbox and (stray := given_options(arguments)):
-        parser.error(f"{', '.join(stray)}: only with --sandbox")
+        parser.error(f"{', '.join(stray)}: only valid with --sandbox")
     if arguments.image and arguments.sandbox != "docker":
-        parser.error("--image: only with --sandbox docker")
+        parser.error("--image: only valid with --sandbox docker")
     return arguments
 
 
 class _StoppedError(BaseException):
-    """A signal to stop came during a long call that does not check ``_stop`` itself."""
+    """A stop signal arrived during a long call that does not check ``_stop`` itself."""
 
 
-class _Service:
+class _Supervisor:
     def __init__(self, arguments: argparse.Namespace) -> None:
         self._arguments = arguments
         self._stop = threading.Event()
@@ -117,7 +115,7 @@ class _Service:
             try:
                 return self._serve(work)
             finally:
-                self._clear_away()
+                self._shut_down()
 
     def _on_stop_signal(self, _number: int, _frame: FrameType | None) -> None:
         self._stop.set()
@@ -125,8 +123,8 @@ class _Service:
             raise _StoppedError
 
     @contextmanager
-    def _interrupted(self) -> Iterator[None]:
-        """A signal to stop ends the block with _StoppedError."""
+    def _allow_interrupt(self) -> Iterator[None]:
+        """Let a stop signal interrupt the block by raising _StoppedError."""
         self._interruptible = True
         try:
             if self._stop.is_set():
@@ -136,7 +134,7 @@ class _Service:
             self._interruptible = False
 
     def _serve(self, work: Path) -> int:
-        loaded = self._on_port(self._configuration(work), work)
+        loaded = self._with_port_override(self._load_configuration(work), work)
         for warning in loaded.warnings:
             self._output.say(f"configuration: {warning}")
         settings = loaded.settings
@@ -154,35 +152,35 @@ class _Service:
             if why := self._head.fast_start_error:
                 self._output.say(f"the fast start of Ray failed ({why}): using a plain `ray start`")
             if not self._stop.is_set():
-                self._up(self._head, loaded)
+                self._start_actors(self._head, loaded)
             if self._stop.is_set():
                 return 0
             self._output.say(f"serving {url}  (Ctrl-C stops everything)")
             if self._head.dashboard_url:
                 dashboard, token = self._head.dashboard_url, self._head.token_file
-                printing = f"to print it: cat {quote(str(token))}"
-                self._output.say(f"Ray dashboard {dashboard}, token in {token} ({printing})")
+                hint = f"to print it: cat {quote(str(token))}"
+                self._output.say(f"Ray dashboard {dashboard}, token in {token} ({hint})")
             if self._sandbox is not None:
                 for line in self._sandbox.describe():
                     self._output.say(line)
             return self._watch(self._head, settings)
 
-    def _up(self, head: RayHead, loaded: LoadedConfiguration) -> None:
+    def _start_actors(self, head: RayHead, loaded: LoadedConfiguration) -> None:
         strict = ["--strict-config"] if self._arguments.strict_config else []
         files = [word for source in loaded.sources for word in ("--config", str(source))]
         code, output = head.orchestray(
             "up", *files, *strict, given_up=self._stop.is_set, patience=LoadAwareDeadline(_UP_SECONDS)
         )
-        self._is_up = True  # if it failed, some actors may run nevertheless
+        self._is_up = True  # some actors may be running even if the command failed
         if code != 0 and not self._stop.is_set():
-            ended = head.exit_code()
-            raise HeadFailedError(output if ended is None else f"Ray ended by itself (status {ended})")
+            status = head.exit_code()
+            raise HeadFailedError(output if status is None else f"Ray exited unexpectedly (status {status})")
         for line in output.splitlines():
             if line.startswith("store: "):  # Ray prints to the same stream
                 self._output.say(line)
 
-    def _configuration(self, work: Path) -> LoadedConfiguration:
-        """From ``--config``, else from the default locations, else settings for trying orchestray out."""
+    def _load_configuration(self, work: Path) -> LoadedConfiguration:
+        """Load the ``--config`` files, or else those in the default locations, or else demo settings."""
         given = [Path(file) for file in self._arguments.config] if self._arguments.config else None
         loaded = load(given, strict=self._arguments.strict_config)
         self._output.follow(loaded.settings)
@@ -191,41 +189,41 @@ class _Service:
         layers = list(loaded.sources)
         if not layers:
             state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "orchestray"
-            layers.append(_written(work / "demo.json", _demo_settings(state)))
+            layers.append(_write_settings(work / "demo.json", _demo_settings(state)))
         if self._arguments.sandbox:
             from services.sandbox.serve import start_for_serve
 
             kind, spec = self._arguments.sandbox, sandbox_spec(self._arguments)
-            fetched = {"mysql": ", fetched the first time", "docker": " in containers"}.get(kind, "")
-            self._output.say(f"starting a sandbox of {spec.servers} servers ({kind}{fetched})")
-            with self._interrupted():
+            note = {"mysql": ", downloaded on first use", "docker": " in containers"}.get(kind, "")
+            self._output.say(f"starting a sandbox of {spec.servers} servers ({kind}{note})")
+            with self._allow_interrupt():
                 program = program_for(
                     kind, sandbox_image(self._arguments), self._arguments.server_version or ""
                 )
                 self._sandbox = start_for_serve(work / "s", spec, program)
             overrides = self._sandbox.settings_overrides()
             if not loaded.sources:
-                # The servers end with this run, so the store must not outlive it either.
+                # The sandbox servers are removed after this run, so the store must be temporary too.
                 overrides["SQLite3DataFile"] = str(work / "orchestray.db")
-            layers.append(_written(work / "sandbox.json", overrides))
+            layers.append(_write_settings(work / "sandbox.json", overrides))
         return load(layers, strict=self._arguments.strict_config)
 
-    def _on_port(self, loaded: LoadedConfiguration, work: Path) -> LoadedConfiguration:
+    def _with_port_override(self, loaded: LoadedConfiguration, work: Path) -> LoadedConfiguration:
         if not self._arguments.port:
             return loaded
         address = f"{loaded.settings.ListenAddress.rpartition(':')[0]}:{self._arguments.port}"
-        layer = _written(work / "port.json", {"ListenAddress": address, "ListenSocket": ""})
+        layer = _write_settings(work / "port.json", {"ListenAddress": address, "ListenSocket": ""})
         return load([*loaded.sources, layer], strict=self._arguments.strict_config)
 
     def _watch(self, head: RayHead, settings: Settings) -> int:
         summary = DemoSummary(settings)
 
-        def narrate(event: Mapping[str, Any]) -> None:
+        def print_event(event: Mapping[str, Any]) -> None:
             self._output.event(event)
             if self._sandbox is not None:
                 summary.event(event)
 
-        Narrator(settings, narrate).start()
+        Narrator(settings, print_event).start()
         while not self._stop.wait(_WATCH_SECONDS):
             for line in summary.lines():
                 self._output.say(line)
@@ -235,30 +233,29 @@ class _Service:
             code = head.exit_code()
             if code is not None:
                 self._is_up = False
-                print(f"orchestray: Ray ended by itself (status {code}); stopping", file=sys.stderr)
+                print(f"orchestray: Ray exited unexpectedly (status {code}); stopping", file=sys.stderr)
                 return 1
         self._output.say("stopping")
         return 0
 
     def _reload(self, head: RayHead) -> None:
-        """Through Ray, because the API may require a login."""
+        """Reload the configuration through Ray, because the HTTP API may require a login."""
         patience = LoadAwareDeadline(_RELOAD_SECONDS)
         code, output = head.orchestray("reload", given_up=self._stop.is_set, patience=patience)
         self._output.say(
             output if code == 0 else f"configuration not reloaded, nothing has changed: {output}"
         )
 
-    def _clear_away(self) -> None:
+    def _shut_down(self) -> None:
         if self._head is not None and self._is_up and self._head.exit_code() is None:
-            patience = LoadAwareDeadline(
-                _DOWN_SECONDS, factor_max=1
-            )  # systemd does not wait longer on a busy host
+            # systemd's stop timeout does not grow on a busy host, so this deadline must not either.
+            patience = LoadAwareDeadline(_DOWN_SECONDS, factor_max=1)
             self._head.orchestray("down", given_up=lambda: False, patience=patience)
         try:
             if self._sandbox is not None:
                 self._sandbox.stop()
         finally:
-            end_descendants(_END_SECONDS)
+            end_descendants(_KILL_SECONDS)
 
 
 def _demo_settings(state: Path) -> dict[str, Any]:
@@ -268,7 +265,7 @@ def _demo_settings(state: Path) -> dict[str, Any]:
     return {name: list(value) if isinstance(value, tuple) else value for name, value in values.items()}
 
 
-def _written(path: Path, settings: dict[str, Any]) -> Path:
+def _write_settings(path: Path, settings: dict[str, Any]) -> Path:
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with os.fdopen(fd, "w") as file:
         json.dump(settings, file, indent=1)

@@ -1,4 +1,4 @@
-"""A temporary folder for one run: Ray's sockets and logs, the sandbox. Those of killed runs are removed."""
+"""Manages the temporary directory that holds Ray's sockets and logs, and the sandbox, during one run."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ __all__ = ["work_directory"]
 
 _PREFIX = "orchestray-"
 _LOCK = "run.lock"
-_LONGEST = 38
-"""Bytes: a socket's path has at most 107, and 66 follow (r/2/session_<date>_<pid>/sockets/plasma_store)."""
+_MAX_PATH_BYTES = 38
+"""A socket path is limited to 107 bytes, of which r/2/session_<date>_<pid>/sockets/plasma_store takes 66."""
 
 
 @contextmanager
 def work_directory() -> Iterator[Path]:
-    """Short, private, and removed at the end."""
+    """Create a private temporary directory with a short path, and remove it on exit."""
     base = Path(tempfile.gettempdir())
-    if len(os.fsencode(base / f"{_PREFIX}12345678")) > _LONGEST:
+    if len(os.fsencode(base / f"{_PREFIX}12345678")) > _MAX_PATH_BYTES:
         base = Path("/tmp")  # noqa: S108
     _remove_abandoned(base)
     folder = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=base))
@@ -30,7 +30,7 @@ def work_directory() -> Iterator[Path]:
     lock = os.open(unlocked, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        unlocked.rename(folder / _LOCK)  # other runs find it under this name, when it is locked already
+        unlocked.rename(folder / _LOCK)  # other runs must not see the file before it is locked
         yield folder
     finally:
         shutil.rmtree(folder, ignore_errors=True)
@@ -38,9 +38,9 @@ def work_directory() -> Iterator[Path]:
 
 
 def _remove_abandoned(base: Path) -> None:
-    """A run holds its lock until it ends, so a folder whose lock is free belongs to a run that was killed."""
+    """Remove the directories left by killed runs. A live run always holds the lock in its directory."""
     for lock in base.glob(f"{_PREFIX}*/{_LOCK}"):
-        with suppress(OSError):  # another user's
+        with suppress(OSError):  # the directory may belong to another user
             fd = os.open(lock, os.O_RDWR | os.O_CLOEXEC)
             try:
                 fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

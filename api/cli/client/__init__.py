@@ -1,1 +1,1 @@
-"""The command line client of the HTTP API: ``orchestray -c COMMAND``."""
+"""The command-line client for the HTTP API: ``orchestray -c COMMAND``."""

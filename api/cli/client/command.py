@@ -1,8 +1,8 @@
-"""One command of the client: the options it needs, the path it requests, and how its reply is printed.
+"""Describes a client command: its required options, its API path, and how its response is printed.
 
-A path is a template that ``api.cli.client.paths`` fills from the options: ``{instance}`` and
-``{destination}`` are ``host/port``, ``{to}`` is ``/host/port`` of the destination or nothing, ``{hint}`` is
-the alias or else the text of ``-i``, ``{text}`` is always that text, and the others are options as they are.
+The path is a template that ``api.cli.client.paths`` fills in. ``{instance}`` and ``{destination}`` become
+``host/port``. ``{to}`` becomes the destination's ``/host/port``, if there is one. ``{text}`` is the value of
+``-i``, and ``{hint}`` is the alias, or else that value. Any other placeholder is the option of that name.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ __all__ = ["HINT", "Command", "Get", "change", "composed", "query"]
 HINT = "instance|alias"
 
 Get = Callable[[str], Any]
-"""Requests a path template. Raises ClientError if the reply is an error."""
+"""A function that fills in a path template and requests it. It raises ClientError on an error response."""
 Script = Callable[[Get, Options], Iterable[str]]
 
 
@@ -30,21 +30,21 @@ class Command:
     path: str
     printer: Printer
     needs: tuple[str, ...] = ()
-    """Fields of Options that may not be empty; ``a|b``: one of them."""
+    """The required fields of Options. ``a|b`` requires at least one of the two."""
     changes: bool = False
-    """It is not repeated if it may have been carried out."""
+    """Whether the command changes state. If so, it is not retried once it may have been executed."""
     plans: bool = False
-    """With ``--dry-run`` it prints what it would do."""
+    """Whether the command supports ``--dry-run``, which prints its plan."""
     flags: tuple[str, ...] = ()
-    """Other options without a value that it takes: ``accept-loss``."""
+    """The other flags that the command accepts, such as ``accept-loss``."""
     needs_leader: bool = False
-    """Sent only to an endpoint whose raft state is Leader."""
+    """Whether the command may only be sent to an endpoint whose raft state is Leader."""
     script: Script | None = None
-    """In place of ``path`` and ``printer``: makes the requests, and gives the lines."""
+    """A function that makes the requests and returns the output lines, replacing ``path`` and ``printer``."""
 
 
 def query(names: str, path: str, printer: Printer, needs: str, description: str, **more: Any) -> Command:
-    """A command that changes nothing. ``names`` and ``needs`` are blank-separated."""
+    """Define a read-only command. ``names`` and ``needs`` are space-separated lists."""
     return Command(tuple(names.split()), description, path, printer, tuple(needs.split()), **more)
 
 

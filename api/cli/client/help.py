@@ -1,4 +1,4 @@
-"""Help for the client: the list of commands, and one command with an example."""
+"""Builds the client's help: the list of all commands, and the help for one command with an example."""
 
 from __future__ import annotations
 
@@ -60,8 +60,8 @@ def one_command(name: str) -> Iterator[str]:
 
 
 def suggestion(typed: str, names: Iterable[str]) -> str:
-    """The end of an error message; "" if no name is similar."""
+    """Return a "did you mean" suffix for an error message, or "" if no name is similar."""
     from difflib import get_close_matches
 
-    found = get_close_matches(typed, list(names), n=3, cutoff=0.7)
-    return f"; did you mean {' or '.join(found)}?" if found else ""
+    matches = get_close_matches(typed, list(names), n=3, cutoff=0.7)
+    return f"; did you mean {' or '.join(matches)}?" if matches else ""

@@ -1,8 +1,8 @@
-"""HTTP requests of the client: choice of the endpoint, time-outs and retries.
+"""The client's HTTP layer: endpoint selection, timeouts and retries.
 
-Uses only the standard library, so that a command starts in a tenth of a second. Every request has a time-out
-for connecting and one for the whole. At the end of the latter a timer shuts the socket, which also ends a
-reply that arrives one byte at a time.
+It uses only the standard library, so that a command starts in a tenth of a second. Every request has a
+connect timeout and a total timeout. When the total timeout expires, a timer shuts down the socket, which also
+aborts a response that trickles in one byte at a time.
 """
 
 from __future__ import annotations
@@ -26,17 +26,17 @@ from api.cli.client.unix_socket import SCHEME, UnixConnection
 __all__ = ["Api", "NoSuchRouteError", "api_of", "choose_api", "masked"]
 
 RETRY_PAUSES_SECONDS = (0.1, 0.2, 0.5, 1.0, 2.0, 2.5, 5.0, 0.0)
-"""After each of eight tries, as orchestrator-client waits; about 11.3 s in all."""
+"""The pause after each of the eight attempts, about 11.3 s in total. They match orchestrator-client's."""
 
 CONNECT_SECONDS = 3.0
 READ_SECONDS = 30.0
-CHANGE_SECONDS = 600.0  # the reply to a recovery comes when it has ended
+CHANGE_SECONDS = 600.0  # a recovery request returns only when the recovery has finished
 LAST_TRY_STARTS_SECONDS = 30.0
 LEADER_CHECK_SECONDS = 1.0
 MAX_REPLY_BYTES = 256 * 1024 * 1024
 
-_UNCLEAR = frozenset({502, 504})
-"""From a proxy that had forwarded the request: it may have been carried out."""
+_AMBIGUOUS_STATUSES = frozenset({502, 504})
+"""Statuses from a proxy that has already forwarded the request, which may therefore have been executed."""
 
 
 class NoSuchRouteError(Exception):
@@ -44,7 +44,7 @@ class NoSuchRouteError(Exception):
 
 
 class _NoReplyError(Exception):
-    """There was no complete reply. ``sent``: the server may have received the request."""
+    """No complete response arrived. ``sent`` is True if the server may have received the request."""
 
     def __init__(self, reason: str, *, sent: bool) -> None:
         super().__init__(reason)
@@ -53,17 +53,17 @@ class _NoReplyError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Api:
-    """One endpoint, ending in ``/api``, and the headers that identify the caller there."""
+    """An API endpoint, whose URL ends in ``/api``, and the headers that authenticate the caller."""
 
     url: str
     headers: Mapping[str, str] = field(default_factory=dict)
 
     def get(self, path: str, *, changes: bool = False, may_be_missing: bool = False) -> Any:
-        """The reply to ``GET <api>/<path>``, parsed, whatever its HTTP status.
+        """Send ``GET <api>/<path>`` and return the parsed JSON response, whatever its HTTP status.
 
-        Without a reply in JSON the request is repeated after a pause, except a change that may have been
-        carried out. Raises ClientError if no try succeeds, and NoSuchRouteError at once if the route
-        ``may_be_missing``.
+        If no JSON response arrives, retry after a pause, unless the request is a change that may have been
+        executed. Raises ClientError if all attempts fail. With ``may_be_missing``, raises NoSuchRouteError
+        immediately if the route does not exist.
         """
         url = f"{self.url}/{quote(path.removeprefix('/'), safe='/?&=%:;,@+$!*()[]~')}"
         limit_seconds = CHANGE_SECONDS if changes else READ_SECONDS
@@ -73,16 +73,16 @@ class Api:
                 status, body = _fetch(url, self.headers, limit_seconds)
             except _NoReplyError as error:
                 if changes and error.sent:
-                    raise self._outcome_unknown(path, str(error)) from error
+                    raise self._unknown_outcome_error(path, str(error)) from error
             else:
                 if status == http.HTTPStatus.UNAUTHORIZED:
-                    raise _denied(self.url)
+                    raise _access_denied_error(self.url)
                 with contextlib.suppress(ValueError):
                     return json.loads(body)
                 if may_be_missing and status == http.HTTPStatus.NOT_FOUND:
                     raise NoSuchRouteError(path)
-                if changes and status in _UNCLEAR:
-                    raise self._outcome_unknown(path, f"HTTP status {status}")
+                if changes and status in _AMBIGUOUS_STATUSES:
+                    raise self._unknown_outcome_error(path, f"HTTP status {status}")
             if time.monotonic() + pause_seconds > last_start:
                 break
             time.sleep(pause_seconds)
@@ -92,7 +92,7 @@ class Api:
         )
 
     def post(self, path: str, value: object) -> Any:
-        """Send a value as JSON, once. Returns the ``Details`` of the reply. Raises ClientError."""
+        """POST a value as JSON, without retries, and return the reply's ``Details``. Raises ClientError."""
         headers = {**self.headers, "Content-Type": "application/json", "X-Orchestray": "client"}
         try:
             status, body = _fetch(f"{self.url}/{path}", headers, READ_SECONDS, json.dumps(value).encode())
@@ -101,24 +101,24 @@ class Api:
                 f"No reply from {masked(self.url)} ({error}): is a node running there?"
             ) from None
         if status == http.HTTPStatus.UNAUTHORIZED:
-            raise _denied(self.url)
+            raise _access_denied_error(self.url)
         with contextlib.suppress(ValueError, KeyError, TypeError):
             reply = json.loads(body)
             if reply["Code"] != "OK":
                 raise ClientError(reply["Message"])
             return reply["Details"]
         raise ClientError(
-            f"{masked(self.url)} answers {path} with status {status}: name a node of orchestray"
+            f"{masked(self.url)} returned status {status} for {path}: check that it is an orchestray node"
         )
 
-    def _outcome_unknown(self, path: str, reason: str) -> ClientError:
+    def _unknown_outcome_error(self, path: str, reason: str) -> ClientError:
         return ClientError(
             f"No reply from {masked(self.url)} to {path.partition('?')[0]} ({reason}): "
-            "it may have been carried out. Check before you repeat it"
+            "the request may have been executed. Check the result before you retry"
         )
 
     def status_of(self, path: str) -> int:
-        """The HTTP status of a path; 0 if there is no reply within a second."""
+        """Return the HTTP status of a path, or 0 if there is no response within a second."""
         try:
             return _fetch(f"{self.url}/{path}", self.headers, LEADER_CHECK_SECONDS)[0]
         except _NoReplyError:
@@ -126,10 +126,10 @@ class Api:
 
 
 def api_of(endpoint: str, *, auth: str = "", header: str = "") -> Api:
-    """An endpoint as users write it: with or without ``http://``, a trailing slash, ``/api``, user-info."""
+    """Parse an endpoint URL. The scheme, credentials, ``/api`` and a trailing slash are all optional."""
     if "://" not in endpoint:
         endpoint = f"http://{endpoint}"
-    url = _split(endpoint.removesuffix("/"))
+    url = _parse_url(endpoint.removesuffix("/"))
     path = url.path if url.path.endswith("/api") else f"{url.path}/api"
     if not auth and url.username is not None:
         auth = f"{unquote(url.username)}:{unquote(url.password or '')}"
@@ -139,16 +139,16 @@ def api_of(endpoint: str, *, auth: str = "", header: str = "") -> Api:
     if header:
         name, colon, value = header.partition(":")
         if not colon or not name.strip() or not header.isprintable():
-            raise ClientError("the header for authentication must be written Name:value, on one line")
+            raise ClientError("the authentication header must have the form Name:value, on one line")
         headers[name.strip()] = value.strip()
     host = url.netloc.rpartition("@")[2]
     return Api(urlunsplit((url.scheme, host, path, "", "")), headers)
 
 
 def choose_api(endpoints: str, *, auth: str = "", header: str = "", changes: bool = True) -> Api:
-    """A single endpoint is used as it is; of several, the first that leads or reaches the leader.
+    """Return the only endpoint, unchecked, or else the first that is the leader or can reach the leader.
 
-    A request that ``changes`` nothing may go to any node that replies. Raises ClientError if there is none.
+    A read-only request may fall back to any reachable node. Raises ClientError if no endpoint qualifies.
     """
     apis = [api_of(endpoint, auth=auth, header=header) for endpoint in endpoints.split()]
     if not apis:
@@ -161,7 +161,7 @@ def choose_api(endpoints: str, *, auth: str = "", header: str = "", changes: boo
             return leader
     serving = None if changes else _first_ok(apis, "lb-check")
     if serving is not None:
-        sys.stderr.write(f"No node leads at the moment: read from {masked(serving.url)}\n")
+        sys.stderr.write(f"There is currently no leader: reading from {masked(serving.url)}\n")
         return serving
     raise ClientError(f"Cannot determine leader from {' '.join(masked(word) for word in endpoints.split())}")
 
@@ -170,43 +170,43 @@ def _first_ok(apis: Sequence[Api], path: str) -> Api | None:
     for api in apis:
         status = api.status_of(path)
         if status == http.HTTPStatus.UNAUTHORIZED:
-            raise _denied(api.url)
+            raise _access_denied_error(api.url)
         if status == http.HTTPStatus.OK:
             return api
     return None
 
 
 def masked(url: str) -> str:
-    """The URL without user and password."""
+    """Return the URL with its user name and password masked."""
     scheme, separator, rest = url.rpartition("://")
     authority, slash, path = rest.partition("/")
     _, at, host = authority.rpartition("@")
     return f"{scheme}{separator}{'****@' if at else ''}{host}{slash}{path}"
 
 
-def _denied(url: str) -> ClientError:
+def _access_denied_error(url: str) -> ClientError:
     return ClientError(
-        f"Access to {masked(url)} is refused: 401 Unauthorized. Check ORCHESTRATOR_AUTH_USER and "
+        f"Access to {masked(url)} was denied: 401 Unauthorized. Check ORCHESTRATOR_AUTH_USER and "
         "ORCHESTRATOR_AUTH_PASSWORD, or -b"
     )
 
 
-def _split(url: str) -> SplitResult:
+def _parse_url(url: str) -> SplitResult:
     try:
         parts = urlsplit(url)
-        parts.port  # noqa: B018 - checked on reading
+        parts.port  # noqa: B018 - reading the port validates it
     except ValueError as error:
-        raise ClientError(f"{masked(url)} is not an URL: {error}") from error
+        raise ClientError(f"{masked(url)} is not a valid URL: {error}") from error
     if parts.scheme not in ("http", "https", SCHEME) or not parts.hostname:
-        raise ClientError(f"{masked(url)} is not an URL of http or https with a host")
+        raise ClientError(f"{masked(url)} is not a valid URL: it needs http or https, and a host")
     return parts
 
 
 def _fetch(
     url: str, headers: Mapping[str, str], limit_seconds: float, posted: bytes | None = None
 ) -> tuple[int, bytes]:
-    """Status and body of one GET or POST. Raises _NoReplyError."""
-    parts = _split(url)
+    """Send one GET or POST request, and return the status and body. Raises _NoReplyError."""
+    parts = _parse_url(url)
     assert parts.hostname
     kind = http.client.HTTPSConnection if parts.scheme == "https" else http.client.HTTPConnection
     timeout = min(CONNECT_SECONDS, limit_seconds)
@@ -220,12 +220,12 @@ def _fetch(
         connection.connect()
         assert connection.sock is not None
         connection.sock.settimeout(limit_seconds)
-        with _shut_after(limit_seconds, connection.sock):
+        with _socket_deadline(limit_seconds, connection.sock):
             sent = True
             connection.request("GET" if posted is None else "POST", target, posted, dict(headers))
             response = connection.getresponse()
             body = response.read(MAX_REPLY_BYTES)
-            # A shut socket looks like the end of the body where no length was announced.
+            # Without a Content-Length, a socket shutdown looks like the end of the body.
             if response.length:
                 raise _NoReplyError("the reply was cut off", sent=True)
             return response.status, body
@@ -236,21 +236,21 @@ def _fetch(
 
 
 @contextlib.contextmanager
-def _shut_after(limit_seconds: float, sock: socket.socket) -> Iterator[None]:
-    """Shut the socket at the time-out, which ends every wait on it."""
+def _socket_deadline(limit_seconds: float, sock: socket.socket) -> Iterator[None]:
+    """Shut down the socket when the timeout expires, which interrupts any call blocked on it."""
     expired = threading.Event()
 
-    def shut() -> None:
+    def shut_down() -> None:
         expired.set()
         with contextlib.suppress(OSError):
             sock.shutdown(socket.SHUT_RDWR)
 
-    timer = threading.Timer(limit_seconds, shut)
+    timer = threading.Timer(limit_seconds, shut_down)
     timer.daemon = True
     timer.start()
     try:
         yield
         if expired.is_set():
-            raise _NoReplyError(f"not within {limit_seconds:g} s", sent=True)
+            raise _NoReplyError(f"timed out after {limit_seconds:g} s", sent=True)
     finally:
         timer.cancel()

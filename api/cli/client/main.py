@@ -1,7 +1,7 @@
-"""``orchestray -c COMMAND``: orchestrator-client, without a shell, curl or jq.
+"""``orchestray -c COMMAND``: a replacement for orchestrator-client that needs no shell, curl or jq.
 
-One request, its reply as lines of text, exit status 0 or 1. Imports nothing heavy: it starts in about
-a tenth of a second.
+It sends a request, prints the response as text, and exits with status 0 or 1. It avoids heavy imports, so
+that it starts in about a tenth of a second.
 """
 
 from __future__ import annotations
@@ -31,15 +31,12 @@ _OLD_NAMES = {"enslave-master": "take-master", "enslave-siblings": "take-sibling
 
 
 def run(argv: Sequence[str]) -> int:
-    """Carry out ``argv`` (the words after the program's name); returns the exit status, 0 or 1.
-
-    Answers go to stdout, errors to stderr.
-    """
+    """Run a client command, with results on stdout and errors on stderr. Return the exit status, 0 or 1."""
     try:
         return _run(parse(argv, environment_with_profile(os.environ)))
     except ClientError as error:
         _print_error(f"{PROGRAM}[{os.getpid()}]: {error}")
-    except BrokenPipeError:  # the reader of our output has gone
+    except BrokenPipeError:  # the reading end of the pipe was closed
         sys.stdout = open(os.devnull, "w")  # noqa: PTH123, SIM115 - for the flush at exit
     except KeyboardInterrupt:
         _print_error(f"{PROGRAM}[{os.getpid()}]: interrupted")
@@ -49,11 +46,11 @@ def run(argv: Sequence[str]) -> int:
 def _run(options: Options) -> int:
     if options.leftover:
         ignored = " ".join(options.leftover)
-        _print_error(f"{PROGRAM}[{os.getpid()}]: ignored: {ignored} (quote values that hold blanks)")
+        _print_error(f"{PROGRAM}[{os.getpid()}]: ignored: {ignored} (quote values that contain spaces)")
     name = _OLD_NAMES.get(options.command) or options.command.replace("slave", "replica", 1)
     if name == "help" or (options.wants_help and not name):
         return _print(all_commands())
-    _refuse_unknown(name)
+    _refuse_unknown_command(name)
     if options.wants_help:
         return _print(one_command(name))
     return _run_command(name, options)
@@ -65,22 +62,22 @@ def _run_command(name: str, options: Options) -> int:
     command = COMMANDS.get(name)
     refuse_unknown_flags(name, command, options)
     path = path_of(command, options) if command else options.path
-    if name == "dump-config" and command is not None and command.script is not None:  # it needs no node
+    if name == "dump-config" and command is not None and command.script is not None:  # runs without a node
         return _print(command.script(str, options))
     changes = command.changes if command else name == "which-api" or may_change(path)
     api = choose_api(options.api, auth=options.auth, header=options.headers_auth, changes=changes)
     if name == "which-api":
         return _print([api.url])
     if command is None:
-        return _call_any(api, path)
+        return _call_raw_path(api, path)
     if command.script is not None:
         return _print(command.script(partial(_get, api, command, options), options))
     if options.dry_run:
-        command = _planning(api, command)
-    return _call_by_hint(api, command, options, path)
+        command = _as_dry_run(api, command)
+    return _call_with_alias_fallback(api, command, options, path)
 
 
-def _call_by_hint(api: Api, command: Command, options: Options, path: str) -> int:
+def _call_with_alias_fallback(api: Api, command: Command, options: Options, path: str) -> int:
     if "{hint}" not in command.path or UNSENDABLE.isdisjoint(options.alias or options.instance):
         return _call(api, command, path)
     try:
@@ -89,7 +86,7 @@ def _call_by_hint(api: Api, command: Command, options: Options, path: str) -> in
         return _call(api, command, _path_by_cluster_name(api, command, options))
 
 
-def _refuse_unknown(name: str) -> None:
+def _refuse_unknown_command(name: str) -> None:
     if not name:
         raise ClientError("No command given. Use -c <command>; for the list: -c help")
     if name in UNSUPPORTED:
@@ -101,31 +98,31 @@ def _refuse_unknown(name: str) -> None:
 def _get(api: Api, command: Command, options: Options, template: str) -> Any:
     path = path_of(replace(command, path=template), options)
     response = api.get(path, changes=command.changes and may_change(path))
-    if _is_error(response) and path != "health":  # an unhealthy node still tells what it knows
+    if _is_error(response) and path != "health":  # an unhealthy node's response still has details
         raise ClientError(str(response.get("Message", "")))
     return response
 
 
 def refuse_unknown_flags(name: str, command: Command | None, options: Options) -> None:
-    """Where the server would ignore one, it would do something else than what was requested."""
+    """Reject flags that the command lacks: the server would ignore them and do something unintended."""
     known = () if command is None else (*command.flags, *(("dry-run",) if command.plans else ()))
     known += command.needs if command is not None else ()
     for flag, field in {**FLAGS, "pattern": "pattern"}.items():
         if getattr(options, field) and flag not in known:
-            raise ClientError(f"{name} has no --{flag}; nothing was done")
+            raise ClientError(f"{name} does not support --{flag}; nothing was done")
 
 
-def _planning(api: Api, command: Command) -> Command:
-    """The command that prints its plan. Refused where the server would ignore ``dry-run`` and act."""
+def _as_dry_run(api: Api, command: Command) -> Command:
+    """Return the command with a plan printer. Refuse if the server would ignore ``dry-run`` and execute."""
     try:
         api.get("operations", may_be_missing=True)
     except NoSuchRouteError:
-        raise ClientError(f"{api.url} has no dry runs; nothing was done") from None
+        raise ClientError(f"{api.url} does not support dry runs; nothing was done") from None
     return replace(command, printer=plan)
 
 
 def _path_by_cluster_name(api: Api, command: Command, options: Options) -> str:
-    """For an alias such as ``eu/shop``, which cannot be part of a path: by the name of its cluster."""
+    """Build the path from the cluster name, because an alias such as ``eu/shop`` cannot be a path segment."""
     hint = options.alias or options.instance
     for cluster in api.get("clusters-info"):
         if cluster["ClusterAlias"] == hint:
@@ -142,8 +139,8 @@ def _call(api: Api, command: Command, path: str, *, may_be_missing: bool = False
             raise ClientError("Cannot determine raft state")
     response = api.get(path, changes=command.changes, may_be_missing=may_be_missing)
     if _is_error(response):
-        return _fail(_with_cause(api, response))
-    _warn(response)
+        return _fail(_explain_unauthorized(api, response))
+    _print_warning(response)
     try:
         lines = list(command.printer(response))
     except (AttributeError, KeyError, TypeError) as error:
@@ -151,7 +148,7 @@ def _call(api: Api, command: Command, path: str, *, may_be_missing: bool = False
     return _print(lines)
 
 
-def _with_cause(api: Api, response: Any) -> Any:
+def _explain_unauthorized(api: Api, response: Any) -> Any:
     if response.get("Message") == "Unauthorized":
         with contextlib.suppress(ClientError, NoSuchRouteError, KeyError, TypeError):
             if why := api.get("v2/session", may_be_missing=True)["NoRecoveryReason"]:
@@ -159,8 +156,8 @@ def _with_cause(api: Api, response: Any) -> Any:
     return response
 
 
-def _call_any(api: Api, path: str) -> int:
-    """``-c api``: prints the whole reply, also that of an error."""
+def _call_raw_path(api: Api, path: str) -> int:
+    """Run ``-c api``: request any path and print the whole response, even if it is an error."""
     response = api.get(path, changes=may_change(path))
     _print([one_line(response)])
     return 1 if _is_error(response) else 0
@@ -170,16 +167,16 @@ def _is_error(response: Any) -> bool:
     return isinstance(response, dict) and "ERROR" in str(response.get("Code", ""))
 
 
-def _warn(response: Any) -> None:
-    """Some changes succeed without an effect: the warning is in the message of the reply."""
+def _print_warning(response: Any) -> None:
+    """Print the warning in the response's message, if any. Some changes succeed but have no effect."""
     message = str(response.get("Message", "")) if isinstance(response, dict) else ""
-    _, found, warning = message.partition("warning: ")
-    if found:
+    _, marker, warning = message.partition("warning: ")
+    if marker:
         _print_error(f"warning: {warning}")
 
 
 def _fail(response: Any) -> int:
-    """Print an enveloped error: its message in one line without single quotes, its details as JSON."""
+    """Print an error response: the message on one line without single quotes, then the details as JSON."""
     _print_error(" ".join(str(response.get("Message", "")).replace("'", "").split()))
     if response.get("Details") is not None:
         _print([one_line(response["Details"])])

@@ -1,8 +1,8 @@
-"""The options of ``orchestray -c COMMAND ...``, which are those of orchestrator-client.
+"""Parses the options of ``orchestray -c COMMAND ...``, which are compatible with orchestrator-client.
 
-Short names take their value as the next word or attached (``-i db1``, ``-idb1``); long names, with one
-dash or two, only as the next word. Scripts written for orchestrator-client work; what it misread silently
-(``--reason=x``, an unknown option) is an error here, and left-over words are reported.
+A short option's value may be attached or separate (``-idb1``, ``-i db1``). A long option has one or two
+dashes, and its value must be separate. Input that orchestrator-client silently misreads (``--reason=x``, an
+unknown option) is an error, and leftover arguments are reported.
 """
 
 from __future__ import annotations
@@ -17,19 +17,19 @@ __all__ = ["FLAGS", "OPTION_HELP", "ClientError", "Options", "parse"]
 
 
 class ClientError(Exception):
-    """The command failed; the text goes to stderr, the exit status is 1."""
+    """The command failed. The message is printed to stderr, and the exit status is 1."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """The options of one command. Empty text: not given. Texts are not encoded for a URL yet."""
+    """The parsed options of a command. An omitted option is "". Values are not yet URL-encoded."""
 
     command: str = ""
     instance: str = ""
     destination: str = ""
     alias: str = ""
     default_port: str = "3306"
-    owner: str = ""  # ``parse`` fills in the user who runs the command
+    owner: str = ""  # ``parse`` defaults this to the current user
     reason: str = ""
     duration: str = "10m"
     promotion_rule: str = ""
@@ -39,7 +39,7 @@ class Options:
     binlog: str = ""
     seconds: str = ""
     query: str = ""
-    api: str = "http://localhost:3000"  # blank-separated endpoints
+    api: str = "http://localhost:3000"  # space-separated endpoints
     path: str = ""
     auth: str = ""  # user:password
     headers_auth: str = ""  # Name:value
@@ -47,7 +47,7 @@ class Options:
     pattern: str = ""
     config: str = ""
     wants_help: str = ""
-    dry_run: str = ""  # "true", as the other FLAGS
+    dry_run: str = ""  # "true" if given, like all FLAGS
     end_transactions: str = ""
     accept_loss: str = ""
     force: str = ""
@@ -55,7 +55,7 @@ class Options:
     leftover: tuple[str, ...] = ()
 
 
-_LETTERS = {
+_FIELD_BY_OPTION = {
     "c": "command",
     "i": "instance",
     "d": "destination",
@@ -110,72 +110,72 @@ FLAGS = {
     "force": "force",
     "confirm": "confirm",
 }
-"""Options without a value. Each is a parameter of the request: ``?dry-run=true``."""
-_FLAG_WORDS = {f"{dashes}{name}": field for name, field in FLAGS.items() for dashes in ("--", "-")}
+"""The options that take no value. Each becomes a query parameter, such as ``?dry-run=true``."""
+_FIELD_BY_FLAG = {f"{dashes}{name}": field for name, field in FLAGS.items() for dashes in ("--", "-")}
 
 OPTION_HELP = """\
 Usage: orchestray -c <command> [flags...]
 
-  -h, --help                       this text; after -c: help for that command
-  -c, --command <command>          what to do
-  -i <host[:port]>                 instance (search: the text); env ORCHESTRATOR_INSTANCE
+  -h, --help                       show this help; after -c, show the help for that command
+  -c, --command <command>          command to run
+  -i <host[:port]>                 instance, or text to search for; env ORCHESTRATOR_INSTANCE
   -d, -s <host[:port]>             destination instance
   -a, --alias <hint>               cluster: alias, name, or a member's host:port
-  -D <port>                        port where none is given (3306)
-  -o, --owner <name>               owner (the user who runs the command)
+  -D <port>                        default port (3306)
+  -o, --owner <name>               owner (default: the current user)
   -r, --reason <text>              reason or comment
   -u, --duration <time>            duration (10m)
   -R, --promotion-rule <rule>      prefer, neutral, prefer_not, must_not
   -t, --tag <expression>           tag
   -l, --pool <name>                pool
-  -H, --hostname <name>            host name of a node or for resolving
+  -H, --hostname <name>            host name of a raft node, or name to register for an instance
   -n, --binlog <file>              binary log file
-  -S, --seconds <n>                delay
-  -q, --query <statement>          statement
+  -S, --seconds <n>                replication delay
+  -q, --query <statement>          SQL statement
   -U, --api <url [url...]>         endpoints; env ORCHESTRATOR_API (http://localhost:3000)
   -P, --path <path>                path for -c api
-  --dry-run                        print what a command would do, and do nothing
+  --dry-run                        print the plan of a command without executing it
   --end-transactions               kill the connections that block a takeover
   --accept-loss                    fail over or rebuild even if data is lost
   --force                          move or restart a replica even if commits then wait for semi-sync
   --confirm                        let a rebuild delete all data on the server
-  --uid <uid>                      operation, as -c operations shows it
-  --pattern <regex>                only the servers that match
+  --uid <uid>                      UID of an operation, as listed by -c operations
+  --pattern <regex>                include only the servers that match
   -b, --auth <user:password>       env ORCHESTRATOR_AUTH_USER, ORCHESTRATOR_AUTH_PASSWORD
   -e, --headers-auth <name:value>  one HTTP header; env ORCHESTRATOR_AUTH_USER_HEADER
 """
 
 
 def parse(argv: Sequence[str], environment: Mapping[str, str]) -> Options:
-    """Read the words after the program's name. Raises ClientError on an option it does not know."""
+    """Parse the arguments that follow the program name. Raises ClientError for an unknown option."""
     values = _from_environment(environment)
     words = list(argv)
     while words:
         word = words.pop(0)
-        if word in _FLAG_WORDS:
-            values[_FLAG_WORDS[word]] = "true"
+        if word in _FIELD_BY_FLAG:
+            values[_FIELD_BY_FLAG[word]] = "true"
             continue
         if word == "--" or not word.startswith("-") or word == "-":
-            # As getopts: the first word that is no option ends the options.
+            # As with getopts, option parsing stops at the first non-option argument.
             leftover = values["leftover"] = tuple(words if word == "--" else [word, *words])
-            late = next((each for each in leftover if each in _FLAG_WORDS), "")
-            if late:
-                raise ClientError(f"nothing was done: write {late} before {leftover[0]}")
+            misplaced = next((argument for argument in leftover if argument in _FIELD_BY_FLAG), "")
+            if misplaced:
+                raise ClientError(f"nothing was done: put {misplaced} before {leftover[0]}")
             break
-        letter, attached = _letter(word)
+        letter, attached = _split_option(word)
         if letter == "h":
             values["wants_help"] = "true"
         elif attached or words:
             value = attached or words.pop(0)
-            if value or letter != "U":  # an empty -U leaves ORCHESTRATOR_API in force
-                values[_LETTERS[letter]] = value
+            if value or letter != "U":  # an empty -U does not override ORCHESTRATOR_API
+                values[_FIELD_BY_OPTION[letter]] = value
         else:
             raise ClientError(f"{word} needs a value")
-    return _options(values)
+    return _build_options(values)
 
 
-def _letter(word: str) -> tuple[str, str]:
-    """Letter of the option, and the value that is attached to it."""
+def _split_option(word: str) -> tuple[str, str]:
+    """Split an option into its short name and its attached value, if any."""
     name = word.removeprefix("-").removeprefix("-")
     if name == "help":
         return "h", ""
@@ -183,15 +183,15 @@ def _letter(word: str) -> tuple[str, str]:
         return _LONG_NAMES[name], ""
     long_name, equals, _ = name.partition("=")
     if equals and long_name in _LONG_NAMES:
-        raise ClientError(f"{word}: write the value as a word of its own: --{long_name} <value>")
-    if not word.startswith("--") and (name[0] in _LETTERS or name == "h"):
+        raise ClientError(f"{word}: pass the value as a separate argument: --{long_name} <value>")
+    if not word.startswith("--") and (name[0] in _FIELD_BY_OPTION or name == "h"):
         return name[0], name[1:]
     raise ClientError(f"unknown option {word}; see: orchestray -c help")
 
 
 def _from_environment(environment: Mapping[str, str]) -> dict[str, str | tuple[str, ...]]:
     values: dict[str, str | tuple[str, ...]] = {}
-    with contextlib.suppress(KeyError):  # a container may run under a number that has no name
+    with contextlib.suppress(KeyError):  # a container may run under a UID that has no user name
         values["owner"] = pwd.getpwuid(os.geteuid()).pw_name
     user = environment.get("ORCHESTRATOR_AUTH_USER", "")
     password = environment.get("ORCHESTRATOR_AUTH_PASSWORD", "")
@@ -207,6 +207,6 @@ def _from_environment(environment: Mapping[str, str]) -> dict[str, str | tuple[s
     return values
 
 
-def _options(values: Mapping[str, str | tuple[str, ...]]) -> Options:
+def _build_options(values: Mapping[str, str | tuple[str, ...]]) -> Options:
     assert {field.name for field in fields(Options)} >= set(values)
     return Options(**values)  # type: ignore[arg-type]

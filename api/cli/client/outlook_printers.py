@@ -1,4 +1,4 @@
-"""Printers of what a recovery would do, or did: short lines, the most important first."""
+"""Formats rehearsals and past recoveries as short lines, with the most important information first."""
 
 from __future__ import annotations
 
@@ -8,75 +8,75 @@ from typing import Any
 
 __all__ = ["clusters", "explanation", "rehearsal", "replay"]
 
-_HELD_BACK = {
-    "prevents": "No recovery would begin, until this is removed:",
-    "delays": "It would be delayed:",
-    "endangers": "It could fail:",
+_BLOCKER_HEADINGS = {
+    "prevents": "Recovery is blocked by:",
+    "delays": "Recovery would be delayed by:",
+    "endangers": "Recovery could fail because:",
 }
 
 
-def _key(key: Any) -> str:
+def _address(key: Any) -> str:
     return f"{key['Hostname']}:{key['Port']}"
 
 
 def clusters(response: Any) -> Iterator[str]:
-    """A line for each cluster; a mark before those that would not be recovered."""
-    for one in response:
-        mark = "!" if one["IsHeldBack"] or not one["SuccessorKey"]["Port"] else " "
-        yield f"{mark} {_named(one)}: {one['Summary']}"
+    """Yield one line per cluster, marked with "!" if the cluster would not be recovered."""
+    for cluster in response:
+        mark = "!" if cluster["IsHeldBack"] or not cluster["SuccessorKey"]["Port"] else " "
+        yield f"{mark} {_cluster_label(cluster)}: {cluster['Summary']}"
 
 
 def rehearsal(response: Any) -> Iterator[str]:
     state = "its master is unreachable" if response["IsMasterDead"] else "if its master died now"
-    yield f"{_named(response)}: {state}"
+    yield f"{_cluster_label(response)}: {state}"
     yield f"  {response['Summary']}"
     yield ""
-    yield from _hindrances(response["HeldBackBy"])
+    yield from _blocker_lines(response["HeldBackBy"])
     yield from candidates(response["Candidates"])
     yield from lost(response["LostReplicas"])
     if response["Steps"]:
         yield f"Steps after {response['Analysis']} (steps with the same number run in parallel):"
         yield from steps(response["Steps"])
     yield from (f"Note: {note}" for note in response["Notes"])
-    yield from _survival(response.get("Survival", []))
+    yield from _failure_scenario_lines(response.get("Survival", []))
 
 
-def _survival(losses: list[Any]) -> Iterator[str]:
+def _failure_scenario_lines(losses: list[Any]) -> Iterator[str]:
     if losses:
-        yield from ("", "What this cluster would survive:")
-    for one in losses:
-        name = one["Lost"] if one["Kind"] == "server" else f"data centre {one['Lost']}"
-        outcome = "needs a human" if one["Outcome"] == "needs-human" else one["Outcome"].replace("-", " ")
-        yield f"  loss of {name}: {outcome}" + (f" ({one['Detail']})" if one["Detail"] else "")
-        if one["Fix"]:
-            yield f"    fix: {one['Fix']}"
+        yield from ("", "Failure scenarios for this cluster:")
+    for loss in losses:
+        name = loss["Lost"] if loss["Kind"] == "server" else f"data centre {loss['Lost']}"
+        outcome = "needs a human" if loss["Outcome"] == "needs-human" else loss["Outcome"].replace("-", " ")
+        yield f"  loss of {name}: {outcome}" + (f" ({loss['Detail']})" if loss["Detail"] else "")
+        if loss["Fix"]:
+            yield f"    fix: {loss['Fix']}"
 
 
-def _named(cluster: Any) -> str:
+def _cluster_label(cluster: Any) -> str:
     name, alias = cluster["ClusterName"], cluster["ClusterAlias"]
     return name if alias in ("", name) else f"{alias} ({name})"
 
 
-def _hindrances(found: list[Any]) -> Iterator[str]:
-    if not found:
-        yield "Nothing would hold the recovery back."
+def _blocker_lines(blockers: list[Any]) -> Iterator[str]:
+    if not blockers:
+        yield "Nothing would block the recovery."
         yield ""
-    for effect, of_effect in groupby(found, key=lambda one: str(one["Effect"])):
-        yield _HELD_BACK[effect]
-        for one in of_effect:
-            left = f" ({duration(one['SecondsLeft'])} left)" if one["SecondsLeft"] else ""
-            yield f"  - {one['Message']}{left}"
-            if one["Fix"]:
-                yield f"    {one['Fix']}"
+    for effect, group in groupby(blockers, key=lambda blocker: str(blocker["Effect"])):
+        yield _BLOCKER_HEADINGS[effect]
+        for blocker in group:
+            left = f" ({duration(blocker['SecondsLeft'])} left)" if blocker["SecondsLeft"] else ""
+            yield f"  - {blocker['Message']}{left}"
+            if blocker["Fix"]:
+                yield f"    {blocker['Fix']}"
         yield ""
 
 
 def candidates(ranking: list[Any]) -> Iterator[str]:
     if ranking:
-        yield "Replicas, the best first:"
-    for one in ranking:
-        verdict = "may be promoted" if one["MayBePromoted"] else "may not be promoted"
-        yield f"{one['Rank']:>3}. {_key(one['InstanceKey'])} {verdict}: {'; '.join(one['Reasons'])}"
+        yield "Replicas, best candidate first:"
+    for row in ranking:
+        verdict = "may be promoted" if row["MayBePromoted"] else "may not be promoted"
+        yield f"{row['Rank']:>3}. {_address(row['InstanceKey'])} {verdict}: {'; '.join(row['Reasons'])}"
     if ranking:
         yield ""
 
@@ -84,61 +84,61 @@ def candidates(ranking: list[Any]) -> Iterator[str]:
 def lost(replicas: list[Any], which: str = "that would be lost") -> Iterator[str]:
     if replicas:
         yield f"Replicas {which}:"
-        yield from (f"  - {_key(one['InstanceKey'])}: {one['Reason']}" for one in replicas)
+        yield from (f"  - {_address(replica['InstanceKey'])}: {replica['Reason']}" for replica in replicas)
         yield ""
 
 
 def steps(planned: list[Any]) -> Iterator[str]:
     for step in planned:
-        yield f"{step['Stage']:>3}. {_key(step['InstanceKey'])}: {step['Description']}"
+        yield f"{step['Stage']:>3}. {_address(step['InstanceKey'])}: {step['Description']}"
 
 
 def explanation(response: Any) -> Iterator[str]:
-    """Of a recovery: how it ended, why so, and where its time went."""
-    yield from _ending(response)
+    """Yield the report of a recovery: its outcome, its decisions, and the timing of each step."""
+    yield from _outcome_lines(response)
     for decision in response["Decisions"]:
-        yield from _decision(decision)
+        yield from _decision_lines(decision)
     if response["Steps"]:
-        yield "Steps (began after, took):"
+        yield "Steps (start offset, duration):"
     for step in response["Steps"]:
         times = f"{step['BeganAfterSeconds']:8.3f} s {step['TookSeconds']:7.3f} s"
-        yield f"{times}  {_key(step['InstanceKey'])}: {step['Description']}"
+        yield f"{times}  {_address(step['InstanceKey'])}: {step['Description']}"
         yield from (f"{'':21}  {text}" for text in step["Saw"])
         if step["Error"]:
             yield f"{'':21}  FAILED: {step['Error']}"
     if not response["RecordedBy"]:
-        yield "There is no record of the decision: it runs, was interrupted, or is of an earlier version."
+        yield "No decision was recorded: the recovery is running, was interrupted, or ran on an old release."
         yield from (f"  {message}" for message in response["Messages"])
 
 
 def replay(response: Any) -> Iterator[str]:
-    """The servers on which a recovery decided, and whether this program decides in the same way."""
-    yield from _ending(response)
+    """Yield the server states behind each decision, and whether the running version decides the same."""
+    yield from _outcome_lines(response)
     if not response["Decisions"]:
-        yield "Nothing was recorded on which it could be decided again."
+        yield "No decision was recorded, so there is nothing to replay."
     for decision in response["Decisions"]:
-        yield "Servers when it decided:"
+        yield "Server states at the time of the decision:"
         for server in decision["Servers"]:
             why = f" ({server['Reason']})" if server["Reason"] else ""
-            yield f"  {_key(server['InstanceKey'])} {server['State']}{why}"
-            yield f"    executed {_on_one_line(server['Executed'])}"
+            yield f"  {_address(server['InstanceKey'])} {server['State']}{why}"
+            yield f"    executed {_collapse_whitespace(server['Executed'])}"
             if server["Retrieved"]:
-                yield f"    retrieved {_on_one_line(server['Retrieved'])}"
+                yield f"    retrieved {_collapse_whitespace(server['Retrieved'])}"
         yield ""
-        yield from _decision(decision)
+        yield from _decision_lines(decision)
         differs = decision["ReplayDiffers"]
-        yield f"Decided again: DIFFERENT: {differs}" if differs else "Decided again: the same, step by step."
+        yield f"Replay: DIFFERENT: {differs}" if differs else "Replay: same decision, same steps."
 
 
-def _on_one_line(text: str) -> str:
+def _collapse_whitespace(text: str) -> str:
     return " ".join(text.split())
 
 
-def _ending(response: Any) -> Iterator[str]:
-    yield f"{response['Analysis']} of {_key(response['FailedKey'])} in {_named(response)}"
-    yield f"  from {response['StartTimestamp']} to {response['EndTimestamp'] or '(it runs)'}"
+def _outcome_lines(response: Any) -> Iterator[str]:
+    yield f"{response['Analysis']} of {_address(response['FailedKey'])} in {_cluster_label(response)}"
+    yield f"  from {response['StartTimestamp']} to {response['EndTimestamp'] or '(still running)'}"
     if response["IsSuccessful"]:
-        yield f"  {_key(response['SuccessorKey'])} was promoted"
+        yield f"  {_address(response['SuccessorKey'])} was promoted"
     elif response["EndTimestamp"]:
         yield "  no server was promoted"
     timeline = response.get("Timeline")
@@ -150,12 +150,12 @@ def _ending(response: Any) -> Iterator[str]:
     yield ""
 
 
-def _decision(decision: Any) -> Iterator[str]:
+def _decision_lines(decision: Any) -> Iterator[str]:
     loss = decision["AtLeastTransactionsLost"]
     if decision["Refusal"]:
-        yield f"Decided: {decision['Refusal']}"
+        yield f"Decision: {decision['Refusal']}"
     else:
-        yield f"Decided: promote {_key(decision['SuccessorKey'])}"
+        yield f"Decision: promote {_address(decision['SuccessorKey'])}"
     if loss:
         yield f"The master was last seen with {loss} more {'transactions' if loss > 1 else 'transaction'}"
     yield from (f"Note: {note}" for note in decision["Notes"])
@@ -165,7 +165,7 @@ def _decision(decision: Any) -> Iterator[str]:
 
 
 def duration(seconds: int) -> str:
-    """In the two largest units: ``1 h 12 min``."""
+    """Format a duration in its two largest units, such as ``1 h 12 min``."""
     minutes, hours = seconds // 60, seconds // 3600
     if hours:
         return f"{hours} h {minutes % 60} min"

@@ -1,4 +1,4 @@
-"""The path of a request, from a command and its options; and whether a path may change something."""
+"""Builds the request path for a command, and classifies paths as read-only or state-changing."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from services.model.keys import host_and_port
 
 __all__ = ["UNSENDABLE", "may_change", "path_of"]
 
-_READS = frozenset(
+_READ_ONLY_ROUTES = frozenset(
     {
         command.path.partition("/")[0].partition("?")[0]
         for command in COMMANDS.values()
@@ -24,19 +24,19 @@ _READS = frozenset(
 
 
 _SEGMENTS = ("owner", "reason", "duration", "promotion_rule", "pool", "hostname", "binlog", "seconds", "uid")
-"""Options that are a segment of a path."""
-_TEXTS = (*_SEGMENTS, "alias", "query", "tag")
+"""The options whose values are used as path segments."""
+_TEXT_OPTIONS = (*_SEGMENTS, "alias", "query", "tag")
 UNSENDABLE = frozenset("/#?")
-"""A segment of a path may not contain these, encoded or not."""
+"""The characters that a path segment must not contain, even when percent-encoded."""
 
 
 def may_change(path: str) -> bool:
-    """Whether a request for this path may change something. Unknown paths may."""
-    return path.strip("/").partition("/")[0].partition("?")[0] not in _READS
+    """Return whether a request for this path may change state. An unknown path is assumed to do so."""
+    return path.strip("/").partition("/")[0].partition("?")[0] not in _READ_ONLY_ROUTES
 
 
 def path_of(command: Command, options: Options) -> str:
-    """The path to request. Raises ClientError that names a missing option."""
+    """Fill in the command's path template. Raises ClientError if a required option is missing."""
     for need in command.needs:
         if not any(getattr(options, name) for name in need.split("|")):
             raise ClientError(f"{need.replace('_', '-')} must be provided")
@@ -44,31 +44,31 @@ def path_of(command: Command, options: Options) -> str:
         if f"{{{name}}}" in command.path.partition("?")[0] and not UNSENDABLE.isdisjoint(
             getattr(options, name)
         ):
-            raise ClientError(f"{name.replace('_', '-')} must be without / # and ?: it is part of a path")
+            raise ClientError(f"{name.replace('_', '-')} must not contain /, # or ?: it goes in a URL path")
     destination = _host_and_port(options.destination, options.default_port)
     path = command.path.format(
         instance=_host_and_port(options.instance, options.default_port),
         destination=destination,
         to=f"/{destination}" if destination else "",
-        hint=_encoded(options.alias or options.instance),
-        text=_encoded(options.instance),
-        **{name: _encoded(getattr(options, name)) for name in _TEXTS},
+        hint=_encode(options.alias or options.instance),
+        text=_encode(options.instance),
+        **{name: _encode(getattr(options, name)) for name in _TEXT_OPTIONS},
     )
     for flag, field in FLAGS.items():
         if getattr(options, field):
             path += f"{'&' if '?' in path else '?'}{flag}=true"
     if options.pattern and "pattern" in command.flags:
-        path += f"{'&' if '?' in path else '?'}pattern={_encoded(options.pattern)}"
+        path += f"{'&' if '?' in path else '?'}pattern={_encode(options.pattern)}"
     return path
 
 
 def _host_and_port(text: str, default_port: str) -> str:
-    """``host:port`` as two path segments; ``v6:port`` and ``[v6]:port`` too. Empty for an empty text."""
+    """Convert ``host:port``, ``v6:port`` or ``[v6]:port`` to two path segments. Empty input gives ""."""
     if not text:
         return ""
     host, port = host_and_port(text)
-    return f"{_encoded(host)}/{_encoded(port or default_port)}"
+    return f"{_encode(host)}/{_encode(port or default_port)}"
 
 
-def _encoded(text: str) -> str:
+def _encode(text: str) -> str:
     return quote(text, safe=":")

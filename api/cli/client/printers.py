@@ -1,6 +1,6 @@
-"""Printers: they make the lines that the client prints from a reply, like those of orchestrator-client.
+"""Printers, which convert an API response to output lines in the format of orchestrator-client.
 
-A missing key prints as ``:null``.
+A missing instance key is printed as ``:null``.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ __all__ = [
 ]
 
 Printer = Callable[[Any], Iterator[str]]
-"""Takes the whole reply, with its envelope if it has one, and gives the lines to print."""
+"""A function that takes the whole response, including any envelope, and yields the lines to print."""
 
 
 def key_text(key: Any) -> str:
@@ -58,17 +58,17 @@ def _details(response: Any) -> Any:
     return response.get("Details") if isinstance(response, dict) else None
 
 
-def _list(value: Any) -> list[Any]:
+def _as_list(value: Any) -> list[Any]:
     return value if isinstance(value, list) else []
 
 
-def _raw(value: Any) -> str:
-    """As ``jq -r``: a text without quotes, all else as JSON."""
+def _raw_text(value: Any) -> str:
+    """Format a value like ``jq -r``: a string without quotes, and anything else as JSON."""
     return value if isinstance(value, str) else one_line(value)
 
 
 def one_line(value: Any) -> str:
-    """JSON as orchestrator-client prints it: jq's lines, with a blank for each line break."""
+    """Format JSON like orchestrator-client: jq's output, with each line break replaced by a space."""
     lines = json.dumps(value, indent=2, ensure_ascii=False).splitlines()
     return " ".join(line.strip() for line in lines)
 
@@ -78,7 +78,7 @@ def nothing(_response: Any) -> Iterator[str]:
 
 
 def text(response: Any) -> Iterator[str]:
-    yield _raw(response)
+    yield _raw_text(response)
 
 
 def message(response: Any) -> Iterator[str]:
@@ -86,7 +86,7 @@ def message(response: Any) -> Iterator[str]:
 
 
 def details_text(response: Any) -> Iterator[str]:
-    yield _raw(_details(response))
+    yield _raw_text(_details(response))
 
 
 def details_key(response: Any) -> Iterator[str]:
@@ -99,15 +99,15 @@ def details_instance(response: Any) -> Iterator[str]:
 
 
 def keys(response: Any) -> Iterator[str]:
-    return (key_text(instance["Key"]) for instance in _list(response))
+    return (key_text(instance["Key"]) for instance in _as_list(response))
 
 
 def field(*names: str) -> Printer:
-    """One field of the response, or of each element; several are joined with commas."""
+    """Return a printer for the named fields, comma-separated, of the response or of each of its elements."""
 
     def show(response: Any) -> Iterator[str]:
         for value in response if isinstance(response, list) else [response]:
-            yield ",".join(_raw(value.get(name)) for name in names)
+            yield ",".join(_raw_text(value.get(name)) for name in names)
 
     return show
 
@@ -129,21 +129,21 @@ def if_threads_are(state: int) -> Printer:
 
 
 def broken(response: Any) -> Iterator[str]:
-    for instance in _list(response):
+    for instance in _as_list(response):
         runs = instance["ReplicationSQLThreadRuning"] and instance["ReplicationIOThreadRuning"]
         if not runs and (instance["LastSQLError"] or instance["LastIOError"]):
             yield key_text(instance["Key"])
 
 
 def dominant_data_center(response: Any) -> Iterator[str]:
-    counts = Counter(str(instance["DataCenter"]) for instance in _list(response))
+    counts = Counter(str(instance["DataCenter"]) for instance in _as_list(response))
     if counts:
         yield max(counts, key=lambda name: (counts[name], name))
 
 
 def analysis(response: Any) -> Iterator[str]:
-    """Without what is skipped for a downtime: the JSON has that too."""
-    for entry in _list(_details(response)):
+    """Yield one line per analysis entry, except those skipped because of a downtime."""
+    for entry in _as_list(_details(response)):
         if entry.get("SkippableDueToDowntime"):
             continue
         text = entry["Analysis"]
@@ -155,27 +155,27 @@ def analysis(response: Any) -> Iterator[str]:
 
 def details_hostname(response: Any) -> Iterator[str]:
     details = _details(response)
-    yield _raw(details.get("Hostname") if isinstance(details, dict) else None)
+    yield _raw_text(details.get("Hostname") if isinstance(details, dict) else None)
 
 
 def details_keys(response: Any) -> Iterator[str]:
-    return (key_text(key) for key in _list(_details(response)))
+    return (key_text(key) for key in _as_list(_details(response)))
 
 
 def details_instances(response: Any) -> Iterator[str]:
-    return (key_text(instance["Key"]) for instance in _list(_details(response)))
+    return (key_text(instance["Key"]) for instance in _as_list(_details(response)))
 
 
 def bare_keys(response: Any) -> Iterator[str]:
-    return (key_text(key) for key in _list(response))
+    return (key_text(key) for key in _as_list(response))
 
 
 def texts(response: Any) -> Iterator[str]:
-    return (_raw(each) for each in _list(response))
+    return (_raw_text(value) for value in _as_list(response))
 
 
 def details_texts(response: Any) -> Iterator[str]:
-    return (_raw(each) for each in _list(_details(response)))
+    return (_raw_text(value) for value in _as_list(_details(response)))
 
 
 def details_json(response: Any) -> Iterator[str]:
@@ -183,7 +183,7 @@ def details_json(response: Any) -> Iterator[str]:
 
 
 def details_relation(response: Any) -> Iterator[str]:
-    """An instance and its master, ``replica:3306<master:3306``."""
+    """Yield an instance and its master in the form ``replica:3306<master:3306``."""
     details = _details(response)
     instance = details if isinstance(details, dict) else {}
     yield f"{key_text(instance.get('Key'))}<{key_text(instance.get('MasterKey'))}"
@@ -195,28 +195,28 @@ def details_successor(response: Any) -> Iterator[str]:
 
 
 def details_pairs(response: Any) -> Iterator[str]:
-    return (f"{_raw(pair['Key'])}:{_raw(pair['Value'])}" for pair in _list(_details(response)))
+    return (f"{_raw_text(pair['Key'])}:{_raw_text(pair['Value'])}" for pair in _as_list(_details(response)))
 
 
 def proxysql_servers(response: Any) -> Iterator[str]:
-    for row in _list(_details(response)):
+    for row in _as_list(_details(response)):
         yield f"{row['Proxy']}\t{row['HostgroupID']}\t{key_text(row)}\t{row['Status']}\t{row['Weight']}"
 
 
 def running(response: Any) -> Iterator[str]:
-    for instance in _list(response):
+    for instance in _as_list(response):
         if instance["ReplicationSQLThreadRuning"] and instance["ReplicationIOThreadRuning"]:
             yield key_text(instance["Key"])
 
 
 def allowed(response: Any) -> Iterator[str]:
-    """The key in ``Details`` if the message is ``true``."""
+    """Yield the instance key in ``Details`` if the response's message is ``true``."""
     if "true" in str(response.get("Message", "")):
         yield key_text(_details(response))
 
 
 def plan(response: Any) -> Iterator[str]:
-    """What a command would do, a line for each step. Steps with the same number are done side by side."""
+    """Yield the plan of a dry run, one line per step. Steps with the same number run in parallel."""
     details = _details(response)
     yield f"{details['Name']} of {key_text(details['InstanceKey'])} would do this:"
     for step in details["Steps"]:
@@ -231,16 +231,16 @@ def plan(response: Any) -> Iterator[str]:
 
 
 def operations(response: Any) -> Iterator[str]:
-    return (_operation_line(one) for one in _list(response))
+    return (_operation_line(entry) for entry in _as_list(response))
 
 
-def _operation_line(found: Any) -> str:
-    done = sum(step["State"] == "done" for step in found["Steps"])
-    by = f" by {found['RequestedBy']}" if found["RequestedBy"] else ""
+def _operation_line(entry: Any) -> str:
+    done = sum(step["State"] == "done" for step in entry["Steps"])
+    by = f" by {entry['RequestedBy']}" if entry["RequestedBy"] else ""
     return (
-        f"{found['StartTimestamp']} {found['State']} {found['Name']} "
-        f"of {key_text(found['InstanceKey'])}{by}, "
-        f"{done} of {len(found['Steps'])} steps, uid {found['UID']}"
+        f"{entry['StartTimestamp']} {entry['State']} {entry['Name']} "
+        f"of {key_text(entry['InstanceKey'])}{by}, "
+        f"{done} of {len(entry['Steps'])} steps, uid {entry['UID']}"
     )
 
 

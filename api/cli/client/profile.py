@@ -1,6 +1,6 @@
-"""``/etc/profile.d/orchestrator-client.sh``, which orchestrator-client sources before anything else.
+"""Reads ``/etc/profile.d/orchestrator-client.sh``, which orchestrator-client sources at startup.
 
-It is a shell script, so a shell reads it; only the variables that the client knows are used.
+The profile is a shell script, so bash evaluates it. Only the variables that the client supports are used.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _SCRIPT = '. "$0" >&2 </dev/null; printf "%s\\0" ' + " ".join(f'"${{{name}-}}"' 
 
 
 def environment_with_profile(environment: Mapping[str, str], profile: Path = PROFILE) -> Mapping[str, str]:
-    """``environment`` with the variables of the profile. Raises ClientError if the profile does not end."""
+    """Return ``environment`` plus the profile's variables. Raises ClientError if it hangs or exits."""
     if not profile.is_file():
         return environment
     try:
@@ -40,10 +40,10 @@ def environment_with_profile(environment: Mapping[str, str], profile: Path = PRO
     except FileNotFoundError:  # without a shell the profile has no effect
         return environment
     except subprocess.TimeoutExpired:
-        raise ClientError(f"{profile} does not end within {_SECONDS:g} s: correct or remove it") from None
+        raise ClientError(f"{profile} did not finish within {_SECONDS:g} s: fix or remove it") from None
     values = done.stdout.decode("utf-8", "surrogateescape").split("\0")[:-1]
-    if len(values) != len(_VARIABLES):  # it ended the shell
+    if len(values) != len(_VARIABLES):  # the profile exited the shell
         raise ClientError(
-            f"{profile} ends with status {done.returncode} instead of setting variables: correct it"
+            f"{profile} exited with status {done.returncode} instead of setting variables: fix it"
         )
     return {**environment, **dict(zip(_VARIABLES, values, strict=True))}

@@ -1,4 +1,4 @@
-"""HTTP to a node with ``ListenSocket``. Its URL is ``http+unix://`` and the percent-encoded path."""
+"""Connects to a node's ``ListenSocket``. The URL is ``http+unix://`` plus the percent-encoded path."""
 
 from __future__ import annotations
 

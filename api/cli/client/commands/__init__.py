@@ -1,6 +1,6 @@
-"""The commands of ``orchestray -c``, those of orchestrator and its client: a table for each subject.
+"""The commands of ``orchestray -c``, including those of orchestrator and its client, grouped by subject.
 
-``help``, ``which-api`` and ``api`` have no path of their own and are in ``api.cli.client.main``.
+``help``, ``which-api`` and ``api`` have no fixed API path, and are implemented in ``api.cli.client.main``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Commands of the ``orchestrator`` binary that have no route of their own: they combine or filter replies."""
+"""Commands of the ``orchestrator`` binary that have no API route, and combine or filter other responses."""
 
 from __future__ import annotations
 
@@ -17,29 +17,29 @@ __all__ = ["COMPOSED"]
 _DOMAIN_TAG = "heuristic-domain"
 
 
-def _find(get: Get, options: Options) -> Iterable[str]:
+def _find_servers(get: Get, options: Options) -> Iterable[str]:
     try:
         pattern = re.compile(options.pattern)
     except re.error as error:
         raise ClientError(f"--pattern is not a regular expression: {error}") from None
-    return printers.keys([one for one in get("all-instances") if pattern.search(one["Key"]["Hostname"])])
+    return printers.keys([row for row in get("all-instances") if pattern.search(row["Key"]["Hostname"])])
 
 
-def _lost(get: Get, _options: Options) -> Iterable[str]:
-    return printers.keys([one for one in get("downtimed") if one["DowntimeReason"] == "lost-in-recovery"])
+def _lost_in_recovery(get: Get, _options: Options) -> Iterable[str]:
+    return printers.keys([row for row in get("downtimed") if row["DowntimeReason"] == "lost-in-recovery"])
 
 
-def _acknowledge(get: Get, _options: Options) -> Iterable[str]:
+def _ack_recoveries(get: Get, _options: Options) -> Iterable[str]:
     message = get("ack-recovery/instance/{instance}?comment={reason}")["Message"]
     return [f"{re.findall('Acknowledged ([0-9]+)', message)[0]} recoveries acknowledged"]
 
 
-def _nodes(get: Get, _options: Options) -> Iterable[str]:
+def _active_nodes(get: Get, _options: Options) -> Iterable[str]:
     nodes = get("health")["Details"]["AvailableNodes"]
-    return [f"{one['Hostname']} {one['Token']} {one['AppVersion']}".strip() for one in nodes]
+    return [f"{node['Hostname']} {node['Token']} {node['AppVersion']}".strip() for node in nodes]
 
 
-def _configuration(_get: Get, options: Options) -> Iterable[str]:
+def _dump_config(_get: Get, options: Options) -> Iterable[str]:
     from pathlib import Path
 
     from services.config import KEYS, ConfigurationError, FrozenMap, load
@@ -49,13 +49,13 @@ def _configuration(_get: Get, options: Options) -> Iterable[str]:
     except ConfigurationError as error:
         raise ClientError(str(error)) from None
 
-    def plain(value: Any) -> object:
-        return dict(value) if isinstance(value, FrozenMap) else "***" if value else ""  # else it is a secret
+    def to_json(value: Any) -> object:  # any value other than a FrozenMap is a secret
+        return dict(value) if isinstance(value, FrozenMap) else "***" if value else ""
 
-    return [json.dumps({name: getattr(settings, name) for name in KEYS}, indent=2, default=plain)]
+    return [json.dumps({name: getattr(settings, name) for name in KEYS}, indent=2, default=to_json)]
 
 
-def _candidate(get: Get, _options: Options) -> Iterable[str]:
+def _candidate_replica(get: Get, _options: Options) -> Iterable[str]:
     server = get("instance/{instance}")
     if printers.key_text(server["Key"]) != server["ClusterName"]:
         return printers.details_successor(get("regroup-replicas/{instance}?dry-run=true"))
@@ -65,12 +65,12 @@ def _candidate(get: Get, _options: Options) -> Iterable[str]:
     return [printers.key_text(rehearsal["SuccessorKey"])]
 
 
-def _lag(get: Get, _options: Options) -> Iterable[str]:
-    lags = [one["ReplicationLagSeconds"] for one in get("cluster-osc-replicas/{hint}")]
+def _heuristic_lag(get: Get, _options: Options) -> Iterable[str]:
+    lags = [replica["ReplicationLagSeconds"] for replica in get("cluster-osc-replicas/{hint}")]
     return [str(max((lag["Int64"] for lag in lags if lag["Valid"]), default=0))]
 
 
-def _status(get: Get, _options: Options) -> Iterable[str]:
+def _instance_status(get: Get, _options: Options) -> Iterable[str]:
     name = printers.key_text(get("instance/{instance}")["Key"])
     line = rf"(?:^|[ +-]){re.escape(name)} +(\[.*\])$"
     return re.findall(line, get("topology/{instance}")["Details"], re.MULTILINE)[:1]
@@ -91,33 +91,33 @@ def _set_domain_instance(get: Get, _options: Options) -> Iterable[str]:
 
 
 def _domain_instance(get: Get, _options: Options) -> Iterable[str]:
-    found = list(printers.bare_keys(get(f"tagged?tag={_domain_tag(get)}")))
-    if not found:
+    servers = list(printers.bare_keys(get(f"tagged?tag={_domain_tag(get)}")))
+    if not servers:
         raise ClientError("no server is recorded for this domain: run set-heuristic-domain-instance first")
-    return found
+    return servers
 
 
-def _resolves(get: Get, _options: Options) -> Iterable[str]:
+def _resolved_hosts(get: Get, _options: Options) -> Iterable[str]:
     cache = get("hostname-resolve-cache")["Details"]
-    return [f"{host} {one['Object']}" for host, one in sorted(cache.items())]
+    return [f"{host} {entry['Object']}" for host, entry in sorted(cache.items())]
 
 
-def _unresolves(get: Get, _options: Options) -> Iterable[str]:
-    names = {one["Key"]["Hostname"]: one["UnresolvedHostname"] for one in get("all-instances")}
+def _unresolved_hosts(get: Get, _options: Options) -> Iterable[str]:
+    names = {server["Key"]["Hostname"]: server["UnresolvedHostname"] for server in get("all-instances")}
     return [f"{host} {name}" for host, name in sorted(names.items()) if name]
 
 
 def _gh_ost_replicas(get: Get, _options: Options) -> Iterable[str]:
-    def is_usable(one: Any) -> bool:
+    def is_usable(row: Any) -> bool:
         is_replicating = (
-            one["IsLastCheckValid"] and one["ReplicationSQLThreadRuning"] and one["ReplicationIOThreadRuning"]
+            row["IsLastCheckValid"] and row["ReplicationSQLThreadRuning"] and row["ReplicationIOThreadRuning"]
         )
         logs_rows = (
-            one["LogBinEnabled"] and one["LogReplicationUpdatesEnabled"] and one["Binlog_format"] == "ROW"
+            row["LogBinEnabled"] and row["LogReplicationUpdatesEnabled"] and row["Binlog_format"] == "ROW"
         )
-        return bool(is_replicating and logs_rows and not one["SQLDelay"])
+        return bool(is_replicating and logs_rows and not row["SQLDelay"])
 
-    return printers.keys([one for one in get("cluster/{hint}") if is_usable(one)])
+    return printers.keys([server for server in get("cluster/{hint}") if is_usable(server)])
 
 
 def _pool_members(get: Get, _options: Options) -> Iterable[str]:
@@ -129,8 +129,8 @@ def _pool_members(get: Get, _options: Options) -> Iterable[str]:
             )
 
 
-def _rules(get: Get, _options: Options) -> Iterable[str]:
-    return [f"{printers.key_text(one)} {one['PromotionRule']}" for one in get("bulk-promotion-rules")]
+def _promotion_rules(get: Get, _options: Options) -> Iterable[str]:
+    return [f"{printers.key_text(rule)} {rule['PromotionRule']}" for rule in get("bulk-promotion-rules")]
 
 
 def _in_maintenance(get: Get, _options: Options) -> Iterable[str]:
@@ -138,26 +138,27 @@ def _in_maintenance(get: Get, _options: Options) -> Iterable[str]:
 
 
 COMPOSED = (
-    composed("find", _find, "pattern", "List the servers whose host name matches a regular expression"),
-    composed("which-lost-in-recovery", _lost, "", "List the servers that are downtimed as lost-in-recovery"),
+    composed("find", _find_servers, "pattern", "List the servers whose host name matches --pattern"),
+    composed("which-lost-in-recovery", _lost_in_recovery, "", "List servers downtimed as lost-in-recovery"),
     composed(
         "ack-instance-recoveries",
-        _acknowledge,
+        _ack_recoveries,
         "instance reason",
         "Acknowledge the recoveries of one server",
         changes=True,
     ),
-    composed("active-nodes", _nodes, "", "List the running orchestray nodes"),
+    composed("active-nodes", _active_nodes, "", "List the running orchestray nodes"),
+    composed("dump-config", _dump_config, "", "Print the local configuration (--config), masking secrets"),
     composed(
-        "dump-config", _configuration, "", "Print the settings of a local file (--config), secrets masked"
+        "get-candidate-replica", _candidate_replica, "instance", "Print a server's best replacement replica"
     ),
     composed(
-        "get-candidate-replica", _candidate, "instance", "Print the replica that would replace a server"
+        "get-cluster-heuristic-lag",
+        _heuristic_lag,
+        HINT,
+        "Print the highest lag of a cluster's control replicas",
     ),
-    composed(
-        "get-cluster-heuristic-lag", _lag, HINT, "Print the largest lag of a cluster's control replicas"
-    ),
-    composed("instance-status", _status, "instance", "Print the short description of a server"),
+    composed("instance-status", _instance_status, "instance", "Print a one-line status of a server"),
     composed(
         "set-heuristic-domain-instance",
         _set_domain_instance,
@@ -171,17 +172,16 @@ COMPOSED = (
         HINT,
         "Print the server recorded under a cluster's domain",
     ),
-    composed("show-resolve-hosts", _resolves, "", "List host names and what they resolve to"),
-    composed("show-unresolve-hosts", _unresolves, "", "List the names registered for replicas to connect to"),
+    composed("show-resolve-hosts", _resolved_hosts, "", "List host names and what they resolve to"),
+    composed(
+        "show-unresolve-hosts", _unresolved_hosts, "", "List the host names registered for replicas to use"
+    ),
     composed(
         "which-cluster-gh-ost-replicas", _gh_ost_replicas, HINT, "List the replicas that gh-ost can read from"
     ),
     composed(
-        "cluster-pool-instances",
-        _pool_members,
-        "",
-        "List cluster, alias, pool and server of all pool members",
+        "cluster-pool-instances", _pool_members, "", "List all pool members: cluster, alias, pool and server"
     ),
-    composed("bulk-promotion-rules", _rules, "", "List the registered promotion rules"),
+    composed("bulk-promotion-rules", _promotion_rules, "", "List the registered promotion rules"),
     composed("in-maintenance", _in_maintenance, "instance", "Print the server if it is in maintenance"),
 )

@@ -1,4 +1,4 @@
-"""Commands that say what a recovery would do, and what one did."""
+"""Commands that preview a recovery or explain a past one."""
 
 from __future__ import annotations
 
@@ -34,6 +34,6 @@ OUTLOOKS = (
         "v2/recoveries/{uid}",
         outlook_printers.replay,
         "uid",
-        "Show the servers on which a recovery (--uid) decided, and decide on them again",
+        "Show the server states that a recovery (--uid) saw, and recompute its decision",
     ),
 )

@@ -1,4 +1,4 @@
-"""Commands about raft members."""
+"""Commands that query the raft cluster or request an election."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ __all__ = ["RAFT"]
 
 RAFT = (
     query("raft-leader", "raft-leader", printers.text, "", "Get identity of raft leader", needs_leader=True),
-    query("raft-health", "raft-health", printers.text, "", "Whether this node is part of a raft quorum"),
+    query("raft-health", "raft-health", printers.text, "", "Check if this node is part of a raft quorum"),
     query(
         "raft-leader-hostname",
         "status",
@@ -23,6 +23,6 @@ RAFT = (
         "raft-yield-hint/{hostname}",
         printers.details_text,
         "hostname",
-        "Request raft re-election, give a hint (-H) of the new leader's name",
+        "Request a raft election, with a hint (-H) at the host name of the new leader",
     ),
 )

@@ -1,4 +1,4 @@
-"""Commands about failures, recoveries and takeovers."""
+"""Commands for failure analysis, recoveries and takeovers."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ RECOVERY = (
         "",
         "Request an analysis of potential crash incidents in all known topologies",
     ),
-    # orchestrator-client sends two requests, the second after the first has repaired everything.
-    # This sends one, with the wanted candidate in it.
+    # orchestrator-client sends two requests, and the second arrives after the recovery has finished.
+    # This client sends a single request that includes the candidate.
     change(
         "recover",
         "recover/{instance}{to}",
@@ -43,7 +43,7 @@ RECOVERY = (
         "follow-promotion/{instance}/{destination}",
         printers.details_key,
         "instance destination",
-        "Record that a server (-d) was promoted by hand in place of this master",
+        "Record that a server (-d) was manually promoted to replace this master",
     ),
     change(
         "ack-cluster-recoveries",
@@ -78,7 +78,7 @@ RECOVERY = (
         "disable-recoveries/{hint}?owner={owner}&reason={reason}&duration={duration}",
         printers.details_text,
         f"{HINT} reason",
-        "Disallow automated recoveries of a cluster (-a) for 10m, or another time (-u); 0s: without end",
+        "Disable automated recoveries of a cluster (-a) for a duration (-u; default 10m, 0s: indefinitely)",
     ),
     change(
         "enable-recoveries",
@@ -99,7 +99,7 @@ RECOVERY = (
         "graceful-master-takeover/{hint}{to}",
         printers.details_successor,
         HINT,
-        "Promote a replica in place of a running master, optionally a certain one (-d)",
+        "Gracefully replace a running master with a replica, which -d may specify",
         plans=True,
         flags=("end-transactions",),
     ),
@@ -108,7 +108,7 @@ RECOVERY = (
         "graceful-master-takeover-auto/{hint}{to}",
         printers.details_successor,
         HINT,
-        "The same; the server may choose, and starts replication on the old master",
+        "Gracefully promote a replica (-d, or the best one), and start replication on the old master",
         plans=True,
         flags=("end-transactions",),
     ),
@@ -117,7 +117,7 @@ RECOVERY = (
         "force-master-failover/{hint}",
         printers.details_successor,
         HINT,
-        "Fail over the master of a cluster whatever its state",
+        "Fail over the master of a cluster, regardless of its state",
         plans=True,
         flags=("accept-loss",),
     ),
@@ -126,7 +126,7 @@ RECOVERY = (
         "force-master-takeover/{hint}/{destination}",
         printers.details_successor,
         f"{HINT} destination",
-        "The same, promoting a certain replica (-d)",
+        "Fail over the master of a cluster to a specific replica (-d), regardless of the master's state",
         plans=True,
         flags=("accept-loss",),
     ),
@@ -144,21 +144,21 @@ RECOVERY = (
         "operations",
         printers.operations,
         "",
-        "List requested operations, running ones and recent ones, with their progress",
+        "List running and recent operations, with their progress",
     ),
     query(
         "operation",
         "operations/{uid}",
         printers.operation,
         "uid",
-        "Show the steps of an operation (--uid), and how far it has come",
+        "Show the steps and progress of an operation (--uid)",
     ),
     change(
         "cancel-operation",
         "cancel-operation/{uid}",
         printers.details_text,
         "uid",
-        "End an operation (--uid) before its next step, and roll it back",
+        "Cancel an operation (--uid) before its next step, and roll it back",
     ),
     change(
         "submit-masters-to-kv-stores",
@@ -167,12 +167,12 @@ RECOVERY = (
         "",
         "Submit a cluster's master (-a), or all masters, to key-value stores",
     ),
-    query("proxysql-test", "proxysql/test", printers.details_texts, "", "Log in to each ProxySQL"),
+    query("proxysql-test", "proxysql/test", printers.details_texts, "", "Test the login to each ProxySQL"),
     query(
         "proxysql-servers",
         "proxysql/servers",
         printers.proxysql_servers,
         "",
-        "List proxy, hostgroup, server, status and weight of what each ProxySQL has in force",
+        "List the runtime servers of each ProxySQL: proxy, hostgroup, server, status and weight",
     ),
 )

@@ -1,4 +1,4 @@
-"""Commands that register something about a server, and that show it."""
+"""Commands for tags, pools, downtimes, maintenance locks, promotion rules and registered host names."""
 
 from __future__ import annotations
 
@@ -42,21 +42,21 @@ REGISTRATIONS = (
         "tagged?tag={tag}",
         printers.bare_keys,
         "tag",
-        "List instances by tags (-t): a,b  a=value  ~a  ~a=value",
+        "List the instances that match a tag expression (-t): a,b  a=value  ~a  ~a=value",
     ),
     change(
         "submit-pool-instances",
         "submit-pool-instances/{pool}?instances={text}",
         printers.details_text,
         "instance pool",
-        "Submit the whole content of a pool (-l): instances (-i) with commas between them",
+        "Set the members of a pool (-l) to a comma-separated list of instances (-i)",
     ),
     query(
         "which-heuristic-cluster-pool-instances",
         "heuristic-cluster-pool-instances/{hint}/{pool}",
         printers.details_instances,
         HINT,
-        "List instances of a cluster which are in a pool (-l) or in any",
+        "List the instances of a cluster that are in a given pool (-l), or in any pool",
     ),
     change(
         "begin-downtime",
@@ -92,13 +92,13 @@ REGISTRATIONS = (
         "register-hostname-unresolve/{instance}/{hostname}",
         printers.details_key,
         "instance hostname",
-        "Have replicas know the host of an instance by another name (-H)",
+        "Register another host name (-H) for replicas to use when connecting to an instance",
     ),
     change(
         "deregister-hostname-unresolve",
         "deregister-hostname-unresolve/{instance}",
         printers.details_key,
         "instance",
-        "Have replicas know the host of an instance by its own name again",
+        "Remove the host name registered for an instance, so that replicas use its real name",
     ),
 )

@@ -1,4 +1,4 @@
-"""Commands about known servers and clusters."""
+"""Commands that discover, forget and list servers and clusters."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ TOPOLOGY = (
         "instance-replicas/{instance}",
         printers.broken,
         "instance",
-        "Output the direct replicas of a given instance that do not replicate, for an error",
+        "Output the direct replicas of a given instance whose replication stopped with an error",
     ),
     query(
         "which-cluster", "cluster-info/{hint}", printers.field("ClusterName"), HINT, "Output a cluster's name"
@@ -139,7 +139,7 @@ TOPOLOGY = (
         "cluster-osc-replicas/{hint}",
         printers.running,
         HINT,
-        "Output those of them that replicate",
+        "Output the control replicas for an online schema change that are currently replicating",
     ),
     query(
         "all-clusters-masters", "masters", printers.keys, "", "List the writeable masters, one per cluster"
@@ -153,7 +153,7 @@ TOPOLOGY = (
         "List downtimed instances, of one cluster or all",
     ),
     query(
-        "dominant-dc", "masters", printers.dominant_data_center, "", "Name the data center of most masters"
+        "dominant-dc", "masters", printers.dominant_data_center, "", "Show the data center with most masters"
     ),
     query(
         "is-replicating",
@@ -181,7 +181,7 @@ TOPOLOGY = (
         "locate-gtid-errant/{instance}",
         printers.details_texts,
         "instance",
-        "List the binary logs that have errant transactions of an instance",
+        "List the binary logs that contain an instance's errant transactions",
     ),
     query(
         "last-pseudo-gtid",

@@ -1,10 +1,10 @@
-"""Commands of the ``orchestrator`` binary that are refused, each with the reason."""
+"""The ``orchestrator`` commands that orchestray does not support, with the reason for each."""
 
 from __future__ import annotations
 
 __all__ = ["UNSUPPORTED"]
 
-_BY_REASON = {
+_COMMANDS_BY_REASON = {
     "Pseudo-GTID is not supported; use GTID, and relocate-replicas or regroup-replicas": (
         "match-replicas rematch regroup-replicas-pgtid"
     ),
@@ -17,4 +17,4 @@ _BY_REASON = {
     "a node deploys its schema when it starts": "redeploy-internal-db",
     "it is internal to orchestrator; use get-candidate-replica": "internal-suggest-promoted-replacement",
 }
-UNSUPPORTED = {name: reason for reason, names in _BY_REASON.items() for name in names.split()}
+UNSUPPORTED = {name: reason for reason, names in _COMMANDS_BY_REASON.items() for name in names.split()}
