@@ -1,4 +1,4 @@
-"""Decides what is done about a failure: candidates ranked with reasons, plans and refusals as data.
+"""Plans failovers, repairs and operations without any I/O. ``services.changes`` executes the plans.
 
-Pure. A plan lists each step with its purpose and its undoing; ``services.changes`` runs it.
+The results are plain data: ranked candidates, refusals, and steps with their purpose and rollback action.
 """

@@ -1,4 +1,4 @@
-"""Updates the cluster record from polls, so that it follows a DBA's finished work without any command."""
+"""Updates the cluster record from polls, so that a DBA's manual changes are picked up automatically."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ from services.planning.reused_gtids import after_promotion, authored_by, with_or
 __all__ = ["SETTLED_SECONDS", "Pending", "strays_of", "updated", "with_restored"]
 
 SETTLED_SECONDS = 60.0
-"""After this long, a detached member has left its cluster, and a read-only master is a standby."""
-_CONNECTING_SECONDS = 10
-"""A replica that its source will refuse can appear to replicate just after it has booted."""
+"""The time after which a detached member counts as removed, and a read-only master as a standby."""
+_STARTUP_GRACE_SECONDS = 10
+"""For this long after startup, a replica can appear to replicate although its source will reject it."""
 
 Pending = Mapping[InstanceKey, tuple[object, float]]
-"""States of servers that change the record if they last, each with the time when it was first seen."""
+"""Server states that will change the record if they persist, each with the time it was first seen."""
 
 
 def updated(
@@ -47,43 +47,43 @@ def updated(
     pending: Pending,
     former_role: Role = Role.MASTER,
 ) -> tuple[Membership, Pending]:
-    """Return the record after the latest polls. ``former_role`` is the master's role in any other record."""
+    """Apply the latest polls to the record. ``former_role`` is the master's role in any other record."""
     cluster = topology.cluster_of(master.key)
     if cluster is None or is_unread(master):
         return record, {}
     if record.master != master.key:
         record = _with_master(after_promotion(record, master), master, former_role)
-    if cluster.master_key != master.key:  # it has become a replica, and must not be reopened after a reset
-        demoted = replace(_own(record), role=Role.GROUP_MEMBER if master.in_group else Role.REPLICA)
+    if cluster.master_key != master.key:  # now a replica, so a channel reset must not make it writable
+        demoted = replace(_master_of(record), role=Role.GROUP_MEMBER if master.in_group else Role.REPLICA)
         is_switch = record.member(cluster.master_key) is not None  # see `promoted_by_hand`
         pending = {master.key: ("replica", topology.now)} if is_switch else {}
         return replace(_with_member(record, demoted), writes=Writes.NEVER), pending
-    update = _Update(record, master, topology, pending)
+    update = _RecordUpdate(record, master, topology, pending)
     return update.record(topology.instances_of(cluster)), update.pending
 
 
 def with_restored(record: Membership, key: InstanceKey) -> Membership:
-    """Return the record after a member has come back with fewer transactions."""
+    """Mark a member as restored, because it has come back with fewer transactions."""
     member = record.member(key)
     if member is None or member.role is Role.GROUP_MEMBER:
         return record
     return _with_member(record, replace(member, was_restored=True, diverged_run=0))
 
 
-def _own(record: Membership) -> Member:
+def _master_of(record: Membership) -> Member:
     member = record.member(record.master)
     assert member is not None, "the master is always a member"
     return member
 
 
 def _with_member(record: Membership, member: Member) -> Membership:
-    others = (one for one in record.members if one.key != member.key)
-    return replace(record, members=tuple(sorted((*others, member), key=lambda one: one.key)))
+    others = (entry for entry in record.members if entry.key != member.key)
+    return replace(record, members=tuple(sorted((*others, member), key=lambda entry: entry.key)))
 
 
 def _with_master(record: Membership, master: Instance, former_role: Role) -> Membership:
     if record.master in master.also_known_as:  # it was only renamed
-        return _with_member(replace(record, master=master.key), replace(_own(record), key=master.key))
+        return _with_member(replace(record, master=master.key), replace(_master_of(record), key=master.key))
     if not record.members:
         was_replica = master.former_master_key.names_a_server and former_role is Role.MASTER
         role = Role.REPLICA if was_replica else former_role
@@ -91,9 +91,9 @@ def _with_master(record: Membership, master: Instance, former_role: Role) -> Mem
     else:
         kind = record.kind
         role = Role.MASTER if kind is ClusterKind.STANDBY else Role.REPLICA
-        if _own(record).role is Role.REPLICA:  # a deposed master is no rival, even if it was never writable
-            record = _with_member(record, replace(_own(record), role=Role.MASTER))
-    # A released store shows by its durability record that the master was writable before it booted.
+        if _master_of(record).role is Role.REPLICA:  # a deposed master is not a rival, even if never writable
+            record = _with_member(record, replace(_master_of(record), role=Role.MASTER))
+    # In the store of an earlier release, the durability record shows that the master was once writable.
     was_writable = not record.members and master.durability.is_protected and master.durability.started_at
     new = Membership(
         kind=ClusterKind.ASYNCHRONOUS if was_writable else kind,
@@ -105,8 +105,8 @@ def _with_master(record: Membership, master: Instance, former_role: Role) -> Mem
     return _with_member(new, Member(key=master.key, server_uuid=master.server_uuid, role=role))
 
 
-class _Update:
-    """One update of the record of a master that is at the top of its cluster."""
+class _RecordUpdate:
+    """Computes the next cluster record for a master that is still the root of its replication tree."""
 
     def __init__(self, record: Membership, master: Instance, topology: Topology, pending: Pending) -> None:
         self._before, self._master, self._topology, self._was_pending = record, master, topology, pending
@@ -116,9 +116,9 @@ class _Update:
     def record(self, cluster: Sequence[Instance]) -> Membership:
         before, master = self._before, self._master
         has_lost = bool(lost_data(master, list(filter(self._is_comparable, cluster)), before))
-        inside = {one.key for one in cluster if not is_unread(one)}
+        inside = {server.key for server in cluster if not is_unread(server)}
         members = [self._master_entry()]
-        keys = (inside | {one.key for one in before.members}) - {master.key}
+        keys = (inside | {member.key for member in before.members}) - {master.key}
         others = [self._topology.instances[key] for key in keys if key in self._topology.instances]
         for key in keys:
             if (server := self._topology.instances.get(key)) is not None:  # otherwise it was forgotten
@@ -129,30 +129,30 @@ class _Update:
                     was_restored=not server.replication_running,
                 )
                 if key in inside:
-                    member = self._compared(_attached(member, server), server, has_lost=has_lost)
+                    member = self._update_history(_refresh_member(member, server), server, has_lost=has_lost)
                 was_promoted = not self._takes_writes and has_taken_over(server, member, master)
                 member = replace(member, was_promoted=was_promoted)
                 member = with_orphans(member, server, master, others, has_lost=has_lost)
                 member = replace(member, is_unconfirmed=self._is_unconfirmed(member, server))
-                members.append(self._confirmed(member, server, is_detached=key not in inside))
-        record = replace(before, members=tuple(sorted(members, key=lambda one: one.key)))
+                members.append(self._confirm_state(member, server, is_detached=key not in inside))
+        record = replace(before, members=tuple(sorted(members, key=lambda entry: entry.key)))
         if not master.read_only:
-            record = self._of_writable(record)
+            record = self._for_writable_master(record)
         elif not has_lost:
-            record = self._of_read_only(record)
-        if len(inside) == 1 < len(members):  # its findings name the former members that could return
+            record = self._for_read_only_master(record)
+        if len(inside) == 1 < len(members):  # the master's findings list former members that could rejoin
             self.pending.setdefault(master.key, ("alone", 0.0))
         return record
 
     def _is_comparable(self, server: Instance) -> bool:
-        """A replica that was polled later may have transactions that the master has written since."""
+        """Return False for a replica that may be ahead only because it was polled after the master."""
         master = self._master
         if is_refused_by_source(server) and not self._before.is_other_run(master.started_at):
-            return self._lasted(server.key, "refused") > 0
+            return self._track_state(server.key, "refused") > 0
         return server.seen_at <= master.seen_at or not server.replication_running
 
     def _master_entry(self) -> Member:
-        master, own = self._master, _own(self._before)
+        master, own = self._master, _master_of(self._before)
         if master.in_group or (master.group_state and master.read_only and self._may_be_in_group()):
             return replace(own, role=Role.GROUP_MEMBER, server_uuid=master.server_uuid)
         if master.read_only:
@@ -160,10 +160,10 @@ class _Update:
         return Member(key=master.key, server_uuid=master.server_uuid, role=Role.MASTER)
 
     def _may_be_in_group(self) -> bool:
-        """A configured group that is not running counts, unless the server has been a master outside it."""
-        return self._before.writes is Writes.NEVER or _own(self._before).role is Role.GROUP_MEMBER
+        """Return whether the master counts as a member of its stopped group, having never run standalone."""
+        return self._before.writes is Writes.NEVER or _master_of(self._before).role is Role.GROUP_MEMBER
 
-    def _of_writable(self, record: Membership) -> Membership:
+    def _for_writable_master(self, record: Membership) -> Membership:
         master = self._master
         return replace(
             record,
@@ -175,20 +175,20 @@ class _Update:
             server_id=master.server_id,
         )
 
-    def _of_read_only(self, record: Membership) -> Membership:
+    def _for_read_only_master(self, record: Membership) -> Membership:
         master, kind, writes = self._master, record.kind, record.writes
         if writes is Writes.WRITABLE and not record.is_other_run(master.started_at):
             writes = Writes.READ_ONLY
-        if _own(record).role is Role.GROUP_MEMBER:
+        if _master_of(record).role is Role.GROUP_MEMBER:
             kind = _group_kind(master) if master.group_state else kind
         elif writes is Writes.READ_ONLY and kind is ClusterKind.ASYNCHRONOUS:
             is_deliberate = master.is_last_check_valid and not master.durability.is_held
-            if is_deliberate and self._lasted(master.key, "read-only") >= SETTLED_SECONDS:
+            if is_deliberate and self._track_state(master.key, "read-only") >= SETTLED_SECONDS:
                 kind = ClusterKind.STANDBY
         return replace(record, kind=kind, writes=writes, gtid_set=master.executed)
 
-    def _lasted(self, key: InstanceKey, state: object) -> float:
-        """Return for how long the master has been polled while a server was in this state."""
+    def _track_state(self, key: InstanceKey, state: object) -> float:
+        """Track a server's state, and return the seconds from its onset to the master's latest poll."""
         before, since = self._was_pending.get(key, (None, 0.0))
         self.pending[key] = state, since if before == state else self._topology.now
         return self._master.seen_at - self.pending[key][1]
@@ -201,8 +201,8 @@ class _Update:
         is_reopened = was_master and not master.read_only and before.is_other_run(master.started_at)
         return member.is_unconfirmed or (is_reopened and not member.is_detached and not member.is_writable)
 
-    def _confirmed(self, member: Member, server: Instance, *, is_detached: bool) -> Member:
-        """Record that a member is detached or writable only once the master was seen writable afterwards."""
+    def _confirm_state(self, member: Member, server: Instance, *, is_detached: bool) -> Member:
+        """Record a member as detached or writable, but only after a later poll shows the master writable."""
         if not is_detached:
             member = replace(member, is_detached=False, has_left=False)
         if server.read_only:
@@ -211,31 +211,31 @@ class _Update:
         if member.has_left or not is_new:
             return member
         state = is_detached, not server.read_only, self._takes_writes
-        seconds = self._lasted(member.key, state)
+        seconds = self._track_state(member.key, state)
         if not self._takes_writes or seconds <= 0 or is_second_writer(server, member, self._master):
             return member
         return replace(
             member,
             is_detached=is_detached,
             is_writable=not server.read_only,
-            has_left=is_detached and seconds >= SETTLED_SECONDS and not self._is_abandoned(server),
+            has_left=is_detached and seconds >= SETTLED_SECONDS and not self._is_migration_to(server),
             is_unconfirmed=member.is_unconfirmed and not server.is_last_check_valid,
         )
 
-    def _is_abandoned(self, server: Instance) -> bool:
-        """Return whether the master has neither a replica nor a write since this server left: a migration."""
+    def _is_migration_to(self, server: Instance) -> bool:
+        """Detect a migration to this server: the master has no replicas, and no writes since the split."""
         master = self._master
         if not master.executed or self._topology.replicas_of(master.key):
             return False
         return not parsed_for(master, master.executed) - held_by(server, master)
 
-    def _compared(self, member: Member, server: Instance, *, has_lost: bool) -> Member:
-        """Mark the members that have what a master lacks which was made writable despite its loss."""
+    def _update_history(self, member: Member, server: Instance, *, has_lost: bool) -> Member:
+        """Record whether a member has transactions that the master lost before it was made writable."""
         master = self._master
         if master.read_only or not (has_lost or member.history is not History.SAME):
             return member
         extra = held_by(server, master) - parsed_for(master, master.executed)
-        extra = numbered_by_others(extra, server, ()) if not server.is_mariadb else extra  # merely errant
+        extra = numbered_by_others(extra, server, ()) if not server.is_mariadb else extra  # ignore errant
         is_following = server.is_last_check_valid and server.replication_running
         if member.history is History.DIVERGED and abs(member.diverged_run - server.started_at) <= 1:
             history = History.DIVERGED
@@ -243,11 +243,11 @@ class _Update:
             history = History.AHEAD if numbered_by_others(extra, master, ()) else History.SAME
         elif master.is_last_check_valid and extra:
             history = History.DIVERGED
-        else:  # the master may since have reused the numbers of the transactions that it lost
+        else:  # the master may have reused the GTIDs of the transactions that it lost
             history = member.history
         if history is not History.SAME:
-            self._lasted(member.key, history)
-        # Only the author of a transaction can give its GTID to another one.
+            self._track_state(member.key, history)
+        # A GTID can be reused only by the server that originally generated it.
         is_new = history is History.DIVERGED and bool(authored_by(master, extra))
         return replace(
             member, history=history, diverged_run=server.started_at if is_new else member.diverged_run
@@ -258,8 +258,8 @@ def _group_kind(server: Instance) -> ClusterKind:
     return ClusterKind.GALERA if server.is_galera_node else ClusterKind.GROUP
 
 
-def _attached(member: Member, server: Instance) -> Member:
-    """Return the entry of a server in the master's tree. One that replicates has the identity it has now."""
+def _refresh_member(member: Member, server: Instance) -> Member:
+    """Update the entry of a server in the master's tree. Its server_uuid is accepted while it replicates."""
     run = member.acknowledging_run
     if server.semi_sync_replica_enabled:
         run = run if abs(run - server.started_at) <= 1 else server.started_at
@@ -271,17 +271,17 @@ def _attached(member: Member, server: Instance) -> Member:
         server_uuid=server.server_uuid if server.replication_running else member.server_uuid,
         acknowledging_run=run,
         was_restored=member.was_restored
-        and not (server.replication_running and server.uptime_seconds > _CONNECTING_SECONDS),
+        and not (server.replication_running and server.uptime_seconds > _STARTUP_GRACE_SECONDS),
     )
 
 
 def strays_of(cluster: Cluster, topology: Topology) -> tuple[Instance, ...]:
-    """Return the recorded members that appear in other clusters now, and their sources."""
-    found: dict[InstanceKey, Instance] = {}
+    """Return the recorded members that currently appear in other clusters, together with their sources."""
+    strays: dict[InstanceKey, Instance] = {}
     master = topology.instances.get(cluster.master_key)
     for member in master.membership.members if master is not None else ():
         server = None if member.has_left else topology.instances.get(member.key)
-        while server is not None and server.cluster_name != cluster.name and server.key not in found:
-            found[server.key] = server
+        while server is not None and server.cluster_name != cluster.name and server.key not in strays:
+            strays[server.key] = server
             server = topology.instances.get(server.master_key)
-    return tuple(found.values())
+    return tuple(strays.values())

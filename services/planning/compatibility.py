@@ -1,7 +1,7 @@
-"""Whether one server can replicate from another. Every plan asks ``why_not_follow``.
+"""Checks whether one server can replicate from another. All planners use ``why_not_follow`` for this.
 
-``services.changes.preflight`` checks credentials. Not checked: whether the replica reaches the source,
-``binlog_row_image``, and purged logs where no GTID is used.
+Credentials are checked in ``services.changes.preflight``. Network access from the replica to the source,
+``binlog_row_image``, and purged binary logs without GTID are not checked.
 """
 
 from __future__ import annotations
@@ -31,8 +31,6 @@ _FORMATS = ("STATEMENT", "MIXED", "ROW")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicationPolicy:
-    """The settings that matter here."""
-
     verify_filters: bool = False
     lower_version_allowed: bool = False
     reasonable_maintenance_lag_seconds: float = 20
@@ -41,18 +39,17 @@ class ReplicationPolicy:
 @dataclass(frozen=True, slots=True)
 class GtidGap:
     purged: TransactionSet = GtidSet.EMPTY
-    """What the replica needs and the source can no longer send."""
+    """Transactions that the replica needs and the source has purged from its binary logs."""
     errant: TransactionSet = GtidSet.EMPTY
     """Errant transactions of the source that the replica would receive."""
 
 
 def uses_gtid(replica: Instance) -> bool:
-    """It finds its position in its source by GTID."""
     return replica.using_oracle_gtid or replica.using_mariadb_gtid
 
 
 def keeps_relay_log(replica: Instance) -> bool:
-    """Over a change of its source. MySQL does while the SQL thread runs; MariaDB has to apply it first."""
+    """Return whether retrieved transactions survive a change of source. MariaDB has to apply them first."""
     return replica.applier_state is ThreadState.RUNNING and not (
         replica.is_mariadb and replica.sql_delay_seconds
     )
@@ -66,46 +63,46 @@ def why_not_follow(
     *,
     in_place_of: Instance | None = None,
 ) -> str:
-    """The first reason why ``replica`` cannot be pointed to ``source``; empty if there is none.
+    """Return the first reason why ``replica`` cannot replicate from ``source``, or "" if it can.
 
-    A failover passes the ``gap`` that will remain after its catch-up; the default is that of the last polls.
-    With ``in_place_of``, the replica must get the same data as from that server.
+    A failover passes the ``gap`` that will remain after the catch-up. By default it comes from the last
+    polls. If ``in_place_of`` is given, the new source must supply the same data as that server.
     """
     if reason := why_not_replicate(replica, source, policy):
         return f"{replica.key} cannot replicate from {source.key}. Reason: {reason}"
-    if in_place_of is not None and not _passes_same_data(replica, in_place_of, source):
+    if in_place_of is not None and not _supplies_same_data(replica, in_place_of, source):
         return f"{source.key} and {in_place_of.key} have different replication filters"
     if gap is None:
-        if reason := _why_other_gtids(replica, source) if uses_gtid(replica) else "":
+        if reason := _why_gtid_mismatch(replica, source) if uses_gtid(replica) else "":
             return reason
         try:
             gap = _polled_gap(replica, source)
         except GtidSyntaxError as error:
-            return _incomparable(replica, source, error)
+            return _incomparable_message(replica, source, error)
     return why_purged(replica, source, gap.purged) or _why_errant(replica, source, gap.errant)
 
 
 def why_not_replicate(replica: Instance, source: Instance, policy: ReplicationPolicy) -> str:
-    """The part of ``why_not_follow`` that depends on settings alone, for ``can-replicate-from``."""
+    """Run only those replication checks that depend on server settings, for ``can-replicate-from``."""
     checks = (
-        _why_not_logged(replica, source),
+        _why_no_binlog(replica, source),
         "" if policy.lower_version_allowed else _why_lower_version(replica, source),
-        _why_not_this_format(replica, source),
+        _why_format_mismatch(replica, source),
         _why_filtered(replica, source) if policy.verify_filters else "",
-        _why_same(replica, source),
+        _why_duplicate_id(replica, source),
         _why_delayed(replica, source, policy),
     )
     return next(filter(None, checks), "")
 
 
 def why_not_replicate_by_gtid(replica: Instance, source: Instance) -> str:
-    """Why it cannot find its place in ``source`` by GTID; empty if it can."""
+    """Return why the replica cannot use GTID auto-positioning with the source, or "" if it can."""
     try:
-        return _why_other_gtids(replica, source) or why_purged(
+        return _why_gtid_mismatch(replica, source) or why_purged(
             replica, source, _polled_gap(replica, source).purged
         )
     except GtidSyntaxError as error:
-        return _incomparable(replica, source, error)
+        return _incomparable_message(replica, source, error)
 
 
 def why_purged(replica: Instance, source: Instance, purged: TransactionSet) -> str:
@@ -117,17 +114,17 @@ def why_purged(replica: Instance, source: Instance, purged: TransactionSet) -> s
 
 
 def is_older(replica: Instance, source: Instance) -> bool:
-    """By release series: patch levels do not matter for replication."""
+    """Return whether the replica runs an older release series than the source, ignoring patch levels."""
     if replica.version == source.version:
         return False
     return Version.parse(replica.version).numbers[:2] < Version.parse(source.version).numbers[:2]
 
 
-def _incomparable(replica: Instance, source: Instance, error: GtidSyntaxError) -> str:
+def _incomparable_message(replica: Instance, source: Instance, error: GtidSyntaxError) -> str:
     return f"the GTID sets of {replica.key} and {source.key} cannot be compared: {error}"
 
 
-def _why_other_gtids(replica: Instance, source: Instance) -> str:
+def _why_gtid_mismatch(replica: Instance, source: Instance) -> str:
     if (replica.using_mariadb_gtid and source.is_mariadb) or (
         replica.using_oracle_gtid and source.supports_oracle_gtid
     ):
@@ -143,15 +140,15 @@ def _polled_gap(replica: Instance, source: Instance) -> GtidGap:
     held = ",".join(filter(None, (replica.executed, retrieved)))
     if source.is_mariadb:
         return GtidGap(
-            MariadbGtidSet.parse(_beyond(source.gtid_binlog_start, held)) - MariadbGtidSet.parse(held)
+            MariadbGtidSet.parse(_gtids_ahead_of(source.gtid_binlog_start, held)) - MariadbGtidSet.parse(held)
         )
     has = GtidSet.parse(held)
     errant = GtidSet.parse(source.gtid_errant if source.key != replica.master_key else "")
     return GtidGap(GtidSet.parse(source.gtid_purged) - has, errant - has)
 
 
-def _beyond(state: str, held: str) -> str:
-    """MariaDB compares positions by domain: a replica need not know every server id of the past."""
+def _gtids_ahead_of(state: str, held: str) -> str:
+    """Return the GTIDs in ``state`` that are ahead of ``held``. MariaDB compares by domain, not server ID."""
 
     def gtids(text: str) -> list[list[str]]:
         return [part.strip().split("-") for part in text.split(",") if part.strip()]
@@ -171,8 +168,8 @@ def _why_errant(replica: Instance, source: Instance, errant: TransactionSet) -> 
     )
 
 
-def _passes_same_data(replica: Instance, previous: Instance, source: Instance) -> bool:
-    """With less data the replica silently misses rows. With more it breaks on tables that it lacks."""
+def _supplies_same_data(replica: Instance, previous: Instance, source: Instance) -> bool:
+    """Check for equivalent filters. Stricter ones silently drop rows; looser ones fail on missing tables."""
     is_upstream = source.key == previous.master_key
     rules, logged = _filters(previous), previous.binlog_filters
     gets_no_less = is_upstream or (_filters(source) in ("", rules) and source.binlog_filters in ("", logged))
@@ -183,12 +180,12 @@ def _passes_same_data(replica: Instance, previous: Instance, source: Instance) -
     return gets_no_less and gets_no_more
 
 
-def _filters(one: Instance) -> str:
-    """Filters that were stored without their rules equal no others."""
-    return (one.replication_filters or f"unknown on {one.key}") if one.has_replication_filters else ""
+def _filters(host: Instance) -> str:
+    """Return the server's replication filters. Filters stored without their rules match no other server."""
+    return (host.replication_filters or f"unknown on {host.key}") if host.has_replication_filters else ""
 
 
-def _why_not_logged(replica: Instance, source: Instance) -> str:
+def _why_no_binlog(replica: Instance, source: Instance) -> str:
     if replica.key == source.key:
         return f"instance cannot replicate from itself: {replica.key}"
     if not source.log_bin_enabled:
@@ -207,11 +204,11 @@ def _why_lower_version(replica: Instance, source: Instance) -> str:
     )
 
 
-def _why_not_this_format(replica: Instance, source: Instance) -> str:
+def _why_format_mismatch(replica: Instance, source: Instance) -> str:
     if not (replica.log_bin_enabled and replica.log_replica_updates_enabled):
         return ""
     formats = (replica.binlog_format, source.binlog_format)
-    if any(one not in _FORMATS for one in formats) or _FORMATS.index(formats[0]) >= _FORMATS.index(
+    if any(name not in _FORMATS for name in formats) or _FORMATS.index(formats[0]) >= _FORMATS.index(
         formats[1]
     ):
         return ""
@@ -227,7 +224,7 @@ def _why_filtered(replica: Instance, source: Instance) -> str:
     return ""
 
 
-def _why_same(replica: Instance, source: Instance) -> str:
+def _why_duplicate_id(replica: Instance, source: Instance) -> str:
     if replica.server_id == source.server_id:
         return f"identical server id: {source.key} and {replica.key} both have {replica.server_id}"
     if replica.server_uuid and replica.server_uuid == source.server_uuid:
@@ -236,10 +233,10 @@ def _why_same(replica: Instance, source: Instance) -> str:
 
 
 def _why_delayed(replica: Instance, source: Instance, policy: ReplicationPolicy) -> str:
-    theirs = source.sql_delay_seconds
-    if replica.sql_delay_seconds < theirs and theirs > policy.reasonable_maintenance_lag_seconds:
+    delay = source.sql_delay_seconds
+    if replica.sql_delay_seconds < delay and delay > policy.reasonable_maintenance_lag_seconds:
         return (
-            f"{source.key} has higher SQL_Delay ({theirs} seconds) than {replica.key} does "
+            f"{source.key} has higher SQL_Delay ({delay} seconds) than {replica.key} does "
             f"({replica.sql_delay_seconds} seconds)"
         )
     return ""

@@ -1,4 +1,4 @@
-"""Which replicas may be promoted: for failovers, takeovers, forced commands, dry runs and rehearsals."""
+"""Decides which replicas may be promoted in failovers, takeovers (also forced), dry runs and rehearsals."""
 
 from __future__ import annotations
 
@@ -19,80 +19,79 @@ __all__ = ["PromotionPolicy", "bans_of", "for_co_master", "replicates_by_gtid", 
 _RULES = ("must", "prefer", "neutral", "prefer_not", "must_not")
 
 
-def _none(_key: InstanceKey) -> bool:
+def _ignore_none(_key: InstanceKey) -> bool:
     return False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PromotionPolicy:
-    """The settings that promotion depends on, with the same meaning as in orchestrator."""
+    """The settings that control a promotion. They have the same meaning as in orchestrator."""
 
-    ignores: Callable[[InstanceKey], bool] = _none
-    """Whether ``PromotionIgnoreHostnameFilters`` matches a server."""
+    ignores: Callable[[InstanceKey], bool] = _ignore_none
+    """Returns whether a server matches ``PromotionIgnoreHostnameFilters``."""
     prevent_cross_data_center: bool = False
     prevent_cross_region: bool = False
     lag_limit_seconds: int = 0
-    """A replica that lagged so much when the master failed is not promoted
-    (``FailMasterPromotionOnLagMinutes``)."""
+    """The lag at failure time that disqualifies a replica (``FailMasterPromotionOnLagMinutes``)."""
     apply_promotion: bool = True
-    """Open the promoted server and have it forget its source (``ApplyMySQLPromotionAfterMasterFailover``)."""
+    """Make the successor writable and reset its channel (``ApplyMySQLPromotionAfterMasterFailover``)."""
     detach_promoted: bool = False
-    """If it keeps its source, detach it from that (``MasterFailoverDetachReplicaMasterHost``)."""
+    """Detach the successor's channel if it is not reset (``MasterFailoverDetachReplicaMasterHost``)."""
     keeps_surplus: bool = False
-    """The failed master has lost data, so a relay log may have the last copy of a transaction."""
+    """Keep unapplied relay logs: the master has lost data, so they may hold a transaction's last copy."""
     designated: InstanceKey = NO_KEY
     undrainable: frozenset[InstanceKey] = frozenset()
-    """Replicas that were seen not to execute what they retrieved (rule 1)."""
+    """Replicas that have failed to apply their relay logs (rule 1 in docs/recovery.md)."""
     drained: frozenset[InstanceKey] = frozenset()
-    """Replicas without GTID that have executed all that is complete in their relay logs."""
+    """Replicas without GTID that have applied every complete transaction in their relay logs."""
     unfit: Mapping[InstanceKey, str] = field(default_factory=dict)
-    """Replicas that were tried and could not be prepared, and why."""
+    """Replicas that were tried and could not be prepared for promotion, each with the reason."""
     unusable_sources: frozenset[InstanceKey] = frozenset()
     """Replicas that a candidate failed to replicate from."""
     delay_limit_seconds: int = 10
-    """A replica delayed by more than this is not waited for (``ReasonableReplicationLagSeconds``)."""
+    """The longest SQL delay that a failover waits for (``ReasonableReplicationLagSeconds``)."""
     lower_version_allowed: bool = False
     fences: bool = False
-    """There are programs that fence the failed master (``FenceProcesses``)."""
+    """Whether ``FenceProcesses`` are configured to fence the failed master."""
     fence_required: bool = True
     forced: bool = False
-    """An operator accepts the loss that a refusal has shown: rules 1, 3 and 10 do not refuse."""
+    """Whether an operator accepted the reported loss, overriding rules 1, 3 and 10 in docs/recovery.md."""
     must_promote_co_master: bool = True
     is_takeover: bool = False
-    """The master is up, so the candidate must be healthy now."""
+    """Whether this is a planned takeover. The master is still up, so the candidate must be healthy."""
     takeover_lag_seconds: int = 20
     durability: DurabilityPolicy = UNMANAGED
 
     @property
     def replication(self) -> ReplicationPolicy:
-        """A delay does not count against a source here: it ends with the promotion."""
+        """Return the compatibility settings. A source's SQL delay is ignored, as promotion removes it."""
         return ReplicationPolicy(
             lower_version_allowed=self.lower_version_allowed, reasonable_maintenance_lag_seconds=math.inf
         )
 
 
 def rule_order(replica: Instance) -> int:
-    """By promotion rule: 0 is the best."""
+    """Return the rank of the replica's promotion rule, where 0 is the most preferred."""
     return _RULES.index(replica.promotion_rule if replica.promotion_rule in _RULES else "neutral")
 
 
 def for_co_master(failed: Instance, replicas: Sequence[Instance], policy: PromotionPolicy) -> PromotionPolicy:
-    """Only the other co-master may replace a co-master, if the policy says so or it takes writes already."""
-    other = next((one for one in replicas if one.key == failed.master_key), None)
+    """Restrict the promotion to the other co-master, if it is writable or the policy requires this."""
+    other = next((replica for replica in replicas if replica.key == failed.master_key), None)
     if not failed.is_co_master:
         return policy
     if other is not None and not other.read_only:
-        why = f"{other.key}, the other co-master, takes writes"
+        why = f"{other.key}, the other co-master, is writable"
     elif policy.must_promote_co_master and not policy.forced:
         why = f"CoMasterRecoveryMustPromoteOtherCoMaster: only {failed.master_key} may take its place"
     else:
         return policy
-    others = {one.key: why for one in replicas if one.key != failed.master_key}
+    others = {replica.key: why for replica in replicas if replica.key != failed.master_key}
     return replace(policy, unfit={**policy.unfit, **others})
 
 
 def bans_of(failed: Instance, replica: Instance, policy: PromotionPolicy, errant: str) -> list[str]:
-    """Why ``replica`` may not replace the master ``failed``. A reason that a setting causes names its key."""
+    """List the reasons why a replica may not replace the failed master, naming any setting responsible."""
     bans = []
     is_imposed = policy.forced and policy.designated == replica.key
     if replica.promotion_rule == "must_not":
@@ -110,7 +109,7 @@ def bans_of(failed: Instance, replica: Instance, policy: PromotionPolicy, errant
     if not replica.log_bin_enabled:
         bans.append("has no binary log")
     elif not replica.log_replica_updates_enabled:
-        bans.append("does not log what it replicates (log_replica_updates is OFF)")
+        bans.append("does not log replicated transactions (log_replica_updates is OFF)")
     if replica.key in policy.unfit:
         bans.append(policy.unfit[replica.key])
     if replica.has_replication_filters and not is_imposed:
@@ -125,10 +124,10 @@ def bans_of(failed: Instance, replica: Instance, policy: PromotionPolicy, errant
 def _bans_by_settings(failed: Instance, replica: Instance, policy: PromotionPolicy) -> list[str]:
     bans = []
     if policy.prevent_cross_data_center and replica.data_center != failed.data_center:
-        where = "in another data center" if failed.data_center else "the master's is unknown"
+        where = "in another data center" if failed.data_center else "the master's data center is unknown"
         bans.append(f"PreventCrossDataCenterMasterFailover: {where}")
     if policy.prevent_cross_region and replica.region != failed.region:
-        where = "in another region" if failed.region else "the master's is unknown"
+        where = "in another region" if failed.region else "the master's region is unknown"
         bans.append(f"PreventCrossRegionMasterFailover: {where}")
     lag_seconds = _lag_at_failure(failed, replica)
     if 0 < policy.lag_limit_seconds <= lag_seconds:
@@ -137,16 +136,16 @@ def _bans_by_settings(failed: Instance, replica: Instance, policy: PromotionPoli
 
 
 def _lag_at_failure(failed: Instance, replica: Instance) -> int:
-    """A lag grows while there is no master: that part of it is not the replica's."""
-    alone_seconds = max(0.0, replica.checked_at - failed.seen_at) if failed.seen_at else 0.0
-    return int((replica.replication_lag_seconds or 0) - alone_seconds)
+    """Return the replica's lag in seconds, excluding the time for which the master has been down."""
+    outage_seconds = max(0.0, replica.checked_at - failed.seen_at) if failed.seen_at else 0.0
+    return int((replica.replication_lag_seconds or 0) - outage_seconds)
 
 
 def _takeover_bans(
     master: Instance, replica: Instance, policy: PromotionPolicy, errant: str
 ) -> Iterator[str]:
-    """What a failover has to tolerate, and a takeover can wait for."""
-    lag, most = replica.replication_lag_seconds, policy.takeover_lag_seconds
+    """Yield the problems that block a planned takeover, but that a failover has to tolerate."""
+    lag, max_lag = replica.replication_lag_seconds, policy.takeover_lag_seconds
     if master.is_replica and master.master_key != replica.key:
         yield f"{master.key} replicates from {master.master_key}: only its co-master can take over"
     if replica.is_downtimed:
@@ -158,8 +157,8 @@ def _takeover_bans(
         yield f"does not replicate: {why}"
     elif lag is None:
         yield "reports no replication lag"
-    elif lag > most:
-        yield f"lags by {lag} s, more than ReasonableMaintenanceReplicationLagSeconds ({most} s)"
+    elif lag > max_lag:
+        yield f"lags by {lag} s, more than ReasonableMaintenanceReplicationLagSeconds ({max_lag} s)"
     if not replica.read_only:
         yield "is writable: make it read-only first"
     if errant := replica.gtid_errant or (errant if replica.using_mariadb_gtid else ""):

@@ -1,8 +1,8 @@
-"""What a replica holds, as its flavour reports it: what it executed, and what it retrieved.
+"""Determines which transactions a replica has executed and retrieved.
 
-MySQL reports both as sets. MariaDB has states and positions: they are compared with the history of the failed
-master as it was last seen, and what cannot be decided from them is *unknown*. If no replica uses GTID, it is
-the position that each has reached in the master's binary log.
+MySQL reports both as GTID sets. MariaDB reports states and positions, which are compared with the failed
+master's last known history; if that is inconclusive, the result is marked *unknown*. If no replica uses GTID,
+positions in the master's binary log are used instead.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from services.model.transactions import TransactionSet
 
 __all__ = ["Holdings", "executed_by", "holdings_of", "is_trapped", "none_of", "numbered_by_others"]
 
-_NOT_IN_ITS_BINARY_LOGS = 1236  # a source refuses a receiver: purged, or not of this history
+_ER_READING_BINLOG = 1236  # the requested position is purged, or belongs to a different history
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,9 +29,9 @@ class Holdings:
     retrieved: TransactionSet
     purged: TransactionSet
     unreadable: str = ""
-    """Why these are not what it holds; "" if they are."""
+    """The reason why the replica's transactions could not be determined, or "" if they could."""
     unknown: bool = False
-    """It may hold more than is known: no other replica is promoted then (rule 10)."""
+    """The replica may have more transactions, so no other is promoted (rule 10 in docs/recovery.md)."""
 
     @property
     def all(self) -> TransactionSet:
@@ -39,8 +39,8 @@ class Holdings:
 
 
 def none_of(failed: Instance, replicas: Sequence[Instance]) -> TransactionSet:
-    """The empty set, of the kind in which these can be compared."""
-    if any(one.is_mariadb for one in (failed, *replicas)):
+    """Return an empty transaction set of the type that is used to compare these servers."""
+    if any(server.is_mariadb for server in (failed, *replicas)):
         return MariadbGtidSet.EMPTY
     if replicas and not any(replica.using_oracle_gtid for replica in replicas):
         return LogPrefix.EMPTY
@@ -48,7 +48,7 @@ def none_of(failed: Instance, replicas: Sequence[Instance]) -> TransactionSet:
 
 
 def executed_by(instance: Instance, *, like: TransactionSet) -> TransactionSet:
-    """All that it was last seen to have executed, as far as that can be read, in the flavour of ``like``."""
+    """Return the server's executed transactions in the format of ``like``, or an empty set if unreadable."""
     try:
         if isinstance(like, LogPrefix):
             return LogPrefix.up_to(instance.self_coordinates)
@@ -58,11 +58,11 @@ def executed_by(instance: Instance, *, like: TransactionSet) -> TransactionSet:
 
 
 def holdings_of(failed: Instance, replica: Instance, none: TransactionSet) -> Holdings:
-    """``none`` is the empty set of the kind that is used."""
+    """Return the replica's executed, retrieved and purged sets, in the format of the empty set ``none``."""
     try:
         if isinstance(none, LogPrefix):
-            return _by_position(replica)
-        return _of_mariadb(failed, replica) if isinstance(none, MariadbGtidSet) else _of_mysql(replica)
+            return _parse_positions(replica)
+        return _parse_mariadb(failed, replica) if isinstance(none, MariadbGtidSet) else _parse_mysql(replica)
     except GtidSyntaxError:
         mariadb = isinstance(none, MariadbGtidSet)
         return Holdings(none, none, none, "its GTID sets cannot be read", unknown=mariadb)
@@ -73,20 +73,20 @@ def holdings_of(failed: Instance, replica: Instance, none: TransactionSet) -> Ho
 def numbered_by_others(
     transactions: TransactionSet, failed: Instance, replicas: Sequence[Instance]
 ) -> TransactionSet:
-    """Without those that the failed master numbered itself.
+    """Remove the transactions that originated on the failed master.
 
-    One that was never seen alive is known by the name that its replicas have for it.
+    If the master was never polled successfully, it is identified by the UUID or ID that its replicas report.
     """
     if isinstance(transactions, MariadbGtidSet):
-        return transactions.without(_servers_of(failed, replicas))
+        return transactions.without(_master_server_ids(failed, replicas))
     if not isinstance(transactions, GtidSet):
-        return transactions - transactions  # a position in the master's log covers only the master's own
+        return transactions - transactions  # a binary log position covers only the master's transactions
     uuids = {failed.server_uuid, *(replica.master_uuid for replica in replicas)} - {"", "No"}
     return transactions.without(uuids)
 
 
 def is_trapped(replica: Instance) -> bool:
-    """MariaDB by GTID throws the relay log away at any START while both threads are stopped (rule 1)."""
+    """Return whether a START would discard the relay log, as on a fully stopped MariaDB GTID replica."""
     return (
         replica.using_mariadb_gtid
         and replica.receiver_state is ThreadState.STOPPED
@@ -94,53 +94,53 @@ def is_trapped(replica: Instance) -> bool:
     )
 
 
-def _of_mysql(replica: Instance) -> Holdings:
+def _parse_mysql(replica: Instance) -> Holdings:
     return Holdings(
         GtidSet.parse(replica.executed_gtid_set),
         GtidSet.parse(replica.retrieved_gtid_set),
-        _purged(replica),
+        _parse_purged(replica),
     )
 
 
-def _by_position(replica: Instance) -> Holdings:
+def _parse_positions(replica: Instance) -> Holdings:
     executed, retrieved = (
-        LogPrefix.up_to(place) for place in (replica.exec_coordinates, replica.read_coordinates)
+        LogPrefix.up_to(position) for position in (replica.exec_coordinates, replica.read_coordinates)
     )
-    unreadable = "" if executed else "has executed nothing of the master's binary log"
+    unreadable = "" if executed else "has not applied any of the master's binary log"
     return Holdings(executed, executed | retrieved, LogPrefix.EMPTY, unreadable)
 
 
-def _purged(replica: Instance) -> GtidSet:
+def _parse_purged(replica: Instance) -> GtidSet:
     try:
         return GtidSet.parse(replica.gtid_purged)
     except GtidSyntaxError:
         return GtidSet.EMPTY
 
 
-def _of_mariadb(failed: Instance, replica: Instance) -> Holdings:
+def _parse_mariadb(failed: Instance, replica: Instance) -> Holdings:
     none = MariadbGtidSet.EMPTY
     history = MariadbGtidSet.parse(failed.executed)
-    masters = _servers_of(failed, [replica])
+    masters = _master_server_ids(failed, [replica])
     executed = MariadbGtidSet.parse(replica.gtid_binlog_state) | MariadbGtidSet.reached(
         replica.gtid_slave_pos, history, masters
     )
     if not replica.using_mariadb_gtid:
-        why = "does not replicate by GTID: what its relay log holds is unknown"
+        why = "does not replicate by GTID, so the contents of its relay log are unknown"
         drained = replica.exec_coordinates == replica.read_coordinates
         return Holdings(executed, none, none, "" if drained else why, unknown=not drained)
-    if replica.last_io_errno == _NOT_IN_ITS_BINARY_LOGS:
-        why = "was refused by its source (error 1236): it may have another history"
+    if replica.last_io_errno == _ER_READING_BINLOG:
+        why = "was refused by its source (error 1236): it may have a different history"
         return Holdings(none, none, none, why, unknown=not executed <= history)
     retrieved = MariadbGtidSet.reached(replica.gtid_io_pos, history, masters)
     if replica.has_several_sources and history:
-        # A receiver that was restarted has all domains in its position, those of the other sources too.
+        # After a restart, the IO thread's position also includes the domains of the other sources.
         retrieved = retrieved.in_domains_of(history)
-    # Only the master's history counts: followers do not ask for this replica's own transactions.
+    # Only the master's history matters: other replicas never request this replica's errant transactions.
     purged = MariadbGtidSet.parse(replica.gtid_binlog_start) & MariadbGtidSet.reached(
         replica.gtid_slave_pos, history, masters
     )
     return Holdings(executed, retrieved, purged)
 
 
-def _servers_of(failed: Instance, replicas: Iterable[Instance]) -> frozenset[int]:
+def _master_server_ids(failed: Instance, replicas: Iterable[Instance]) -> frozenset[int]:
     return frozenset({failed.server_id, *(replica.master_server_id for replica in replicas)}) - {0}

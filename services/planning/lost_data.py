@@ -1,4 +1,4 @@
-"""Detects a master that has come back empty, from a backup, or as another server."""
+"""Detects a master that came back empty, was restored from a backup, or was replaced by another server."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ __all__ = [
     "written_by",
 ]
 
-_SHOWN_CHARACTERS = 300
+_MAX_GTID_TEXT_LENGTH = 300
 _REFUSED_BY_SOURCE = 1236
 
 
 def parsed_for(server: Instance, gtids: str) -> TransactionSet:
-    """Parse GTIDs in the server's flavour. Those of the other flavour give an empty set."""
+    """Parse a GTID set in the server's flavour. GTIDs of the other flavour yield an empty set."""
     try:
         return parse_gtids(gtids, mariadb=server.is_mariadb)
     except GtidSyntaxError:
@@ -43,7 +43,7 @@ def parsed_for(server: Instance, gtids: str) -> TransactionSet:
 
 
 def held_by(member: Instance, master: Instance) -> TransactionSet:
-    """Return what a member has executed or has in its relay log, in the master's flavour."""
+    """Return the transactions that a member has executed or retrieved, in the master's GTID flavour."""
     none = parsed_for(master, "")
     if member.is_mariadb != master.is_mariadb:
         return none
@@ -51,13 +51,13 @@ def held_by(member: Instance, master: Instance) -> TransactionSet:
 
 
 def written_by(author: Instance, holder: Instance, master: Instance) -> TransactionSet:
-    """Return the transactions of ``author`` that ``holder`` has and the master lacks."""
+    """Return the transactions that originated on ``author``, exist on ``holder`` and not on the master."""
     extra = held_by(holder, master) - parsed_for(master, master.executed)
     return extra - numbered_by_others(extra, author, ())
 
 
 def has_taken_over(replica: Instance, member: Member, master: Instance) -> bool:
-    """Return whether a replica was made writable after the master last was, and has writes that it lacks."""
+    """Return whether a replica was made writable after the master, and has writes that the master lacks."""
     was_seen = master.membership.writes is not Writes.NEVER
     is_new = was_seen and not replica.read_only and not member.is_writable and not replica.in_group
     return (member.was_promoted or is_new) and bool(written_by(replica, replica, master))
@@ -72,7 +72,7 @@ def has_lost_transactions(before: Instance, after: Instance) -> bool:
 
 
 def is_second_writer(server: Instance, member: Member, master: Instance) -> bool:
-    """Return whether a member was promoted unseen, while the master was down."""
+    """Return whether a member was promoted without being noticed, while the master was down."""
     is_root = member.is_unconfirmed and not server.read_only and not server.replication_running
     is_member = is_root and is_recorded_server(server, member, master.membership)
     return is_member and bool(written_by(server, server, master))
@@ -80,7 +80,7 @@ def is_second_writer(server: Instance, member: Member, master: Instance) -> bool
 
 def shown(transactions: TransactionSet) -> str:
     text = str(transactions).replace("\n", "")
-    return text if len(text) <= _SHOWN_CHARACTERS else f"{text[:_SHOWN_CHARACTERS]}…"
+    return text if len(text) <= _MAX_GTID_TEXT_LENGTH else f"{text[:_MAX_GTID_TEXT_LENGTH]}…"
 
 
 def shares_history(server: Instance, record: Membership) -> bool:
@@ -88,14 +88,14 @@ def shares_history(server: Instance, record: Membership) -> bool:
 
 
 def is_recorded_server(server: Instance, member: Member, record: Membership) -> bool:
-    """Return whether this is the member or a copy of the cluster's data, rather than a stranger."""
+    """Return whether the server is the recorded member or has a copy of the cluster's data."""
     if server.server_uuid == member.server_uuid and (server.server_uuid or not record.gtid_set):
         return True
     return shares_history(server, record)
 
 
 def lost_data(master: Instance, servers: Iterable[Instance], record: Membership | None = None) -> str:
-    """Explain how a master differs from the recorded one. Return "" if it does not."""
+    """Describe the data or identity that a master has lost since it was recorded, or return ""."""
     record = record or master.membership
     recorded = record.member(master.key)
     if recorded is None or record.master != master.key:
@@ -107,7 +107,7 @@ def lost_data(master: Instance, servers: Iterable[Instance], record: Membership 
     if missing := parsed_for(master, record.gtid_set) - executed:
         return f"it lacks {shown(missing)}, which it had before its restart"
     if is_other:
-        return f"it is another server, and lacks the recorded server_uuid {recorded.server_uuid}"
+        return f"it is a different server: its server_uuid is not the recorded {recorded.server_uuid}"
     # MariaDB has no server_uuid, and a restore may have changed the server_id in its GTIDs.
     author = replace(master, server_id=record.server_id or master.server_id)
     for server in servers:
@@ -119,7 +119,7 @@ def lost_data(master: Instance, servers: Iterable[Instance], record: Membership 
 
 
 def _lost_while_running(master: Instance, servers: Iterable[Instance]) -> str:
-    """Detect a logical restore: the master refuses a replica that has executed more of its transactions."""
+    """Detect a logical restore: the master rejects a replica that has more of the master's transactions."""
     for server in servers if not master.read_only else ():
         is_refused = server.master_key == master.key and is_refused_by_source(server)
         if is_refused and server.is_mariadb == master.is_mariadb:
@@ -130,14 +130,14 @@ def _lost_while_running(master: Instance, servers: Iterable[Instance]) -> str:
 
 
 def left_ahead(record: Membership) -> tuple[list[Member], bool]:
-    """Return the members that have what a writable master lost, and whether those are all of its replicas."""
-    replicas = [one for one in record.members if one.role is Role.REPLICA and not one.is_detached]
-    ahead = [one for one in replicas if one.history is not History.SAME]
+    """Return the replicas that have data which a writable master lost, and whether all replicas do."""
+    replicas = [member for member in record.members if member.role is Role.REPLICA and not member.is_detached]
+    ahead = [member for member in replicas if member.history is not History.SAME]
     return ahead, bool(ahead) and len(ahead) == len(replicas)
 
 
 def as_recorded(master: Instance) -> Instance:
-    """Return a master that has lost data as it was before, which is what its successor must replace."""
+    """Return the master's recorded state from before it lost data, which its successor has to match."""
     record = master.membership
     recorded = record.member(master.key)
     assert recorded is not None, "only the record can show a loss"
@@ -157,7 +157,8 @@ def as_recorded(master: Instance) -> Instance:
 
 
 def without_refusals(replicas: Sequence[Instance]) -> tuple[Instance, ...]:
-    """Clear error 1236: a master that has lost data refuses exactly the replicas that are intact."""
+    """Clear error 1236 on the replicas: a master that has lost data rejects precisely the intact ones."""
     return tuple(
-        replace(one, last_io_errno=0) if one.last_io_errno == _REFUSED_BY_SOURCE else one for one in replicas
+        replace(replica, last_io_errno=0) if replica.last_io_errno == _REFUSED_BY_SOURCE else replica
+        for replica in replicas
     )

@@ -1,4 +1,4 @@
-"""Plans and refusals: values that can be shown, journalled and executed."""
+"""Data classes for plans and refusals, which can be displayed, journalled and executed."""
 
 from __future__ import annotations
 
@@ -32,13 +32,12 @@ __all__ = [
 
 _SUMMARY_STEPS = 5
 PLAN_CHANGED = "the topology has changed since this was planned, and nothing was done: plan it again"
-"""Why a plan that was confirmed is refused."""
 _Options = TypeVar("_Options", bound=StepOptions)
 
 
 @dataclass(frozen=True, slots=True)
 class SemiSync:
-    """Source-side settings of semi-synchronous replication, carried from the failed master (rule 11)."""
+    """The source-side semi-sync settings that a new master inherits (rule 11 in docs/recovery.md)."""
 
     wait_point: str
     wait_count: int
@@ -57,33 +56,33 @@ class SemiSync:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Step:
-    """One act on one instance. Steps of one ``stage`` run side by side, stages one after another."""
+    """One action on one server. Stages run in order, and the steps within a stage run concurrently."""
 
     number: int
     stage: int
     kind: StepKind
     instance: InstanceKey
     source: InstanceKey = NO_KEY
-    """COVER, REPOINT: the new source; DETACH: the present one; DEPOSE, FENCE: the candidate."""
+    """The new source (COVER, REPOINT), the current source (DETACH), or the candidate (DEPOSE, FENCE)."""
     source_name: str = ""
-    """COVER, REPOINT: the host to configure for the source, if one is registered; else the source's own."""
+    """For COVER and REPOINT, a registered host name to configure instead of the source's own."""
     gtid_set: str = ""
-    """DRAIN, COVER: what must have been executed afterwards; DIAL_OLD_MASTER: what the candidate has then."""
+    """The GTIDs that DRAIN or COVER must reach. For DIAL_OLD_MASTER, the candidate's GTIDs at that point."""
     by_position: bool = False
-    """Without GTID. DRAIN: all that is complete in the relay log; DIAL_OLD_MASTER: no set to compare with."""
+    """GTID is not in use: DRAIN applies all complete transactions, and DIAL_OLD_MASTER compares no GTIDs."""
     place: str = ""
-    """Without GTID, ``file:position``. REPOINT: where to begin; VERIFY: where its own binary log ends."""
-    semi_sync: SemiSync | None = None  # SEMI_SYNC_SOURCE
-    semi_sync_replica: bool = False  # REPOINT: the replica side goes on
+    """Without GTID, the ``file:position`` where REPOINT starts or VERIFY expects the binary log to end."""
+    semi_sync: SemiSync | None = None  # for SEMI_SYNC_SOURCE
+    semi_sync_replica: bool = False  # for REPOINT: enable replica-side semi-sync
     options: StepOptions = NO_OPTIONS
-    """Of the type that the kind declares. It can be left out if all its fields have defaults."""
+    """The options, of the type that the step kind declares. They are optional if all fields have defaults."""
     threads: Threads = Threads.DEFAULT
     may_hang: bool = False
-    """STOP_RECEIVER: the source does not answer, so the receiver may hang in its connect."""
+    """For STOP_RECEIVER: the source is unresponsive, so the IO thread may hang in a connection attempt."""
     required: bool = True
-    """False: its failure is recorded and the plan goes on (a replica that is lost)."""
-    what: str = ""  # in words, for the audit
-    undo: str = ""  # in words, what an abort does about it
+    """If False, a failure (such as a lost replica) is recorded and the plan continues."""
+    what: str = ""  # the description for the audit log
+    undo: str = ""  # the description of the rollback action
 
     def __post_init__(self) -> None:
         expected = self.kind.options
@@ -99,12 +98,12 @@ class Step:
 
     @property
     def starts_receiver(self) -> bool:
-        """Whether the IO thread runs after this step has changed the source."""
+        """Return whether the IO thread is started after this step has changed the source."""
         return self.threads is Threads.DEFAULT or self.threads.has_receiver
 
     @property
     def starts_applier(self) -> bool:
-        """Whether the SQL thread runs after this step has changed the source."""
+        """Return whether the SQL thread is started after this step has changed the source."""
         return self.threads is Threads.DEFAULT or self.threads.has_applier
 
     @property
@@ -126,13 +125,13 @@ class StepList:
         )
 
     def add_stage(self, steps: Sequence[Step]) -> None:
-        """An empty stage gets no number."""
+        """Append the steps as a new stage. An empty list does not use up a stage number."""
         stage = next(self.stages) if steps else 0
         self.made += [replace(step, number=next(self._numbers), stage=stage) for step in steps]
 
 
 def in_sequence(steps: Iterable[Step], first: int = 1) -> tuple[Step, ...]:
-    """Each in a stage of its own."""
+    """Number the steps and give each its own stage, so that they run sequentially."""
     return tuple(replace(step, number=number, stage=number) for number, step in enumerate(steps, first))
 
 
@@ -141,66 +140,64 @@ def stages_of(steps: Iterable[Step]) -> list[list[Step]]:
 
 
 def turning_point(steps: Sequence[Step]) -> Step:
-    """The last step before which all can be undone: the opening or, where nothing is opened, the deposal."""
+    """Return the point of no return: the step that makes a server writable or, failing that, the DEPOSE."""
     openings = [step for step in steps if step.kind is StepKind.OPEN]
     return (openings or [step for step in steps if step.kind is StepKind.DEPOSE])[-1]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ranked:
-    """One replica as a candidate: whether it may be promoted, and every reason that counted."""
+    """A replica's entry in the ranking: whether it may be promoted, and the reasons for its rank."""
 
     key: InstanceKey
     promotable: bool
     reasons: tuple[str, ...]
-    missing: str = ""  # transactions that others hold and it does not
+    missing: str = ""  # transactions that only other replicas have
     errant: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """What will be done, in order. Steps of one stage run side by side, stages one after another."""
+    """The ordered steps of a change. Stages run in order, and the steps within a stage run concurrently."""
 
     name: str
-    """As the API has it: ``relocate-replicas``."""
+    """The operation's name in the API, such as ``relocate-replicas``."""
     subject: InstanceKey
-    """The server that it is about."""
+    """The server that the operation targets."""
     steps: tuple[Step, ...]
     successor: InstanceKey = NO_KEY
-    """Of a takeover: the new master. Of a regrouping: the replica that becomes the source of the others."""
+    """The new master in a takeover or, in a regrouping, the replica that becomes the source of the others."""
     checks: tuple[str, ...] = ()
-    """What was found to hold when this was planned."""
+    """The preconditions that were verified during planning."""
     left_out: Mapping[InstanceKey, str] = field(default_factory=dict)
     """The servers that the plan cannot handle, such as replicas that a failover loses, with the reasons."""
     notes: tuple[str, ...] = ()
-    """What a person should know before confirming it."""
+    """Information that an operator should read before confirming the plan."""
     loss: int | None = None
-    """Of a forced failover: at least so many transactions will be lost."""
+    """For a forced failover, the minimum number of transactions that will be lost."""
     warning: str = ""
-    """Why commits will wait afterwards, or what a rebuild risks. It is among the notes, and in the reply."""
+    """A warning about blocked commits or the risks of a rebuild. It is also in the notes and the reply."""
 
     @property
     def switch(self) -> Step | None:
-        """Of a takeover: the step before which everything can be put back, and after which nothing is."""
+        """Return a takeover's switch step. Failures before it are rolled back, and later ones are not."""
         return next((step for step in self.steps if step.kind is StepKind.SWITCH), None)
 
     @property
     def id(self) -> str:
-        """The same for plans that do the same to the same servers."""
-        steps = ((one.stage, one.kind.value, str(one.instance), str(one.source)) for one in self.steps)
+        """Return a hash that is equal for plans that perform the same actions on the same servers."""
+        steps = ((step.stage, step.kind.value, str(step.instance), str(step.source)) for step in self.steps)
         left_out = sorted(map(str, self.left_out))
-        what = (self.name, str(self.subject), str(self.successor), *steps, *left_out)
-        return hashlib.sha256(repr(what).encode()).hexdigest()[:32]
+        identity = (self.name, str(self.subject), str(self.successor), *steps, *left_out)
+        return hashlib.sha256(repr(identity).encode()).hexdigest()[:32]
 
     @property
     def summary(self) -> str:
-        """Its first steps, in one line."""
         steps = "; ".join(f"{step.instance}: {step.what}" for step in self.steps[:_SUMMARY_STEPS])
         return f"run these steps: {steps}{'; …' if len(self.steps) > _SUMMARY_STEPS else ''}"
 
     @property
     def servers(self) -> tuple[InstanceKey, ...]:
-        """All that it touches."""
         named = (key for step in self.steps for key in (step.instance, step.source))
         return tuple(dict.fromkeys(key for key in named if key != NO_KEY))
 
@@ -213,14 +210,14 @@ class FailoverPlan(Plan):
     cluster_id: str
     ranking: tuple[Ranked, ...] = ()
     abandoned: str = ""
-    """Possibly acknowledged transactions that reachable replicas hold and the candidate does not get."""
+    """Possibly acknowledged transactions that reachable replicas have, but the successor will not get."""
     acknowledging: tuple[InstanceKey, ...] = ()
     substitutes: tuple[InstanceKey, ...] = ()
-    """Replicas that can acknowledge in place of those that fail to follow, the best first."""
+    """Standby semi-sync replicas, best first, to replace any that fail to connect to the new master."""
 
 
 class RefusalCode(str, Enum):
-    """Why no replica is promoted. The values are stored in the records of recoveries."""
+    """The reason why no replica is promoted. The values are stored in recovery records."""
 
     ACKNOWLEDGED_WRITES_MISSING = "acknowledged-writes-missing"
     NO_ELIGIBLE_REPLICA = "no-eligible-replica"
@@ -254,14 +251,14 @@ class Cause:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Refusal:
-    """Nothing is done (rule 10): why, and what a forced promotion would lose."""
+    """A decision to change nothing, with the reason and the loss that a forced promotion would cause."""
 
     cause: Cause
     ranking: tuple[Ranked, ...] = ()
     loss: str = ""
-    """A lower bound in words: what the failed master was last seen to have and no replica has."""
+    """A description of the minimum loss: the failed master's last known transactions that no replica has."""
     way: str = ""
-    """How an operator can have a replica promoted all the same, if that is possible."""
+    """Instructions for promoting a replica anyway, if that is possible."""
 
     @classmethod
     def because(cls, reason: str) -> Refusal:
@@ -270,7 +267,7 @@ class Refusal:
 
     @property
     def rule(self) -> str:
-        """The rule in docs/recovery.md that forbids the failover."""
+        """Return the number of the rule in docs/recovery.md that forbids the failover, as "rule N"."""
         return f"rule {_RULE_NUMBERS[self.cause.code]}"
 
     @property

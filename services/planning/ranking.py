@@ -1,10 +1,9 @@
-"""Ranks the replicas of a master by what promoting each would achieve (rule 2 of docs/recovery.md).
+"""Ranks a master's replicas by the outcome of promoting each of them (rule 2 in docs/recovery.md).
 
-Promotion rules have the same meaning as in orchestrator: a replica with ``must`` or ``prefer`` goes before
-one without, even from another data centre, and if it first has to get from others what it lacks.
-(orchestrator promotes another one first and replaces it afterwards; here it is one step.) A replica with
-``prefer_not`` is promoted only if no other can be, one with ``must_not`` never. Data centre and environment
-decide among equals.
+Promotion rules mean the same as in orchestrator. A ``must`` or ``prefer`` replica ranks above the others,
+even if it is in another data centre or has to catch up first. It is promoted directly, whereas orchestrator
+promotes another replica and then replaces it. A ``prefer_not`` replica is a last resort, and a ``must_not``
+replica is never promoted. Data centre and environment break ties.
 """
 
 from __future__ import annotations
@@ -27,34 +26,34 @@ __all__ = ["Option", "may_apply", "rank"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Option:
-    """The promotion of one candidate."""
+    """The predicted outcome of promoting one candidate."""
 
     candidate: Candidate
     applies: bool
-    """Its SQL thread runs, or may be started."""
+    """Whether the candidate's SQL thread is running or may be started."""
     holders: tuple[Candidate, ...]
-    """The replicas that it catches up from, in order."""
+    """The replicas from which the candidate fetches missing transactions, in order."""
     has: TransactionSet
-    """What it will have executed when it becomes writable."""
+    """The transactions that the candidate will have executed when it becomes writable."""
     missing: TransactionSet
-    """What other reachable replicas hold and it does not, yet."""
+    """The transactions that other reachable replicas have and the candidate currently lacks."""
     abandoned: TransactionSet
-    """What reachable replicas hold and it will not get."""
+    """The transactions that reachable replicas have and the candidate will not get."""
     bans: tuple[str, ...]
 
     def ranked(self, failed: Instance, *, is_safe: bool = True) -> Ranked:
         candidate, instance, reasons = self.candidate, self.candidate.instance, list(self.bans)
         if self.abandoned & self.missing:
-            reasons.append("others hold transactions that it cannot get from them")
+            reasons.append("other replicas have transactions that it cannot fetch")
         elif self.missing:
-            reasons.append(f"catches up {many(self.missing.count, 'transaction')} from others first")
+            reasons.append(f"catches up {many(self.missing.count, 'transaction')} from other replicas first")
         else:
             reasons.append("holds everything that any reachable replica holds")
         if candidate.undrained:
             reasons.append(f"{candidate.undrained.count} transactions wait in its relay log")
         if candidate.errant:
             reasons.append(f"has errant transactions {candidate.errant}")
-        if _is_set_aside(instance):
+        if _is_out_of_service(instance):
             reasons.append("is downtimed" if instance.is_downtimed else "is under maintenance")
         if instance.promotion_rule != "neutral":
             reasons.append(f"promotion rule {instance.promotion_rule}")
@@ -70,19 +69,19 @@ class Option:
 
 
 def rank(failed: Instance, candidates: Sequence[Candidate], policy: PromotionPolicy) -> list[Option]:
-    """An option for each candidate, the best first."""
+    """Evaluate the promotion of each candidate, and return the options with the best first."""
     union = none_of(failed, [candidate.instance for candidate in candidates])
-    for candidate in () if policy.is_takeover else candidates:  # a master that is up supplies everything
+    for candidate in () if policy.is_takeover else candidates:  # a live master supplies all transactions
         union = union | candidate.holds
-    options = (_option(candidate, candidates, union, policy) for candidate in candidates)
-    return sorted(options, key=lambda option: _preference(failed, option, candidates, policy))
+    options = (_evaluate(candidate, candidates, union, policy) for candidate in candidates)
+    return sorted(options, key=lambda option: _sort_key(failed, option, candidates, policy))
 
 
 def may_apply(candidate: Candidate, candidates: Sequence[Candidate], policy: PromotionPolicy) -> bool:
-    """Whether it can apply transactions in order to be promoted.
+    """Return whether the candidate's SQL thread may apply transactions in preparation for a promotion.
 
-    A DBA may have stopped its SQL thread ahead of a harmful statement. The thread is started only if an
-    operator named this replica, or if no other is eligible and this one is not downtimed.
+    A DBA may have stopped the thread just before a harmful statement. It is therefore started only if an
+    operator designated this replica, or if no other replica is eligible and this one is not downtimed.
     """
     if candidate.stall in (None, Stall.BROKEN, Stall.STUCK) or candidate.bans:
         return candidate.stall is None
@@ -90,17 +89,17 @@ def may_apply(candidate: Candidate, candidates: Sequence[Candidate], policy: Pro
         return False
     if candidate.key == policy.designated:
         return True
-    is_last_resort = not any(one.drainable and not one.bans for one in candidates)
-    return is_last_resort and (policy.forced or not _is_set_aside(candidate.instance))
+    is_last_resort = not any(other.drainable and not other.bans for other in candidates)
+    return is_last_resort and (policy.forced or not _is_out_of_service(candidate.instance))
 
 
-def _option(
+def _evaluate(
     candidate: Candidate, candidates: Sequence[Candidate], union: TransactionSet, policy: PromotionPolicy
 ) -> Option:
     # Without GTID, relay logs are applied before the ranking.
     applies = candidate.drainable if candidate.by_position else may_apply(candidate, candidates, policy)
     missing = union - candidate.holds
-    holders = _holders_for(candidate, candidates, policy) if applies and missing else ()
+    holders = _catch_up_sources(candidate, candidates, policy) if applies and missing else ()
     has = candidate.executed | candidate.retrieved if applies else candidate.executed
     for holder in holders:
         has = has | holder.gives
@@ -119,7 +118,7 @@ def _option(
     )
 
 
-def _preference(
+def _sort_key(
     failed: Instance, option: Option, candidates: Sequence[Candidate], policy: PromotionPolicy
 ) -> tuple[object, ...]:
     candidate, instance = option.candidate, option.candidate.instance
@@ -134,7 +133,7 @@ def _preference(
         not is_designated,
         not candidate.drainable,
         bool(others) and not followers and not candidate.by_position,
-        _is_set_aside(instance),
+        _is_out_of_service(instance),
         rule_order(instance),
         bool(option.missing),
         bool(candidate.errant),
@@ -147,44 +146,46 @@ def _preference(
     )
 
 
-def _is_set_aside(replica: Instance) -> bool:
+def _is_out_of_service(replica: Instance) -> bool:
     return replica.is_downtimed or bool(replica.maintenance)
 
 
 def _is_too_new(
     failed: Instance, candidate: Candidate, others: Sequence[Candidate], policy: PromotionPolicy
 ) -> bool:
-    """It was upgraded ahead of the master and of most replicas, which could not follow it."""
+    """Return whether the candidate is newer than the master and most replicas, which could not follow it."""
     if policy.lower_version_allowed or not is_older(failed, candidate.instance):
         return False
     return 2 * sum(is_older(other.instance, candidate.instance) for other in others) > len(others) + 1
 
 
-def _holders_for(
+def _catch_up_sources(
     candidate: Candidate, candidates: Sequence[Candidate], policy: PromotionPolicy
 ) -> tuple[Candidate, ...]:
-    """The replicas from which the candidate gets what it lacks, the fullest first.
+    """Choose the replicas that supply the candidate's missing transactions, the most advanced first.
 
-    Only those whose binary logs it can read, which depends on what it got from the ones before.
+    A replica qualifies only if it has not purged transactions that the candidate still needs at that point.
     """
-    have = candidate.executed | candidate.retrieved  # it is drained first
+    have = candidate.executed | candidate.retrieved  # the relay log is applied first
     holders: list[Candidate] = []
-    left = [other for other in candidates if other is not candidate]
+    rest = [other for other in candidates if other is not candidate]
     while True:
-        useful = [one for one in left if one.gives - have and _can_replicate(one, candidate, have, policy)]
+        useful = [
+            peer for peer in rest if peer.gives - have and _can_replicate(peer, candidate, have, policy)
+        ]
         if not useful:
             return tuple(holders)
-        fullest = min(
+        best = min(
             useful,
-            key=lambda one: (-(one.gives - have).count, bool(one.errant), one.undrained.count, one.key),
+            key=lambda peer: (-(peer.gives - have).count, bool(peer.errant), peer.undrained.count, peer.key),
         )
-        holders.append(fullest)
-        left.remove(fullest)
-        have = have | fullest.gives
+        holders.append(best)
+        rest.remove(best)
+        have = have | best.gives
 
 
 def _can_replicate(
     source: Candidate, replica: Candidate, executed: TransactionSet, policy: PromotionPolicy
 ) -> bool:
-    gap = GtidGap(source.purged - executed)  # errant transactions only lower a rank
+    gap = GtidGap(source.purged - executed)  # errant transactions only lower the rank
     return source.can_serve and not why_not_follow(replica.instance, source.instance, policy.replication, gap)

@@ -1,7 +1,7 @@
-"""Tracks the transactions that a member has and that their author has lost, as in a restore or a rebuild.
+"""Tracks orphaned transactions, which a member has but their originating server lost in a restore or rebuild.
 
-Once the author takes writes again, it gives their GTIDs to other transactions. A comparison of GTID sets then
-misses them, so the cluster record keeps them for the delete gate.
+Once that server accepts writes again, it reuses their GTIDs for new transactions. Comparing GTID sets does
+not reveal the difference, so the cluster record keeps the orphaned GTIDs for the delete gate.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ def authored_by(author: Instance, transactions: TransactionSet) -> TransactionSe
 
 
 def lacks_own(server: Instance, master: Instance) -> str:
-    """Explain why replication cannot complete the server's data: it skips events with its own server_id."""
+    """Return why the server cannot catch up by replication, which skips events with its own server_id."""
     if lacking := authored_by(server, parsed_for(master, master.executed) - held_by(server, master)):
         return f"it lacks {shown(lacking)}, which it wrote itself and would skip as a replica"
     return "it was restored or reset since it was the master" if is_restored_master(server, master) else ""
@@ -36,7 +36,7 @@ def purged_on(server: Instance) -> TransactionSet:
 
 
 def orphaned_on(server: Instance, master: Instance) -> TransactionSet:
-    """Return the server's transactions that their author has lost, according to the cluster record."""
+    """Return the server's transactions that the cluster record lists as lost by their originating server."""
     member = master.membership.member(server.key)
     return parsed_for(master, member.orphaned_gtids if member is not None else "") & held_by(server, master)
 
@@ -44,8 +44,8 @@ def orphaned_on(server: Instance, master: Instance) -> TransactionSet:
 def with_orphans(
     member: Member, server: Instance, master: Instance, others: Iterable[Instance], *, has_lost: bool
 ) -> Member:
-    """Update a member's entry from the latest polls. ``has_lost`` says that the master has lost data."""
-    if server.downtime_reason == REBUILDING:  # the delete gate has passed
+    """Update a member's orphaned GTIDs from the latest polls. ``has_lost`` means the master lost data."""
+    if server.downtime_reason == REBUILDING:  # the delete gate has already approved the rebuild
         return replace(member, orphaned_gtids="", are_gtids_reused=False)
     if server.is_mariadb != master.is_mariadb:
         return member
@@ -56,7 +56,7 @@ def with_orphans(
     orphans = parsed_for(master, member.orphaned_gtids)
     if server.is_last_check_valid:
         orphans &= held
-    if orphans and server.replication_running:  # a DBA's copy of the master has no older binary logs
+    if orphans and server.replication_running:  # a fresh copy of the master has these GTIDs as purged
         orphans -= purged_on(server) & executed
     if extra := held - executed:
         for author in (*others, master) if has_lost else others:
@@ -66,11 +66,11 @@ def with_orphans(
     if not is_reused and master.is_last_check_valid and not master.read_only:
         orphans -= numbered_by_others(orphans & executed, master, ())  # the master has inherited these
         is_reused = bool(orphans & executed)
-    return replace(member, orphaned_gtids=_text(orphans), are_gtids_reused=is_reused and bool(orphans))
+    return replace(member, orphaned_gtids=_single_line(orphans), are_gtids_reused=is_reused and bool(orphans))
 
 
 def _shows_loss(author: Instance, holder: Instance, master: Instance) -> bool:
-    """Return whether the author cannot merely have written the holder's transactions after its own poll."""
+    """Return whether transactions missing on ``author`` were lost, not just written after its last poll."""
     if author.key == holder.key or not author.is_last_check_valid:
         return False
     is_settled = author.seen_at >= holder.seen_at or not holder.replication_running
@@ -80,19 +80,19 @@ def _shows_loss(author: Instance, holder: Instance, master: Instance) -> bool:
 
 
 def after_promotion(record: Membership, promoted: Instance) -> Membership:
-    """If the new master has the old transactions under reused GTIDs, the new ones are the orphans now."""
+    """Mark the newer transactions as orphans if the new master has the older ones under the same GTIDs."""
     own = record.member(promoted.key)
     if own is None or not own.are_gtids_reused:
         return record
     kept = parsed_for(promoted, own.orphaned_gtids)
 
-    def swapped(member: Member) -> Member:
+    def swap_orphans(member: Member) -> Member:
         before = parsed_for(promoted, member.orphaned_gtids)
-        orphans = _text((before - kept) | (kept - before))
+        orphans = _single_line((before - kept) | (kept - before))
         return replace(member, orphaned_gtids=orphans, are_gtids_reused=bool(orphans))
 
-    return replace(record, members=tuple(map(swapped, record.members)))
+    return replace(record, members=tuple(map(swap_orphans, record.members)))
 
 
-def _text(transactions: TransactionSet) -> str:
+def _single_line(transactions: TransactionSet) -> str:
     return str(transactions).replace("\n", "")

@@ -1,4 +1,4 @@
-"""Plans the rollback of any change: the inverse of each step that was begun, the last stage first."""
+"""Plans the rollback of a change by inverting every step that was started, in reverse stage order."""
 
 from __future__ import annotations
 
@@ -36,38 +36,38 @@ _DESCRIPTIONS = {
     StepKind.FORGET_SOURCE: "remove the new replication channel",
     StepKind.RELEASE_WRITES: "release commits that wait for an acknowledgement",
 }
-_STARTED = ApplierOptions(starts_applier=True)
+_START_SQL = ApplierOptions(starts_applier=True)
 _APPLYING = frozenset({StepKind.DRAIN, StepKind.COVER, StepKind.EXECUTE_RETRIEVED})
 
 
 def plan_rollback(
     begun: Sequence[Step], before: Mapping[InstanceKey, Instance], unreachable: Collection[InstanceKey] = ()
 ) -> tuple[Step, ...]:
-    """Each step has the number of the one that it undoes. No replica is moved to an ``unreachable`` source.
+    """Return the rollback steps, each numbered like the step that it reverts.
 
-    A server that is not in ``before`` was never changed.
+    Servers missing from ``before`` were never changed. No replica is moved back to an ``unreachable`` source.
     """
-    # A server whose binary logs were wiped may have no GTIDs, and must not replicate.
+    # A server whose binary logs were reset may have no GTIDs, and must not replicate.
     skipped = {*unreachable, *(step.instance for step in begun if step.kind is StepKind.FORGET_ERRANT)}
-    applying = {step.instance for step in begun if step.kind in _APPLYING or step.options == _STARTED}
+    applying = {step.instance for step in begun if step.kind in _APPLYING or step.options == _START_SQL}
     inverses: dict[tuple[StepKind, InstanceKey], Step] = {}
     for number, stage in enumerate(reversed(stages_of(begun))):
-        for step in (one for one in stage if one.instance in before):
-            for offset, inverse in _inverses(step, before, unreachable):
+        for step in (started for started in stage if started.instance in before):
+            for offset, inverse in _inverse_steps(step, before, unreachable):
                 is_applying = inverse.kind is StepKind.RESTORE_THREADS and inverse.instance in applying
                 inverses[inverse.kind, inverse.instance] = replace(
                     inverse,
                     stage=2 * number + offset,
-                    options=_STARTED if is_applying else inverse.options,
+                    options=_START_SQL if is_applying else inverse.options,
                 )
-    steps = (one for one in inverses.values() if one.instance not in skipped)
-    return tuple(sorted(steps, key=lambda one: one.stage))
+    steps = (step for step in inverses.values() if step.instance not in skipped)
+    return tuple(sorted(steps, key=lambda step: step.stage))
 
 
-def _inverses(
+def _inverse_steps(
     step: Step, before: Mapping[InstanceKey, Instance], unreachable: Collection[InstanceKey]
 ) -> Iterator[tuple[int, Step]]:
-    """Each with 0, or with 1 if it has to run after the others."""
+    """Yield the steps that revert a step, each with a stage offset: 1 if it must run last, otherwise 0."""
 
     def inverse(kind: StepKind, key: InstanceKey = step.instance) -> Step:
         return Step(
@@ -84,17 +84,17 @@ def _inverses(
     elif step.kind.undo is Undo.MOVE and was.master_key.names_a_server:
         if was.master_key in (step.source, *unreachable):
             return
-        yield 0, _moved_back(step, was.master_key)
+        yield 0, _reverse_move(step, was.master_key)
         source = before.get(was.master_key)
         if source is not None and source.semi_sync_master_enabled and was.semi_sync_replica_enabled:
-            # A replica does not acknowledge what it has meanwhile received from another server.
+            # A replica does not acknowledge transactions that it has already received from another server.
             yield 1, replace(inverse(StepKind.RELEASE_WRITES, source.key), source=was.key)
     enables = step.undo and (step.semi_sync_replica or step.kind is StepKind.SEMI_SYNC_REPLICA)
     if enables and not was.semi_sync_replica_enabled:
         yield 1, inverse(StepKind.RESTORE_SEMI_SYNC_REPLICA)
 
 
-def _moved_back(step: Step, source: InstanceKey) -> Step:
+def _reverse_move(step: Step, source: InstanceKey) -> Step:
     return replace(
         step,
         kind=_OPPOSITE_MOVE[step.kind],

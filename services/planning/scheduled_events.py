@@ -1,7 +1,7 @@
-"""What becomes of scheduled events when the master changes.
+"""Plans the handover of scheduled events to a new master.
 
-A replica has every replicated event disabled, whether or not it is enabled on the master. So the events to
-enable are taken from the last poll of the old master.
+Replicated events are always disabled on a replica, whatever their status on the master. The events to enable
+are therefore taken from the last poll of the old master.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ from services.planning.step_options import EventOptions
 
 __all__ = ["events_warning", "moving_events", "restarting_events", "stopping_events"]
 
-_NAMED_AT_MOST = 5
+_MAX_LISTED_EVENTS = 5
 
 
 def moving_events(old: Instance, new: Instance, policy: DurabilityPolicy) -> tuple[Step, ...]:
-    """For the end of a promotion: the new master must be able to commit."""
-    events = _running_on(old)
+    """Plan to enable the events on the new master. This must run last, when the new master can commit."""
+    events = _active_events(old)
     if not policy.moves_events or not events:
         return ()
-    what = f"enable the scheduled events of {old.key}: {_listed(events)}"
+    what = f"enable the scheduled events of {old.key}: {_names(events)}"
     return (step(new, StepKind.ENABLE_EVENTS, what, options=EventOptions(tuple(events)), required=False),)
 
 
@@ -42,11 +42,11 @@ def stopping_events(old: Instance, *, required: bool) -> tuple[Step, ...]:
 
 
 def events_warning(master: Instance, policy: DurabilityPolicy) -> str:
-    """Empty if all events that run on the master would run on its successor."""
-    events = _running_on(master)
+    """Return a warning if a promotion would stop any of the master's scheduled events, otherwise ""."""
+    events = _active_events(master)
     if events and not policy.moves_events:
         return (
-            f"the scheduled events of {master.key} stop when another server takes over ({_listed(events)}): "
+            f"the scheduled events of {master.key} stop when another server takes over ({_names(events)}): "
             "set MoveScheduledEvents"
         )
     if master.event_scheduler and not master.sees_all_events and not events:
@@ -58,11 +58,11 @@ def events_warning(master: Instance, policy: DurabilityPolicy) -> str:
     return ""
 
 
-def _running_on(master: Instance) -> tuple[ScheduledEvent, ...]:
-    """The scheduler of a master that has just booted read-only is yet to be started."""
+def _active_events(master: Instance) -> tuple[ScheduledEvent, ...]:
+    """Return the master's active events, including those that will start once it is writable after a boot."""
     return master.scheduled_events if master.event_scheduler or awaits_reopening(master) else ()
 
 
-def _listed(events: tuple[ScheduledEvent, ...]) -> str:
-    more = len(events) - _NAMED_AT_MOST
-    return ", ".join(map(str, events[:_NAMED_AT_MOST])) + (f" and {more} more" if more > 0 else "")
+def _names(events: tuple[ScheduledEvent, ...]) -> str:
+    more = len(events) - _MAX_LISTED_EVENTS
+    return ", ".join(map(str, events[:_MAX_LISTED_EVENTS])) + (f" and {more} more" if more > 0 else "")

@@ -1,7 +1,7 @@
 """Declares every kind of step: its name in the journal, its options, its privileges and its inverse.
 
-The action of a kind needs I/O, so it is in ``services.changes.steps``, marked with ``@implements``. A kind that
-lacks any of these parts fails when the executor is imported.
+The actions perform I/O, so they are in ``services.changes.steps``, marked with ``@implements``. Importing the
+executor fails if a step kind lacks any of these parts.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _REPLICATION = (Ability.REPLICATION,)
 
 
 class Undo(Enum):
-    """What a rollback restores after a step. ``services.planning.rollback`` turns it into steps."""
+    """The state to restore when a step is rolled back. ``services.planning.rollback`` plans the steps."""
 
     NOTHING = auto()
     WRITES = auto()
@@ -51,12 +51,12 @@ class Undo(Enum):
 
 
 class StepKind(str, Enum):
-    """What a step does. The value is its name in the journal and the API."""
+    """The type of a step. The value is its name in the journal and the API."""
 
     _value_: str
     options: type[StepOptions]
     abilities: tuple[Ability, ...]
-    """The privileges that preflight checks require on the step's own server."""
+    """The privileges that the preflight checks require on the server where the step runs."""
     undo: Undo
 
     def __new__(
@@ -138,8 +138,8 @@ class StepKind(str, Enum):
 
 KINDS_BY_NAME = {kind.value: kind for kind in StepKind}
 MOVING = frozenset({StepKind.MOVE, StepKind.MOVE_BELOW, StepKind.MOVE_UP})
-"""Steps that give a working replica another source."""
+"""Steps that point a working replica to a different source."""
 FOLLOWING = frozenset({StepKind.FOLLOW, StepKind.REJOIN})
-"""Steps that create a replication channel."""
+"""Steps that create a new replication channel."""
 NOT_REPEATED = frozenset({StepKind.KILL_QUERY, StepKind.COPY_DATA})
-"""Steps that are left out after an interruption: they would affect something else by then."""
+"""Steps that are skipped when a change is resumed, because they could affect a different target by then."""

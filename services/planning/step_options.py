@@ -1,7 +1,7 @@
 """Typed options for each family of steps.
 
-The journal keeps the options of a step in one text field, ``argument``. ``encode`` and ``decode`` convert to
-and from that field. Its format is released: a leader of an earlier version must be able to resume the step.
+The journal stores a step's options in the text field ``argument``, using ``encode`` and ``decode``. The
+format must stay compatible, so that a leader running an earlier release can resume the step.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Threads(str, Enum):
     """The replication threads that run after a step has changed a channel."""
 
     DEFAULT = ""
-    """Both threads after a change of the source, and neither after any other change."""
+    """Start both threads after a change of source, and neither after any other change."""
     NONE = "none"
     RECEIVER = "receiver"
     APPLIER = "applier"
@@ -88,7 +88,7 @@ NO_OPTIONS = NoOptions()
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApplierOptions(StepOptions):
     starts_applier: bool = False
-    """The failover starts the SQL thread of a stopped or delayed replica, and a rollback stops it again."""
+    """Start the SQL thread of a stopped or delayed replica. A rollback stops it again."""
     even_if_stalled: bool = False
     """Stop the IO thread even on MariaDB with a stopped SQL thread, where that cannot be undone."""
 
@@ -102,12 +102,12 @@ class ApplierOptions(StepOptions):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OldMasterOptions(StepOptions):
-    """At most one flag is set. With either, the old master's transactions are not fetched."""
+    """At most one of these flags is set. With either, no transactions are fetched from the old master."""
 
     has_lost_data: bool = False
     """The old master has lost data. The failover is abandoned if it has been made writable."""
     even_if_writable: bool = False
-    """A forced failover replaces a master that has lost data, and fences it if it is writable."""
+    """Replace a master that has lost data even if it is writable, and fence it. Forced failovers set this."""
 
     def encode(self) -> str:
         return "even-if-writable" if self.even_if_writable else "has-lost-data" if self.has_lost_data else ""
@@ -122,7 +122,7 @@ class RepointOptions(StepOptions):
     discards_surplus: bool = False
     """With GTID: discard the transactions at the end of the relay log, which were never acknowledged."""
     expected_position: str = ""
-    """Without GTID: the ``file:position`` of its current source that the replica must have applied."""
+    """Without GTID: the ``file:position`` in the current source's binary log that the replica must reach."""
 
     def encode(self) -> str:
         return "discard-surplus" if self.discards_surplus else self.expected_position
@@ -137,14 +137,14 @@ class MoveOptions(StepOptions):
     origin: InstanceKey = NO_KEY
     """The replica's source when the move was planned."""
     reconnects: bool = False
-    """The source stays the same, and the replica reconnects to it."""
+    """Whether the replica only reconnects to its current source."""
 
     def encode(self) -> str:
         return "again" if self.reconnects else "" if self.origin == NO_KEY else str(self.origin)
 
     @classmethod
     def decode(cls, text: str) -> Self:
-        return cls(reconnects=True) if text == "again" else cls(origin=_key_from(text))
+        return cls(reconnects=True) if text == "again" else cls(origin=_parse_key(text))
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,7 +157,7 @@ class RejoinOptions(StepOptions):
 
     @classmethod
     def decode(cls, text: str) -> Self:
-        return cls(_key_from(text))
+        return cls(_parse_key(text))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -178,7 +178,7 @@ class ReadOnlyOptions(StepOptions):
     all_accounts: bool = False
     """Block writes by privileged accounts too, if the flavour can."""
     fences: bool = False
-    """Also disconnect all clients. Commits that are waiting end without a confirmation."""
+    """Also kill all client connections. Waiting commits are not confirmed to their clients."""
 
     def encode(self) -> str:
         return "ending-sessions" if self.fences else "all" if self.all_accounts else ""
@@ -303,8 +303,7 @@ class DurabilityOptions(StepOptions):
 
 @dataclass(frozen=True, slots=True)
 class AwaitOptions(StepOptions):
-    count: int
-    """How many of ``replicas`` must catch up."""
+    count: int  # the number of these replicas that must catch up
     replicas: tuple[InstanceKey, ...]
 
     def encode(self) -> str:
@@ -313,7 +312,7 @@ class AwaitOptions(StepOptions):
     @classmethod
     def decode(cls, text: str) -> Self:
         count, *addresses = text.split()
-        return cls(int(count), tuple(map(_key_from, addresses)))
+        return cls(int(count), tuple(map(_parse_key, addresses)))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -329,6 +328,6 @@ class BlockedOptions(StepOptions):
         return cls(needs_waiting_commits=text == "commits-wait")
 
 
-def _key_from(address: str) -> InstanceKey:
+def _parse_key(address: str) -> InstanceKey:
     host, _, port = address.rpartition(":")
     return InstanceKey(host, int(port)) if host else NO_KEY

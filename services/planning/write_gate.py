@@ -1,7 +1,7 @@
-"""The write gate: the one decision whether a server may be made writable.
+"""The write gate, which is the only place that decides whether a server may be made writable.
 
-Every step that makes a server writable comes from `Verdict.step`. The conditions need positive evidence
-from the cluster record, so a situation that nobody has foreseen is refused.
+Every step that makes a server writable is created by `Verdict.step`. Each condition requires positive
+evidence from the cluster record, so unforeseen situations are refused.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ __all__ = ["Claim", "Condition", "Objection", "Verdict", "write_gate"]
 
 
 class Claim(Enum):
-    """Why a server is to be made writable."""
+    """The reason for making a server writable."""
 
-    RESTARTED = auto()  # a durability policy reopens the master
+    RESTARTED = auto()  # a durability policy makes a restarted master writable again
     READ_ONLY_ROOT = auto()  # RecoverNonWriteableMaster
     ROLLBACK = auto()  # an abandoned change had set the master read-only
     REQUEST = auto()  # set-writeable
@@ -65,7 +65,7 @@ class Objection:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The result of `write_gate`. ``is_overridden`` means that an operator has ordered the change anyway."""
+    """The result of `write_gate`. ``is_overridden`` means that an operator has forced the change."""
 
     server: InstanceKey
     objections: tuple[Objection, ...]
@@ -77,13 +77,13 @@ class Verdict:
 
     @property
     def refusal(self) -> str:
-        """The first objection with its fix, or "" if the server may be made writable."""
+        """Return the first objection and its fix, or "" if the server may be made writable."""
         return "" if self.is_granted else str(self.objections[0])
 
     @property
     def warning(self) -> str:
-        """The conditions that an operator overrides, for the reply, the dry run and the audit."""
-        failed = "; ".join(f"{one.text} ({one.condition.value})" for one in self.objections)
+        """Describe the conditions that an operator has overridden, for the reply, dry run and audit log."""
+        failed = "; ".join(f"{objection.text} ({objection.condition.value})" for objection in self.objections)
         return failed and f"making {self.server} writable overrides the write gate: {failed}"
 
     def step(self, what: str, *, is_switch: bool = False, **more: Any) -> Step:
@@ -97,17 +97,17 @@ class Verdict:
 def write_gate(
     claim: Claim, server: Instance, master: Instance, servers: Iterable[Instance], *, override: bool = False
 ) -> Verdict:
-    """Decide whether ``server`` may be made writable. It is ``master``, or its chosen successor.
+    """Decide whether ``server``, which is either ``master`` or its chosen successor, may be made writable.
 
     ``servers`` must include the recorded members that appear in other clusters, and their sources. A
-    successor's data is judged by the rules that chose it.
+    successor's data is not checked here, because the promotion rules have already done that.
     """
-    known = {one.key: one for one in servers}
+    known = {instance.key: instance for instance in servers}
     objections = [*_no_group(claim, server, master)]
     if not claim.is_succession:
         objections += _identity(master, known)
     objections += _exclusivity(claim, server, master, known)
-    objections += _role_of_predecessor(master, known) if claim.is_succession else _role(claim, master)
+    objections += _check_predecessor_role(master, known) if claim.is_succession else _role(claim, master)
     return Verdict(server.key, tuple(objections), override)
 
 
@@ -120,12 +120,12 @@ def _no_group(claim: Claim, server: Instance, master: Instance) -> Iterator[Obje
     own = record.member(master.key)
     if master.in_group or (own is not None and own.role is Role.GROUP_MEMBER):
         is_galera = master.is_galera_node or record.kind is ClusterKind.GALERA
-        text = f"{master.key} is a member of a {_group_name(is_galera)}, which decides where writes go"
+        text = f"{master.key} is a member of a {_group_name(is_galera)}, which chooses its own writer"
         move = _command("relocate-replicas", master.key, "-d MEMBER")
         fix = f"bring it back into its group, or move its replicas to another member with {move}"
         if claim is Claim.FAILOVER:
             force = _command("force-master-failover", master.key, "--accept-loss")
-            fix += f"; only if all members are gone for good, run {force}"
+            fix += f"; only if all members are permanently lost, run {force}"
         yield Objection(Condition.NO_GROUP, text, fix)
     elif server.in_group:
         yield Objection(
@@ -139,7 +139,7 @@ def _group_name(is_galera: bool) -> str:
 
 def _role(claim: Claim, master: Instance) -> Iterator[Objection]:
     record, key = master.membership, master.key
-    own, fix = record.member(key), f"if it is to take writes, run {_command('set-writeable', key)}"
+    own, fix = record.member(key), f"if it should accept writes, run {_command('set-writeable', key)}"
     if master.master_key.is_detached:
         yield Objection(Condition.ROLE, f"{key} is detached from its source, and was left read-only", fix)
     elif master.is_replica and not master.is_co_master and claim is not Claim.ROLLBACK:
@@ -149,14 +149,14 @@ def _role(claim: Claim, master: Instance) -> Iterator[Objection]:
             yield Objection(Condition.ROLE, f"{key} is not the recorded master of a cluster", fix)
     elif own.role is Role.REPLICA and claim is not Claim.ROLLBACK:
         text = f"{key} was a replica, and has not been writable since it lost its source"
-        yield Objection(Condition.ROLE, text, f"give it a source again, or, {fix}")
+        yield Objection(Condition.ROLE, text, f"point it to a source again, or, {fix}")
     elif claim is Claim.RESTARTED and record.writes is not Writes.WRITABLE and not master.durability.is_held:
         state = "has never been seen writable" if record.writes is Writes.NEVER else "was set read-only"
         yield Objection(Condition.ROLE, f"{key} {state}", fix)
 
 
-def _role_of_predecessor(master: Instance, known: Mapping[InstanceKey, Instance]) -> Iterator[Objection]:
-    """Find a recorded master that is below ``master`` only because a restore brought back an old channel."""
+def _check_predecessor_role(master: Instance, known: Mapping[InstanceKey, Instance]) -> Iterator[Objection]:
+    """Detect a recorded master that replicates from ``master`` only because a restore revived a channel."""
     if master.membership.master == master.key:
         return
     for recorded in known.values():
@@ -167,18 +167,20 @@ def _role_of_predecessor(master: Instance, known: Mapping[InstanceKey, Instance]
 
 
 def _identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> list[Objection]:
-    key, (ahead, are_all) = master.key, left_ahead(master.membership)
+    key, (ahead, all_ahead) = master.key, left_ahead(master.membership)
     fix = (
-        f"to keep its present data, run {_command('set-writeable', key)} and rebuild its replicas; to "
+        f"to keep its current data, run {_command('set-writeable', key)} and rebuild its replicas; to "
         f"promote a replica, run {_command('force-master-failover', key, '--accept-loss')}"
     )
     if loss := lost_data(master, known.values()):
-        fuller = [one for one in known.values() if held_by(one, master) - parsed_for(master, master.executed)]
-        if not any(one.master_key == key for one in fuller):
-            fix = f"no replica has more; if it was restored on purpose, run {_command('set-writeable', key)}"
-            fix += _other_root(master, fuller)
+        newer = [
+            peer for peer in known.values() if held_by(peer, master) - parsed_for(master, master.executed)
+        ]
+        if not any(peer.master_key == key for peer in newer):
+            fix = f"no replica is ahead; if the restore was intended, run {_command('set-writeable', key)}"
+            fix += _follow_promotion_hint(master, newer)
         return [Objection(Condition.IDENTITY, f"{key} has lost data: {loss}", fix)]
-    if are_all:
+    if all_ahead:
         return [Objection(Condition.IDENTITY, f"{key} has lost data that {ahead[0].key} still has", fix)]
     # Without sync_binlog, a crash can lose commits that only an unreachable replica would reveal.
     if (
@@ -187,7 +189,7 @@ def _identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> list[O
         or not master.membership.is_other_run(master.started_at)
     ):
         return []
-    released = {one.key for one in master.departures if one.is_released}
+    released = {departure.key for departure in master.departures if departure.is_released}
     return [
         Objection(
             Condition.IDENTITY,
@@ -200,10 +202,10 @@ def _identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> list[O
     ]
 
 
-def _other_root(master: Instance, fuller: Iterable[Instance]) -> str:
-    """Return a clause about a detached or deposed member that has data which the master has lost."""
-    roots = [one for one in fuller if one.is_last_check_valid and not one.is_replica]
-    root = next((one for one in roots if shares_history(one, master.membership)), None)
+def _follow_promotion_hint(master: Instance, servers_ahead: Iterable[Instance]) -> str:
+    """Suggest follow-promotion if a detached or deposed member has the data that the master lost."""
+    roots = [server for server in servers_ahead if server.is_last_check_valid and not server.is_replica]
+    root = next((server for server in roots if shares_history(server, master.membership)), None)
     if root is None:
         return ""
     command = _command("follow-promotion", master.key, f"-d {root.key}")
@@ -216,7 +218,7 @@ def _exclusivity(
     def is_passive(member: Member) -> bool:
         return member.key not in known or known[member.key].read_only
 
-    for member in sorted(master.membership.members, key=is_passive):  # a refusal names the first one
+    for member in sorted(master.membership.members, key=is_passive):  # a refusal reports only the first
         other = known.get(member.key)
         if other is None or member.has_left or member.key in (server.key, master.key):
             continue
@@ -224,23 +226,23 @@ def _exclusivity(
             if not claim.is_succession:
                 yield Objection(Condition.EXCLUSIVITY, f"{other.key} has not been polled yet")
             continue
-        top = _top_of(other, master, known)
-        if top is None:
-            found = (
-                _took_writes(claim, member, other, master)
-                or _promoted_in_place(claim, member, other, master)
-                or _promoted_unseen(claim, other, master, known)
+        root = _root_of(other, master, known)
+        if root is None:
+            objection = (
+                _check_writes(claim, member, other, master)
+                or _check_writable(claim, member, other, master)
+                or _check_unseen_promotion(claim, other, master, known)
             )
-        elif top.key != server.key and is_recorded_server(other, member, master.membership):
-            found = _promoted_elsewhere(claim, member, top, master, known)
+        elif root.key != server.key and is_recorded_server(other, member, master.membership):
+            objection = _check_rival_root(claim, member, root, master, known)
         else:
-            found = None
-        if found is not None:
-            yield found
+            objection = None
+        if objection is not None:
+            yield objection
 
 
-def _top_of(server: Instance, master: Instance, known: Mapping[InstanceKey, Instance]) -> Instance | None:
-    """Return the root of the server's tree, or None if it is below the master."""
+def _root_of(server: Instance, master: Instance, known: Mapping[InstanceKey, Instance]) -> Instance | None:
+    """Return the root of the server's replication tree, or None if the server is in the master's tree."""
     for _ in known:
         if server.master_key == master.key or server.key == master.master_key:
             return None
@@ -250,8 +252,8 @@ def _top_of(server: Instance, master: Instance, known: Mapping[InstanceKey, Inst
     return server
 
 
-def _took_writes(claim: Claim, member: Member, replica: Instance, master: Instance) -> Objection | None:
-    """Find a replica that has taken writes in the master's place, even if it has restarted since."""
+def _check_writes(claim: Claim, member: Member, replica: Instance, master: Instance) -> Objection | None:
+    """Detect a replica that has accepted writes in place of the master, even if it has restarted since."""
     if claim is Claim.ROLLBACK or not has_taken_over(replica, member, master):
         return None
     promote = _command("force-master-takeover", master.key, f"-d {replica.key} --accept-loss")
@@ -259,18 +261,18 @@ def _took_writes(claim: Claim, member: Member, replica: Instance, master: Instan
         Condition.EXCLUSIVITY,
         f"{replica.key} has written {shown(written_by(replica, replica, master))} since {master.key} was "
         "last writable, and may have been promoted by hand",
-        f"if it was, run {promote}; to do without those writes, run {_override(claim, master)}",
+        f"if it was, run {promote}; to continue without those writes, run {_override_command(claim, master)}",
     )
 
 
-def _override(claim: Claim, master: Instance) -> str:
+def _override_command(claim: Claim, master: Instance) -> str:
     if claim.is_succession:
         return _command("force-master-failover", master.key, "--accept-loss")
     return _command("set-writeable", master.key)
 
 
-def _promoted_in_place(claim: Claim, member: Member, replica: Instance, master: Instance) -> Objection | None:
-    """Find a replica that was made writable after the master last was, without a reset of its channel."""
+def _check_writable(claim: Claim, member: Member, replica: Instance, master: Instance) -> Objection | None:
+    """Detect a replica that was made writable after the master, without having its channel reset."""
     if replica.read_only or not replica.is_last_check_valid or replica.in_group:
         return None
     if claim.is_succession:
@@ -288,15 +290,15 @@ def _promoted_in_place(claim: Claim, member: Member, replica: Instance, master: 
     )
 
 
-def _promoted_unseen(
+def _check_unseen_promotion(
     claim: Claim, replica: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
 ) -> Objection | None:
-    """Find a replica that has written more than its last poll shows, as its own replicas reveal."""
+    """Detect a replica whose own replicas show that it has written more than its last poll reported."""
     if claim.is_succession or (replica.is_last_check_valid and not replica.read_only):
         return None
-    for below in known.values():
-        if below.master_key == replica.key and below.is_last_check_valid:
-            extra = written_by(replica, below, master) - held_by(replica, master)
+    for downstream in known.values():
+        if downstream.master_key == replica.key and downstream.is_last_check_valid:
+            extra = written_by(replica, downstream, master) - held_by(replica, master)
             if extra:
                 state, way = (
                     ("was restored or rebuilt", "")
@@ -304,33 +306,32 @@ def _promoted_unseen(
                     else ("is unreachable", "start it, or, ")
                 )
                 text = f"{replica.key} {state} and has written {shown(extra)}"
-                fix = f"{way}to do without its writes, run {_command('set-writeable', master.key)}"
+                fix = f"{way}to continue without its writes, run {_command('set-writeable', master.key)}"
                 return Objection(Condition.EXCLUSIVITY, f"{text}, so it may have been promoted by hand", fix)
     return None
 
 
-def _promoted_elsewhere(
-    claim: Claim, member: Member, top: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
+def _check_rival_root(
+    claim: Claim, member: Member, root: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
 ) -> Objection | None:
-    """Find a root outside the master's tree that takes the cluster's writes, or has taken some."""
-    is_new = member.role is Role.REPLICA and top.key == member.key
-    is_seen = top.is_last_check_valid or (is_new and not member.is_writable and not claim.is_succession)
-    promoted = f"if it is the master now, run {_command('follow-promotion', master.key, f'-d {top.key}')}"
-    separate = f"if it is a separate cluster, run {_override(claim, master)}"
-    if not top.read_only and is_seen and not top.replication_running:
-        subject = top.key if top.key == member.key else f"{top.key}, the source of {member.key},"
+    """Detect a root outside the master's tree that accepts, or has accepted, the cluster's writes."""
+    is_new = member.role is Role.REPLICA and root.key == member.key
+    is_seen = root.is_last_check_valid or (is_new and not member.is_writable and not claim.is_succession)
+    promoted = f"if it is the master now, run {_command('follow-promotion', master.key, f'-d {root.key}')}"
+    separate = f"if it is a separate cluster, run {_override_command(claim, master)}"
+    if not root.read_only and is_seen and not root.replication_running:
+        subject = root.key if root.key == member.key else f"{root.key}, the source of {member.key},"
         fixes = (promoted, separate) if member.is_writable else (separate, promoted)
         text = f"{subject} is writable and does not replicate from {master.key}"
         return Objection(Condition.EXCLUSIVITY, text, "; ".join(fixes))
-    # A former master leads a cluster of its own only if it was promoted again after it had rejoined.
-    leads_again = member.role is Role.MASTER and top.key == member.key == top.membership.master
+    # A former master heads its own cluster only if it rejoined and was then promoted again.
+    leads_again = member.role is Role.MASTER and root.key == member.key == root.membership.master
     left_unseen = member.role is Role.REPLICA and not member.is_detached
-    if not (leads_again or left_unseen) or top.master_key != NO_KEY:
+    if not (leads_again or left_unseen) or root.master_key != NO_KEY:
         return None
-    # The member need not be the root any more. Its former source may have been promoted, and have lost
-    # those writes since.
+    # The member may no longer be the root: its former source may have been promoted and then lost its writes.
     holder = known[member.key]
-    for author in (holder, *(one for one in known.values() if is_new and one.key == top.former_master_key)):
+    for author in (holder, *(src for src in known.values() if is_new and src.key == root.former_master_key)):
         written = written_by(author, holder, master)
         for other in known.values():
             written = written - held_by(other, master) if other.master_key == master.key else written

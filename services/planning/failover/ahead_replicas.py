@@ -1,7 +1,7 @@
 """Finds unreachable replicas that had more transactions than all reachable ones.
 
-After a power cut the first server to return may be one that lagged. Without lossless semi-sync no other rule
-prevents its promotion, so the recovery can wait for the others.
+After a power failure, the first server to come back may be one that was lagging. Without lossless semi-sync,
+no other rule prevents its promotion, so the recovery can wait for the replicas that were ahead.
 """
 
 from __future__ import annotations
@@ -22,35 +22,35 @@ __all__ = ["Ahead", "seen_ahead"]
 
 @dataclass(frozen=True, slots=True)
 class Ahead:
-    """``what`` describes the transactions that only this replica has."""
+    """An unreachable replica that was ahead. ``what`` describes the transactions that only it has."""
 
     key: InstanceKey
     what: str
 
 
 def seen_ahead(failed: Instance, replicas: Sequence[Instance]) -> tuple[Ahead, ...]:
-    """Unreachable replicas of the failed master that had transactions which no reachable replica has.
+    """Return the unreachable replicas that were last seen with transactions that no reachable replica has.
 
-    Empty under lossless semi-sync, which rule 3 covers. Downtimed replicas are not expected to return.
+    Downtimed replicas are not expected back. Lossless semi-sync is left to rule 3 in docs/recovery.md.
     """
-    there = [replica for replica in replicas if replica.is_last_check_valid]
-    away = [replica for replica in replicas if not replica.is_last_check_valid and not replica.is_downtimed]
-    if not away or not there or has_lossless_settings(failed):
+    reachable = [replica for replica in replicas if replica.is_last_check_valid]
+    down = [replica for replica in replicas if not replica.is_last_check_valid and not replica.is_downtimed]
+    if not down or not reachable or has_lossless_settings(failed):
         return ()
-    none = none_of(failed, there)
+    none = none_of(failed, reachable)
     held = none
-    for replica in there:
+    for replica in reachable:
         held = held | holdings_of(failed, replica, none).all
-    found = []
-    for replica in away:
-        more = holdings_of(failed, replica, none).all - held
-        more = more - numbered_by_others(more, failed, replicas)  # errant ones are not lost
-        if more:
-            found.append(Ahead(replica.key, _in_words(more)))
-    return tuple(found)
+    ahead = []
+    for replica in down:
+        extra = holdings_of(failed, replica, none).all - held
+        extra = extra - numbered_by_others(extra, failed, replicas)  # errant transactions are not a loss
+        if extra:
+            ahead.append(Ahead(replica.key, _describe(extra)))
+    return tuple(ahead)
 
 
-def _in_words(more: TransactionSet) -> str:
-    if isinstance(more, LogPrefix):
-        return f"the master's binary log up to {more}"
-    return many(more.count, "transaction")
+def _describe(extra: TransactionSet) -> str:
+    if isinstance(extra, LogPrefix):
+        return f"the master's binary log up to {extra}"
+    return many(extra.count, "transaction")

@@ -1,7 +1,4 @@
-"""Assesses each replica of a failed master: what it holds, what it can hand over, and what bans it.
-
-What a replica holds is what it retrieved and what it executed, without its errant transactions.
-"""
+"""Assesses the replicas of a failed master: their transactions, and whether they may be promoted."""
 
 from __future__ import annotations
 
@@ -27,10 +24,10 @@ __all__ = ["Candidate", "Stall", "assess"]
 
 
 class Stall(Enum):
-    """Why a replica does not apply its relay log."""
+    """The reason why a replica is not applying its relay log."""
 
     STOPPED = "its SQL thread is stopped"
-    TRAPPED = "both its threads are stopped: a start would discard its relay log (MariaDB)"
+    TRAPPED = "both replication threads are stopped, and starting one would discard its relay log (MariaDB)"
     DELAYED = "it is delayed"
     BROKEN = "its SQL thread stopped with an error"
     STUCK = (
@@ -41,23 +38,23 @@ class Stall(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Candidate:
-    """One reachable replica with its receiver stopped, and what follows from its facts."""
+    """The assessment of a reachable replica whose IO thread has been stopped."""
 
     instance: Instance
     executed: TransactionSet
     retrieved: TransactionSet
     errant: TransactionSet
     purged: TransactionSet
-    bans: tuple[str, ...] = ()  # why it may not be promoted
+    bans: tuple[str, ...] = ()  # the reasons why it may not be promoted
     stall: Stall | None = None
     is_usable_source: bool = True
-    unknown: str = ""  # why it may hold more than is known
-    holds: TransactionSet = field(init=False)
+    unknown: str = ""  # the reason why it may have more transactions than are known
+    holds: TransactionSet = field(init=False)  # executed or retrieved, excluding errant transactions
     gives: TransactionSet = field(init=False)
-    """What others can get from it."""
+    """The transactions that other replicas can fetch from this one."""
 
     def __post_init__(self) -> None:
-        # Once: each candidate is compared with each other one, and there may be hundreds.
+        # Computed once, because candidates are compared pairwise and there may be hundreds.
         holds = (self.executed | self.retrieved) - self.errant
         object.__setattr__(self, "holds", holds)
         object.__setattr__(self, "gives", holds if self.drainable else self.executed - self.errant)
@@ -76,12 +73,12 @@ class Candidate:
 
     @property
     def by_position(self) -> bool:
-        """What it holds is known as a place in the failed master's binary log only."""
+        """Return whether the replica's progress is known only as a position in the master's binary log."""
         return isinstance(self.executed, LogPrefix)
 
     @property
     def can_serve(self) -> bool:
-        """Its binary log has all that it applies. A filter logs the GTIDs, but not the rows."""
+        """Return whether the replica can be a source. With filters, it would log GTIDs without rows."""
         instance = self.instance
         logs_all = instance.log_bin_enabled and instance.log_replica_updates_enabled
         return (
@@ -98,34 +95,33 @@ def assess(
     policy: PromotionPolicy,
     unreachable: Sequence[Instance] = (),
 ) -> tuple[Candidate, ...]:
-    """What each reachable replica holds, what of it is errant, and whether it may be promoted.
+    """Determine each reachable replica's transactions, its errant transactions, and its eligibility.
 
-    Errant transactions did not come from the failed master: only this replica has executed them, the master
-    was not seen to have them, no replica retrieved them, and the master did not number them. If two replicas
-    have other sources as well, what both have executed may come from a source that they share: it is errant
-    too.
+    A transaction is errant if only one replica has executed it, no replica retrieved it, and the failed
+    master neither generated it nor was seen to have it. A transaction that two multi-source replicas have in
+    common is also errant, because it may come from another source that they share.
     """
     none = none_of(failed, replicas)
-    held = {replica.key: _held(failed, replica, none, policy) for replica in replicas}
+    held = {replica.key: _holdings(failed, replica, none, policy) for replica in replicas}
     known = executed_by(failed, like=none)
     for holdings in held.values():
         known = known | holdings.retrieved
     for replica in replicas:
-        # Its co-master, or its predecessor in a takeover since its last poll: its writes are not errant.
+        # Writes of the master's co-master, or of its predecessor in a recent takeover, are not errant.
         if replica.server_id == failed.master_server_id and not policy.is_takeover:
             known = known | held[replica.key].executed
     servers = (failed, *replicas, *unreachable)
     uuids = [instance.server_uuid for instance in servers if instance.server_uuid]
-    several = {replica.key for replica in replicas if replica.has_several_sources}
+    multi_source = {replica.key for replica in replicas if replica.has_several_sources}
     candidates = []
     for replica in replicas:
         holdings = held[replica.key]
         errant = numbered_by_others(holdings.executed - known, failed, replicas)
         for key, others in held.items() if errant else ():
-            if key != replica.key and not {key, replica.key} <= several:
+            if key != replica.key and not {key, replica.key} <= multi_source:
                 errant = errant - others.executed
         bans = bans_of(failed, replica, policy, str(errant))
-        if not policy.is_takeover:  # a master that is up supplies everything itself
+        if not policy.is_takeover:  # a live master supplies all transactions itself
             if not isinstance(none, LogPrefix) and not replicates_by_gtid(replica):
                 bans.append("does not replicate by GTID")
             if holdings.unreadable:
@@ -140,7 +136,7 @@ def assess(
                 errant=errant,
                 purged=holdings.purged,
                 bans=tuple(bans),
-                stall=_stall(replica, holdings, policy),
+                stall=_stall_reason(replica, holdings, policy),
                 is_usable_source=replica.key not in policy.unusable_sources,
                 unknown=holdings.unreadable if holdings.unknown else "",
             )
@@ -148,7 +144,7 @@ def assess(
     return tuple(candidates)
 
 
-def _stall(replica: Instance, holdings: Holdings, policy: PromotionPolicy) -> Stall | None:
+def _stall_reason(replica: Instance, holdings: Holdings, policy: PromotionPolicy) -> Stall | None:
     is_stopped = replica.applier_state is ThreadState.STOPPED
     if is_stopped and replica.last_sql_errno:
         return Stall.BROKEN
@@ -161,8 +157,8 @@ def _stall(replica: Instance, holdings: Holdings, policy: PromotionPolicy) -> St
     return Stall.DELAYED if replica.sql_delay_seconds > policy.delay_limit_seconds else None
 
 
-def _held(failed: Instance, replica: Instance, none: TransactionSet, policy: PromotionPolicy) -> Holdings:
+def _holdings(failed: Instance, replica: Instance, none: TransactionSet, policy: PromotionPolicy) -> Holdings:
     holdings = holdings_of(failed, replica, none)
-    if replica.key in policy.drained:  # what is left is not a whole transaction
+    if replica.key in policy.drained:  # the rest of the relay log is an incomplete transaction
         return replace(holdings, retrieved=holdings.executed)
     return holdings

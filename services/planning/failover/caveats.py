@@ -12,32 +12,32 @@ from services.planning.holdings import none_of
 
 __all__ = ["caveats"]
 
-_DISCARDS = (
+_RELAY_LOG_WARNING = (
     "a restart discards the relay log, so a failover is refused if such a replica crashes together with "
     "the master"
 )
-_OF_ACKNOWLEDGERS: tuple[tuple[Callable[[Instance], bool], str], ...] = (
+_SEMI_SYNC_REPLICA_CHECKS: tuple[tuple[Callable[[Instance], bool], str], ...] = (
     (
-        lambda one: (
-            one.sql_delay_seconds > 0
-            or one.has_replication_filters
-            or one.applier_state is ThreadState.STOPPED
+        lambda replica: (
+            replica.sql_delay_seconds > 0
+            or replica.has_replication_filters
+            or replica.applier_state is ThreadState.STOPPED
         ),
         "semi-sync is enabled on {} (delayed, filtered or stopped): a failover is refused if only such a "
         "replica received the last commit; disable it there with disable-semi-sync-replica",
     ),
     (
-        lambda one: one.using_mariadb_gtid,
-        "MariaDB with GTID ignores relay_log_recovery and sync_relay_log on {}: " + _DISCARDS,
+        lambda replica: replica.using_mariadb_gtid,
+        "MariaDB with GTID ignores relay_log_recovery and sync_relay_log on {}: " + _RELAY_LOG_WARNING,
     ),
     (
-        lambda one: one.relay_log_recovery and not one.using_mariadb_gtid,
+        lambda replica: replica.relay_log_recovery and not replica.using_mariadb_gtid,
         "relay_log_recovery is ON on {}: "
-        + _DISCARDS
+        + _RELAY_LOG_WARNING
         + "; set relay_log_recovery = OFF and sync_relay_log = 1",
     ),
     (
-        lambda one: not one.restart_discards_relay_log and one.sync_relay_log not in (None, 1),
+        lambda replica: not replica.restart_discards_relay_log and replica.sync_relay_log not in (None, 1),
         "sync_relay_log is not 1 on {}: a power loss can drop acknowledged writes there, so a failover is "
         "refused if such a replica restarts together with the master; set sync_relay_log = 1",
     ),
@@ -52,10 +52,10 @@ def caveats(master: Instance, replicas: Sequence[Instance]) -> Iterator[str]:
         yield f"without GTID, a replica that is behind the promoted one is lost{effect}: enable GTID"
     if not has_lossless_settings(master):
         return
-    for applies, text in _OF_ACKNOWLEDGERS:
-        if names := [str(one.key) for one in replicas if acknowledges(one) and applies(one)]:
+    for applies, text in _SEMI_SYNC_REPLICA_CHECKS:
+        if names := [str(replica.key) for replica in replicas if acknowledges(replica) and applies(replica)]:
             yield text.format(", ".join(names))
-    if names := [str(one.key) for one in (master, *replicas) if one.sync_binlog not in (None, 1)]:
+    if names := [str(server.key) for server in (master, *replicas) if server.sync_binlog not in (None, 1)]:
         yield (
             f"sync_binlog is not 1 on {', '.join(names)}: after a power loss, the binary log there can lack "
             "acknowledged writes"

@@ -1,7 +1,7 @@
-"""Plans for a dead master. The numbers are those of the rules in docs/recovery.md.
+"""Plans the failover of a dead master, following the rules in docs/recovery.md.
 
-Two plans, because a candidate can only be chosen once nothing moves any more: ``plan_freeze`` stops every
-receiver; then the replicas are read afresh, and ``plan_promotion`` decides on what was read.
+There are two phases, because a candidate can be chosen only when no more transactions arrive. ``plan_freeze``
+stops all IO threads. The replicas are then read again, and ``plan_promotion`` decides on that state.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ __all__ = ["closed_first", "plan_drain", "plan_freeze", "plan_last_stops", "plan
 
 
 def plan_freeze(cluster_id: str, failed: Instance, replicas: Sequence[Instance]) -> FailoverPlan:
-    """Stop every receiver. A replica that cannot be reached is left; the promotion decides about it."""
+    """Plan to stop all IO threads. Unreachable replicas are skipped, and handled by the promotion plan."""
     steps = tuple(
         Step(
             number=number,
@@ -56,8 +56,8 @@ def plan_freeze(cluster_id: str, failed: Instance, replicas: Sequence[Instance])
 
 
 def plan_last_stops(frozen: Frozen, promotion: FailoverPlan, *, first_step: int) -> FailoverPlan | None:
-    """Stop the receivers that the freeze spared, now that a promotion is possible. None if there are none."""
-    spared = [one for one in frozen.reachable if is_spared(one)]
+    """Plan to stop the IO threads that the freeze skipped, once a promotion is possible, or return None."""
+    spared = [replica for replica in frozen.reachable if is_spared(replica)]
     if not spared:
         return None
     starting, stalled = ApplierOptions(starts_applier=True), ApplierOptions(even_if_stalled=True)
@@ -71,14 +71,14 @@ def plan_last_stops(frozen: Frozen, promotion: FailoverPlan, *, first_step: int)
 
 
 def plan_drain(frozen: Frozen, policy: PromotionPolicy, *, first_step: int) -> FailoverPlan | None:
-    """Without GTID: have the replicas execute their relay logs, so that positions can be compared.
+    """Plan to apply the relay logs of replicas without GTID, so that their positions can be compared.
 
-    None with GTID: then ``plan_promotion`` drains the replicas that need it.
+    Return None if GTID is in use, in which case ``plan_promotion`` applies relay logs where needed.
     """
     if not isinstance(none_of(frozen.failed, frozen.reachable), LogPrefix):
         return None
     candidates = assess(frozen.failed, frozen.reachable, policy)
-    able = [one for one in candidates if may_apply(one, candidates, policy)]
+    able = [candidate for candidate in candidates if may_apply(candidate, candidates, policy)]
     steps = tuple(
         Step(
             number=number,
@@ -87,7 +87,7 @@ def plan_drain(frozen: Frozen, policy: PromotionPolicy, *, first_step: int) -> F
             instance=replica.key,
             by_position=True,
             required=False,
-            what="execute the last complete transaction of its relay log",
+            what="apply its relay log up to the last complete transaction",
         )
         for number, replica in enumerate(able, start=first_step)
     )
@@ -99,7 +99,7 @@ def plan_drain(frozen: Frozen, policy: PromotionPolicy, *, first_step: int) -> F
 def plan_promotion(
     frozen: Frozen, policy: PromotionPolicy, *, first_step: int = 100
 ) -> FailoverPlan | Refusal:
-    """Promote the best replica and have the others replicate from it, or refuse with the reason."""
+    """Plan to promote the best replica and re-point the others to it, or return a refusal."""
     refusal = refusal_of_any(frozen)
     if refusal is not None:
         return refusal
@@ -110,15 +110,17 @@ def plan_promotion(
     candidates = assess(frozen.failed, frozen.reachable, policy, frozen.unreachable)
     options = rank(frozen.failed, candidates, policy)
     eligible = [option for option in options if not option.bans]
-    doubts: dict[TransactionSet, Cause | None] = {}
+    risks: dict[TransactionSet, Cause | None] = {}
     for option in eligible:  # most options end with the same transactions
-        if option.abandoned not in doubts:
-            doubts[option.abandoned] = _doubt(frozen, candidates, option)
+        if option.abandoned not in risks:
+            risks[option.abandoned] = _doubt(frozen, candidates, option)
     ranking = tuple(
-        one.ranked(frozen.failed, is_safe=policy.forced or not (one.abandoned and doubts.get(one.abandoned)))
-        for one in options
+        option.ranked(
+            frozen.failed, is_safe=policy.forced or not (option.abandoned and risks.get(option.abandoned))
+        )
+        for option in options
     )
-    chosen = next((one for one in eligible if doubts[one.abandoned] is None), None)
+    chosen = next((option for option in eligible if risks[option.abandoned] is None), None)
     if policy.forced and eligible and (chosen is None or eligible[0].candidate.key == policy.designated):
         chosen = eligible[0]
     if refusal := succession.refusal(chosen or next(iter(eligible), None)):
@@ -135,34 +137,34 @@ def plan_promotion(
         )
         return succession.completed(plan)
     if eligible:
-        doubt, way = doubts[min(doubts, key=lambda lost: lost.count)], accepting_loss(frozen.failed.key)
+        risk, way = risks[min(risks, key=lambda lost: lost.count)], accepting_loss(frozen.failed.key)
     else:
-        doubt, way = None if policy.forced else _unknown(candidates), way_to_a_candidate(frozen, policy)
+        risk, way = (None if policy.forced else _why_unknown(candidates), way_to_a_candidate(frozen, policy))
     reasons = "; ".join(f"{ranked.key}: {', '.join(ranked.reasons)}" for ranked in ranking)
-    cause = doubt or Cause(
+    cause = risk or Cause(
         RefusalCode.NO_ELIGIBLE_REPLICA, f"no replica may be promoted: {reasons or 'none can be reached'}"
     )
     return Refusal(cause=cause, ranking=ranking, loss=known_loss(frozen.failed, candidates), way=way)
 
 
 def _doubt(frozen: Frozen, candidates: Sequence[Candidate], option: Option) -> Cause | None:
-    """The rule that this promotion may violate, and how."""
+    """Return the first safety rule that this promotion may violate, or None if it is safe."""
     return (
-        _unknown(candidates)
+        _why_unknown(candidates)
         or may_still_acknowledge(frozen, candidates, option)
         or acknowledged_and_gone(frozen, option)
         or abandons_too_much(frozen, candidates, option)
     )
 
 
-def _unknown(candidates: Sequence[Candidate]) -> Cause | None:
-    unknown = "; ".join(f"{one.key} {one.unknown}" for one in candidates if one.unknown)
+def _why_unknown(candidates: Sequence[Candidate]) -> Cause | None:
+    unknown = "; ".join(f"{replica.key} {replica.unknown}" for replica in candidates if replica.unknown)
     return Cause(RefusalCode.NOT_COMPARABLE, unknown) if unknown else None
 
 
 def closed_first(freeze: FailoverPlan) -> FailoverPlan:
-    """``freeze`` behind a step that closes the master. Its replicas still receive then."""
-    closing = Step(
+    """Prepend a step that sets the master read-only while its replicas are still receiving from it."""
+    set_read_only = Step(
         number=1,
         stage=1,
         kind=StepKind.CLOSE_MASTER,
@@ -171,4 +173,4 @@ def closed_first(freeze: FailoverPlan) -> FailoverPlan:
         undo="make it writable again",
     )
     after = (replace(step, number=step.number + 1, stage=step.stage + 1) for step in freeze.steps)
-    return replace(freeze, steps=(closing, *after))
+    return replace(freeze, steps=(set_read_only, *after))

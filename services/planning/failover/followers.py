@@ -1,4 +1,4 @@
-"""Predicts what becomes of the other replicas after a promotion, and which of them acknowledge."""
+"""Predicts which replicas are re-pointed or lost in a promotion, and which become semi-sync replicas."""
 
 from __future__ import annotations
 
@@ -27,13 +27,12 @@ __all__ = ["Followers", "followers_of", "is_guaranteed", "with_their_replicas"]
 class Followers:
     repointed: tuple[Candidate, ...]
     left: tuple[Candidate, ...]
-    """Reachable replicas that keep their source and their relay log."""
+    """Reachable replicas that are not re-pointed, and keep their relay logs."""
     lost: dict[InstanceKey, str]
-    """All that will not get the new master's writes, even if they are re-pointed."""
+    """All servers that will not get the new master's writes, even if re-pointed, each with the reason."""
     acknowledging: tuple[Instance, ...] = ()
     substitutes: tuple[Instance, ...] = ()
-    semi_sync: SemiSync | None = None
-    """For the new master."""
+    semi_sync: SemiSync | None = None  # the settings for the new master
     record: DurabilityRecord = NO_RECORD
     dismissed: tuple[Instance, ...] = ()
     """Replicas on which the durability policy disables semi-sync."""
@@ -43,54 +42,54 @@ def followers_of(
     frozen: Frozen, candidates: Sequence[Candidate], option: Option, policy: PromotionPolicy
 ) -> Followers:
     failed, chosen = frozen.failed, option.candidate
-    lost = {one.key: frozen.why.get(one.key, "could not be reached") for one in frozen.unreachable}
+    lost = {down.key: frozen.why.get(down.key, "could not be reached") for down in frozen.unreachable}
     lost |= {
-        one.key: f"it is a multi-source replica that is managed with another source: point its channel "
-        f"{one.channel_name!r} to {chosen.key} by hand"
-        for one in frozen.below
-        if one.master_key == failed.key
+        replica.key: f"it is a multi-source replica that is managed under another source: point its channel "
+        f"{replica.channel_name!r} to {chosen.key} by hand"
+        for replica in frozen.below
+        if replica.master_key == failed.key
     }
-    # No client saw the surplus committed, and the failed master logged it before sending it. That copy is
-    # deleted only through the delete gate.
+    # No client saw the surplus transactions commit, and the failed master logged them before sending them.
+    # The master's copy can be deleted only through the delete gate.
     may_discard = is_guaranteed(failed, policy) and not policy.keeps_surplus
     repointed, left = [], []
-    for one in candidates:
-        if one is chosen:
+    for replica in candidates:
+        if replica is chosen:
             continue
-        if why := _why_left(one, option, may_discard=may_discard):
-            left.append(one)
+        if why := _why_not_repointed(replica, option, may_discard=may_discard):
+            left.append(replica)
         else:
-            repointed.append(one)
-            why = _why_broken(one, chosen, failed, policy)
+            repointed.append(replica)
+            why = _why_broken(replica, chosen, failed, policy)
         if why:
-            lost[one.key] = why
+            lost[replica.key] = why
     followers = Followers(
         repointed=tuple(repointed), left=tuple(left), lost=with_their_replicas(lost, frozen.below)
     )
-    own = [one for one in frozen.below if one.master_key == chosen.key]
+    own = [replica for replica in frozen.below if replica.master_key == chosen.key]
     was_protected = has_lossless_settings(failed) or failed.durability.protection in (
         Protection.PROTECTED,
         Protection.SUSPENDED,
     )
     if policy.apply_promotion and policy.durability.is_managed and was_protected:
-        return _by_policy(followers, failed, chosen.instance, own, policy)
+        return _apply_durability(followers, failed, chosen.instance, own, policy)
     if policy.apply_promotion and failed.semi_sync_master_enabled:
-        return _as_before(followers, failed, chosen.instance, list(filter(_is_receiving, own)), policy)
+        return _inherit_setup(followers, failed, chosen.instance, list(filter(_is_receiving, own)), policy)
     return followers
 
 
-def _as_before(
+def _inherit_setup(
     followers: Followers, failed: Instance, chosen: Instance, own: Sequence[Instance], policy: PromotionPolicy
 ) -> Followers:
-    """With the semi-sync settings of the failed master."""
+    """Give the new master the failed master's semi-sync settings, and choose its semi-sync replicas."""
     wait_count = max(1, failed.semi_sync_master_wait_count)
-    able = _able_to_acknowledge([*(one.instance for one in followers.repointed), *own])
-    # Replicas that survived, and that only the choice of the successor leaves behind, must not block it.
-    left = [one for one in followers.left if acknowledges(one.instance)]
+    able = _semi_sync_candidates([*(replica.instance for replica in followers.repointed), *own])
+    # Surviving replicas that are left behind only because of the choice of successor must not block commits.
+    left = [replica for replica in followers.left if acknowledges(replica.instance)]
     if 0 < len(able) < wait_count <= len(able) + len(left):
         wait_count = len(able)
     count = max(sum(map(acknowledges, able)), wait_count)
-    # Waiting for replicas that do not exist protects nothing, unless the wait is the guarantee.
+    # Waiting for missing replicas protects nothing, unless the lossless guarantee depends on the wait.
     waits = len(able) >= wait_count or (has_lossless_settings(failed) and not policy.forced)
     semi_sync = SemiSync(
         wait_point=failed.semi_sync_master_wait_point or "AFTER_SYNC",
@@ -99,20 +98,20 @@ def _as_before(
         wait_no_replica=failed.semi_sync_master_wait_no_replica and waits,
     )
     if not waits and chosen.semi_sync_master_clients > sum(map(acknowledges, own)):
-        # It still counts the connection of a dead server, and would wait for that one.
+        # The new master still counts a dead server's connection, and would wait for its acknowledgement.
         semi_sync = replace(semi_sync, timeout_ms=0)
     return replace(
         followers, acknowledging=tuple(able[:count]), substitutes=tuple(able[count:]), semi_sync=semi_sync
     )
 
 
-def _by_policy(
+def _apply_durability(
     followers: Followers, failed: Instance, chosen: Instance, own: Sequence[Instance], policy: PromotionPolicy
 ) -> Followers:
-    """With the replicas that the durability policy chooses for the new master, and its record."""
+    """Choose the new master's semi-sync replicas and durability record according to the durability policy."""
     durability, full = policy.durability, full_count(failed)
-    repointed = [one.instance for one in followers.repointed]
-    healthy = [one for one in (*repointed, *filter(_is_receiving, own)) if one.key not in followers.lost]
+    repointed = [peer.instance for peer in followers.repointed]
+    healthy = [peer for peer in (*repointed, *filter(_is_receiving, own)) if peer.key not in followers.lost]
     able = suitable(
         replace(chosen, durability=NO_RECORD if policy.forced else failed.durability), healthy, durability
     )
@@ -121,39 +120,39 @@ def _by_policy(
     record = DurabilityRecord(
         protection=Protection.SUSPENDED if is_alone else Protection.PROTECTED,
         # Disabling semi-sync can fail, so a dismissed replica stays recorded until it has been polled.
-        replicas=tuple(sorted({one.key for one in (*able, *filter(acknowledges, (*repointed, *own)))})),
+        replicas=tuple(sorted({peer.key for peer in (*able, *filter(acknowledges, (*repointed, *own)))})),
         is_cross_zone=durability.is_cross_zone
-        and (all(is_remote(one, chosen) for one in able) if able else failed.durability.is_cross_zone),
+        and (all(is_remote(peer, chosen) for peer in able) if able else failed.durability.is_cross_zone),
         started_at=chosen.started_at,
     )
-    count, kept = max(1, min(full, len(able))), {one.key for one in acknowledging}
+    count, kept = max(1, min(full, len(able))), {peer.key for peer in acknowledging}
     return replace(
         followers,
         acknowledging=tuple(acknowledging),
         substitutes=tuple(able[len(acknowledging) :]),
         semi_sync=None if is_alone else lossless(failed, count),
         record=with_count(record, count, full),
-        dismissed=tuple(one for one in repointed if acknowledges(one) and one.key not in kept),
+        dismissed=tuple(peer for peer in repointed if acknowledges(peer) and peer.key not in kept),
     )
 
 
 def is_guaranteed(failed: Instance, policy: PromotionPolicy) -> bool:
-    """Whether rule 3 proves that no client was told of a commit that the promoted server lacks."""
+    """Return whether the successor provably has every confirmed commit (rule 3 in docs/recovery.md)."""
     return not policy.forced and not lossless_settings(failed)
 
 
 def with_their_replicas(lost: Mapping[InstanceKey, str], below: Sequence[Instance]) -> dict[InstanceKey, str]:
-    """``lost``, and every server that replicates from a lost one."""
-    found = dict(lost)
-    while more := [one for one in below if one.master_key in found and one.key not in found]:
-        found |= {one.key: f"it replicates from {one.master_key}, which is lost" for one in more}
-    return found
+    """Extend the lost servers with every server that replicates from one of them, directly or indirectly."""
+    result = dict(lost)
+    while more := [server for server in below if server.master_key in result and server.key not in result]:
+        result |= {server.key: f"it replicates from {server.master_key}, which is lost" for server in more}
+    return result
 
 
-def _why_left(follower: Candidate, option: Option, *, may_discard: bool) -> str:
+def _why_not_repointed(follower: Candidate, option: Option, *, may_discard: bool) -> str:
     chosen = option.candidate
     if chosen.by_position:
-        return _unmapped(follower, chosen)
+        return _why_position_unknown(follower, chosen)
     surplus = follower.holds & option.abandoned
     if surplus & follower.executed:
         advice = rebuild_advice(follower.instance)
@@ -169,20 +168,20 @@ def _why_left(follower: Candidate, option: Option, *, may_discard: bool) -> str:
     )
 
 
-def _unmapped(follower: Candidate, chosen: Candidate) -> str:
-    """Without GTID, only a replica that stands exactly where the new master does has a known position."""
+def _why_position_unknown(follower: Candidate, chosen: Candidate) -> str:
+    """Return why a replica without GTID cannot be re-pointed: its position must match the new master's."""
     if not follower.undrained and follower.executed == chosen.executed:
         return ""
     at = "unknown" if not follower.executed else str(follower.executed)
     return (
-        f"what it has executed of the failed master's binary log ({at}) is not what {chosen.key} has "
-        f"({chosen.executed}), and without GTID its exact place there is unknown: restore it from a "
+        f"its position in the failed master's binary log ({at}) differs from that of {chosen.key} "
+        f"({chosen.executed}), and without GTID it cannot be re-pointed: restore it from a "
         f"backup of {chosen.key}"
     )
 
 
 def _why_broken(follower: Candidate, chosen: Candidate, failed: Instance, policy: PromotionPolicy) -> str:
-    """It can receive from the new master, but cannot be expected to apply what it receives."""
+    """Return why a re-pointed replica cannot be expected to apply the new master's transactions, or ""."""
     if follower.stall is Stall.BROKEN:
         return f"its SQL thread stopped with error {follower.instance.last_sql_errno}"
     if chosen.instance.has_replication_filters:
@@ -196,20 +195,20 @@ def _is_receiving(replica: Instance) -> bool:
     return replica.is_last_check_valid and replica.receiver_state is ThreadState.RUNNING
 
 
-def _able_to_acknowledge(replicas: Sequence[Instance]) -> list[Instance]:
-    """Rule 11: those that acknowledged before come first.
+def _semi_sync_candidates(replicas: Sequence[Instance]) -> list[Instance]:
+    """List replicas that can use semi-sync, those already using it first (rule 11 in docs/recovery.md).
 
-    Semi-sync is not enabled on a replica with several sources: MySQL's plugin would use it for all its
-    receivers, and those of asynchronous sources break.
+    Semi-sync is never enabled on a multi-source replica: MySQL's plugin would use it on every channel, which
+    breaks the channels from asynchronous sources.
     """
 
-    def preference(one: Instance) -> tuple[object, ...]:
-        is_stalled = one.sql_delay_seconds > 0 or one.applier_state is ThreadState.STOPPED
-        return not acknowledges(one), is_stalled or one.has_replication_filters, one.key
+    def preference(replica: Instance) -> tuple[object, ...]:
+        is_stalled = replica.sql_delay_seconds > 0 or replica.applier_state is ThreadState.STOPPED
+        return not acknowledges(replica), is_stalled or replica.has_replication_filters, replica.key
 
     able = [
-        one
-        for one in replicas
-        if acknowledges(one) or (one.semi_sync_available and not one.has_several_sources)
+        replica
+        for replica in replicas
+        if acknowledges(replica) or (replica.semi_sync_available and not replica.has_several_sources)
     ]
     return sorted(able, key=preference)

@@ -1,4 +1,4 @@
-"""The cluster of a dead master once its replicas receive nothing any more: what a promotion is decided on."""
+"""The state of a failed master's cluster after the IO threads have stopped. Promotions are planned on it."""
 
 from __future__ import annotations
 
@@ -13,41 +13,40 @@ __all__ = ["Frozen", "acknowledges", "indirect_replicas", "is_spared", "was_neve
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Frozen:
-    """What is known once the receivers are stopped."""
+    """A snapshot of the cluster, taken after the replicas' IO threads have been stopped."""
 
     cluster_id: str
     failed: Instance
-    """As last seen alive."""
+    """The failed master, as of its last successful poll."""
     reachable: tuple[Instance, ...]
-    """Direct replicas, read afresh; their receivers are stopped."""
+    """The direct replicas, read again after their IO threads were stopped."""
     unreachable: tuple[Instance, ...]
-    """Direct replicas that could not be stopped, as last seen."""
+    """The direct replicas whose IO threads could not be stopped, as of their last poll."""
     seen: tuple[Instance, ...] = ()
-    """The reachable ones as they were last seen before, if they were."""
+    """The reachable replicas as of their last poll before the freeze, where there was one."""
     why: Mapping[InstanceKey, str] = field(default_factory=dict)
-    """Why each of the unreachable ones is left out."""
+    """The reason why each unreachable replica is excluded."""
     below: tuple[Instance, ...] = ()
-    """The other servers of the cluster and the master's side replicas, as last seen."""
+    """The cluster's other servers and the master's side replicas, as of their last poll."""
     strays: tuple[Instance, ...] = ()
     """Recorded members that appear in other clusters, and their sources."""
 
 
 def acknowledges(replica: Instance) -> bool:
-    # The setting takes effect when a receiver connects; the status is that of the last connection.
+    # The setting takes effect when the IO thread connects, and the status reflects the last connection.
     return replica.semi_sync_replica_enabled or replica.semi_sync_replica_status
 
 
 def was_never_seen(failed: Instance) -> bool:
-    """It was already down at the first poll, so its settings are unknown."""
+    """Return whether the master was already down at the first poll, so that its settings are unknown."""
     return not failed.seen_at and not failed.last_seen_timestamp and failed.version == "Unknown"
 
 
 def indirect_replicas(master: Instance, cluster: Iterable[Instance]) -> tuple[Instance, ...]:
-    return tuple(one for one in cluster if master.key not in (one.key, one.master_key))
+    return tuple(server for server in cluster if master.key not in (server.key, server.master_key))
 
 
 def is_spared(replica: Instance) -> bool:
-    """Its receiver is stopped last: MariaDB cannot restart it without losing the relay log, if the SQL thread
-    is stopped too."""
+    """Return whether to stop the IO thread last: MariaDB loses its relay log if both threads are stopped."""
     is_stalled = replica.using_mariadb_gtid and replica.applier_state is ThreadState.STOPPED
     return is_stalled and replica.receiver_state is not ThreadState.STOPPED

@@ -1,4 +1,4 @@
-"""The warning for a new master whose commits wait for semi-sync replicas that it does not have."""
+"""Warns when a new master has too few semi-sync replicas, so that its commits would block."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ __all__ = ["hanging_writes", "semi_sync_of"]
 
 
 def hanging_writes(master: InstanceKey, semi_sync: SemiSync | None, replicas: int) -> str:
-    """Empty if so many acknowledging replicas are enough, or if the master stops waiting for them."""
+    """Return a warning if commits would block indefinitely with this many semi-sync replicas, or else ""."""
     if semi_sync is None or replicas >= semi_sync.wait_count:
         return ""
     if not semi_sync.wait_no_replica or semi_sync.timeout_ms < LOSSLESS_TIMEOUT_MS:
@@ -22,5 +22,4 @@ def hanging_writes(master: InstanceKey, semi_sync: SemiSync | None, replicas: in
 
 
 def semi_sync_of(steps: Sequence[Step]) -> SemiSync | None:
-    """The settings that the promoted server was given."""
     return next((step.semi_sync for step in reversed(steps) if step.semi_sync is not None), None)

@@ -1,4 +1,4 @@
-"""What a promotion would lose."""
+"""Estimates which transactions a promotion would lose."""
 
 from __future__ import annotations
 
@@ -19,19 +19,18 @@ __all__ = ["Loss", "known_loss", "loss_of"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Loss:
-    """What is on no reachable replica of what the failed master was last seen to have: a lower bound."""
+    """The minimum loss: the failed master's last known transactions that no reachable replica has."""
 
-    at_least: int
-    """Number of transactions."""
+    at_least: int  # the number of transactions
     transactions: str = ""
     is_known: bool = True
-    """False: it is not known what the master had."""
+    """False if the master's executed transactions are unknown."""
     unprotected: str = ""
-    """Why acknowledged writes may be lost beyond that; "" under lossless semi-sync."""
+    """The reason why further acknowledged writes may be lost, or "" under lossless semi-sync."""
 
 
 def loss_of(failed: Instance, reachable: Sequence[Instance], abandoned: str = "") -> Loss:
-    """As `known_loss`, in numbers. ``abandoned`` as in `Plan`."""
+    """Count the transactions that a promotion would lose, including the plan's ``abandoned`` ones."""
     none = none_of(failed, reachable)
     missing = executed_by(failed, like=none)
     for replica in reachable:
@@ -48,7 +47,7 @@ def loss_of(failed: Instance, reachable: Sequence[Instance], abandoned: str = ""
 
 
 def known_loss(failed: Instance, candidates: Sequence[Candidate]) -> str:
-    """What a promotion now would lose as far as that is known: never more than the truth."""
+    """Describe the transactions that a promotion is known to lose. The actual loss may be larger."""
     missing = executed_by(failed, like=none_of(failed, [candidate.instance for candidate in candidates]))
     for candidate in candidates:
         missing = missing - candidate.holds
@@ -58,13 +57,13 @@ def known_loss(failed: Instance, candidates: Sequence[Candidate]) -> str:
         return f"the executed GTID set of {failed.key} is unknown"
     seen = f"was last seen to have ({failed.last_seen_timestamp or 'at an unknown time'})"
     if not missing:
-        return f"all that {failed.key} {seen} is on reachable replicas; what it executed since is not known"
+        return f"every transaction that {failed.key} {seen} is on a reachable replica; later ones are unknown"
     count = many(missing.count, "transaction")
     return f"at least {count} that {failed.key} {seen} would be lost: {missing}"
 
 
 def _loss_by_position(failed: Instance, left: LogPrefix) -> str:
     if not left:
-        return f"what {failed.key} wrote beyond what replicas retrieved is not known"
+        return f"it is unknown whether {failed.key} wrote more than its replicas retrieved"
     when = failed.last_seen_timestamp or "at an unknown time"
-    return f"what {failed.key} was last seen to have written ({when}) is on no replica {left}"
+    return f"no replica has the transactions that {failed.key} was last seen to have ({when}) {left}"

@@ -1,16 +1,15 @@
-"""Where the replicas of a dead server go that is not the cluster's master.
+"""Finds new sources for the orphaned replicas of a dead server other than the cluster's master.
 
-Of an intermediate master, in this order, each replica to the first that it can follow:
+Each replica of an intermediate master moves to the first of these that it can replicate from:
 
 1. a sibling of the dead server in the same data centre, promotion candidates first;
-2. one of the orphans, which goes up first, so that the others need not all read from far away;
-3. a sibling elsewhere, or the source of the dead server.
+2. another orphan, which is moved first, so that the others need not all replicate from a remote source;
+3. a sibling in another data centre, or the dead server's source.
 
-Of a co-master they go to the other one, of a group member to another member. A replica that cannot be moved
-stays where it is, and is named with the reason.
+The replicas of a co-master move to the other co-master, and those of a group member to another member. A
+replica that cannot be moved is left in place and reported with the reason.
 
-A plan is one round: its moves do not depend on each other. Plan again with the servers as they are then,
-until there is no step.
+A plan covers one round of independent moves. The caller plans again on fresh state until no steps remain.
 """
 
 from __future__ import annotations
@@ -30,17 +29,17 @@ from services.planning.step_options import RepointOptions
 
 __all__ = ["NO_ROUNDS", "Rounds", "plan_for_co_master", "plan_for_group_member", "plan_for_intermediate"]
 
-_CANDIDATES = frozenset({"must", "prefer"})
+_PREFERRED_RULES = frozenset({"must", "prefer"})
 
 
 @dataclass(frozen=True, slots=True)
 class Rounds:
-    """What earlier rounds have shown."""
+    """The results of a repair's earlier planning rounds."""
 
     failed: Mapping[tuple[InstanceKey, InstanceKey], str] = field(default_factory=dict)
-    """Replicas, each with a source that it could not follow, and why."""
+    """The reason for each failed move, keyed by replica and attempted source."""
     first: InstanceKey = NO_KEY
-    """The orphan that went up before the others, which are to follow it."""
+    """The orphan that was moved first, and is to become the source of the others."""
 
 
 NO_ROUNDS = Rounds()
@@ -48,58 +47,58 @@ NO_ROUNDS = Rounds()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Targets:
-    """New sources, the best first. Those that are far are for orphans that can follow none that is near."""
+    """The possible new sources, best first. ``far`` is tried only if no source in ``near`` is usable."""
 
     near: tuple[Instance, ...]
     far: tuple[Instance, ...] = ()
     regroups: bool = False
-    """One orphan goes far, and the others follow it."""
+    """Whether to move one orphan to a ``far`` source, and regroup the others under it."""
 
 
 def plan_for_intermediate(failed: InstanceKey, servers: Servers, before: Rounds = NO_ROUNDS) -> Plan:
     known = servers.known(failed)
-    siblings = [one for one in servers.replicas_of(known.master_key) if _can_adopt(one, known, servers)]
-    siblings.sort(key=lambda one: _preference(one, known, servers))
-    first = tuple(one for one in servers if one.key == before.first and one.is_last_check_valid)
-    near = tuple(one for one in siblings if one.data_center == known.data_center and one not in first)
-    far = tuple(one for one in siblings if one.data_center != known.data_center and one not in first)
+    siblings = [peer for peer in servers.replicas_of(known.master_key) if _can_adopt(peer, known, servers)]
+    siblings.sort(key=lambda peer: _sibling_sort_key(peer, known, servers))
+    first = tuple(peer for peer in servers if peer.key == before.first and peer.is_last_check_valid)
+    near = tuple(peer for peer in siblings if peer.data_center == known.data_center and peer not in first)
+    far = tuple(peer for peer in siblings if peer.data_center != known.data_center and peer not in first)
     targets = _Targets(
-        near=(*first, *near), far=(*far, *_source(known, servers)), regroups=before.first == NO_KEY
+        near=(*first, *near), far=(*far, *_reachable_source(known, servers)), regroups=before.first == NO_KEY
     )
-    return _plan(known, servers, targets, before)
+    return _plan_round(known, servers, targets, before)
 
 
 def plan_for_co_master(failed: InstanceKey, servers: Servers, before: Rounds = NO_ROUNDS) -> Plan:
-    """Of the one that is not the cluster's master."""
+    """Plan to move the replicas of a dead passive co-master to the active one."""
     known = servers.known(failed)
-    return _plan(known, servers, _Targets(near=_source(known, servers)), before)
+    return _plan_round(known, servers, _Targets(near=_reachable_source(known, servers)), before)
 
 
 def plan_for_group_member(failed: InstanceKey, servers: Servers, before: Rounds = NO_ROUNDS) -> Plan:
-    """The group elects its primary itself. Secondaries are preferred, as the primary has the writes."""
+    """Plan to move a dead group member's replicas, preferably to a secondary, which has no write load."""
     known = servers.known(failed)
     members = [
-        one
-        for one in servers
-        if one.key != failed
-        and one.replication_group_name == known.replication_group_name
-        and one.replication_group_member_state == "ONLINE"
-        and one.is_last_check_valid
+        member
+        for member in servers
+        if member.key != failed
+        and member.replication_group_name == known.replication_group_name
+        and member.replication_group_member_state == "ONLINE"
+        and member.is_last_check_valid
     ]
     members.sort(
-        key=lambda one: (
-            one.data_center != known.data_center,
-            one.physical_environment != known.physical_environment,
-            one.replication_group_member_role == "PRIMARY",
-            len(servers.replicas_of(one.key)),
-            one.key,
+        key=lambda member: (
+            member.data_center != known.data_center,
+            member.physical_environment != known.physical_environment,
+            member.replication_group_member_role == "PRIMARY",
+            len(servers.replicas_of(member.key)),
+            member.key,
         )
     )
-    return _plan(known, servers, _Targets(near=tuple(members)), before)
+    return _plan_round(known, servers, _Targets(near=tuple(members)), before)
 
 
-def _source(failed: Instance, servers: Servers) -> tuple[Instance, ...]:
-    return tuple(one for one in servers if one.key == failed.master_key and one.is_last_check_valid)
+def _reachable_source(failed: Instance, servers: Servers) -> tuple[Instance, ...]:
+    return tuple(peer for peer in servers if peer.key == failed.master_key and peer.is_last_check_valid)
 
 
 def _can_adopt(sibling: Instance, failed: Instance, servers: Servers) -> bool:
@@ -116,8 +115,8 @@ def _can_adopt(sibling: Instance, failed: Instance, servers: Servers) -> bool:
     )
 
 
-def _check_passes_on(target: Instance, failed: Instance) -> None:
-    """The target must apply what it receives. The master's own channel, to a co-master, does not matter."""
+def _check_replicating(target: Instance, failed: Instance) -> None:
+    """Refuse a target that is delayed or not replicating. A master's channel to its co-master is ignored."""
     is_partner = (target.master_key, failed.master_key) == (failed.key, target.key)
     is_master = not target.is_replica or is_partner or (target.is_co_master and not target.read_only)
     if is_master or target.is_group_member:
@@ -128,9 +127,9 @@ def _check_passes_on(target: Instance, failed: Instance) -> None:
         raise MoveRefusedError(f"replication is stopped or broken on {target.key}")
 
 
-def _preference(sibling: Instance, failed: Instance, servers: Servers) -> tuple[object, ...]:
+def _sibling_sort_key(sibling: Instance, failed: Instance, servers: Servers) -> tuple[object, ...]:
     return (
-        sibling.promotion_rule not in _CANDIDATES,
+        sibling.promotion_rule not in _PREFERRED_RULES,
         sibling.physical_environment != failed.physical_environment,
         sibling.promotion_rule == "prefer_not",
         -len(servers.replicas_of(sibling.key)),
@@ -138,7 +137,7 @@ def _preference(sibling: Instance, failed: Instance, servers: Servers) -> tuple[
     )
 
 
-def _plan(failed: Instance, servers: Servers, targets: _Targets, before: Rounds) -> Plan:
+def _plan_round(failed: Instance, servers: Servers, targets: _Targets, before: Rounds) -> Plan:
     round_ = _Round(failed, servers, before)
     steps: list[Step] = []
     left: list[Instance] = []
@@ -154,7 +153,7 @@ def _plan(failed: Instance, servers: Servers, targets: _Targets, before: Rounds)
             steps.append(step)
         else:
             left.append(orphan)
-    first = round_.first_of(left, targets.far) if targets.regroups else None
+    first = round_.plan_first_move(left, targets.far) if targets.regroups else None
     if first is not None:
         steps.append(first)
     for orphan in left if first is None else ():
@@ -164,7 +163,7 @@ def _plan(failed: Instance, servers: Servers, targets: _Targets, before: Rounds)
         else:
             reasons[orphan.key] = step
     sources = [step.source for step in steps]
-    waiting = (f"then the others follow {first.instance}",) if first is not None else ()
+    waiting = (f"the other replicas then move to {first.instance}",) if first is not None else ()
     return Plan(
         name="recover",
         subject=failed.key,
@@ -176,13 +175,13 @@ def _plan(failed: Instance, servers: Servers, targets: _Targets, before: Rounds)
 
 
 def _orphans(failed: Instance, servers: Servers) -> tuple[Instance, ...]:
-    """Without the other co-master, which waits for this one, and without members of its group."""
+    """Return the dead server's replicas, except its group's members and its co-master, which waits for it."""
 
-    def is_member(one: Instance) -> bool:
-        return one.is_group_member and one.replication_group_name == failed.replication_group_name
+    def is_member(replica: Instance) -> bool:
+        return replica.is_group_member and replica.replication_group_name == failed.replication_group_name
 
     replicas = servers.replicas_of(failed.key)
-    return tuple(one for one in replicas if one.key != failed.master_key and not is_member(one))
+    return tuple(peer for peer in replicas if peer.key != failed.master_key and not is_member(peer))
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,7 +191,7 @@ class _Round:
     before: Rounds
 
     def move(self, orphan: Instance, targets: Iterable[Instance]) -> Step | str:
-        """To the first that it can follow, or the reasons against all."""
+        """Plan a move to the first usable target, or return the reasons why none is usable."""
         reasons = []
         for target in targets:
             try:
@@ -204,50 +203,52 @@ class _Round:
     def _step(self, orphan: Instance, target: Instance) -> Step:
         reason = self.before.failed.get((orphan.key, target.key))
         if reason is not None:
-            raise MoveRefusedError(f"it could not follow {target.key}: {reason}")
-        _check_passes_on(target, self.failed)
+            raise MoveRefusedError(f"it could not replicate from {target.key}: {reason}")
+        _check_replicating(target, self.failed)
         self.servers.check_can_follow(orphan, target, in_place_of=self.failed)
         if uses_gtid(orphan) or self.failed.is_last_check_valid:
             return single_move(orphan, target, self.servers.how(orphan, target))
-        return _by_position(orphan, self.failed, target)
+        return _move_by_position(orphan, self.failed, target)
 
-    def first_of(self, orphans: Sequence[Instance], targets: Sequence[Instance]) -> Step | None:
-        """Move the one that has most, if all others can follow it then."""
+    def plan_first_move(self, orphans: Sequence[Instance], targets: Sequence[Instance]) -> Step | None:
+        """Plan to move the most advanced orphan, provided that all the others can then replicate from it."""
         able = list(orphans) if all(map(uses_gtid, orphans)) else []
         while len(able) > 1:
             try:
                 chosen = fullest(self.failed, able, self.servers.ignores)
             except MoveRefusedError:
                 return None
-            others = [one for one in orphans if one.key != chosen.key]
+            others = [orphan for orphan in orphans if orphan.key != chosen.key]
             step = self.move(chosen, targets)
-            if isinstance(step, Step) and all(isinstance(self.move(one, (chosen,)), Step) for one in others):
+            if isinstance(step, Step) and all(
+                isinstance(self.move(peer, (chosen,)), Step) for peer in others
+            ):
                 return step
             able.remove(chosen)
         return None
 
 
-def _by_position(orphan: Instance, failed: Instance, target: Instance) -> Step:
-    """To the source of the dead server, at the place that corresponds to all that the orphan has executed.
+def _move_by_position(orphan: Instance, failed: Instance, target: Instance) -> Step:
+    """Plan to move an orphan without GTID to the dead server's source, at the equivalent binary log position.
 
-    That is known exactly if the dead server wrote nothing between its last two polls and had executed all
-    that it had received, and if the orphan has executed its binary log to the end at that time.
+    That position is known only if the dead server wrote nothing between its last two polls and had applied
+    its whole relay log, and the orphan has applied the dead server's binary log up to that point.
     """
     if target.key != failed.master_key:
-        raise MoveRefusedError(f"{orphan.key} does not use GTID: its place in {target.key} is unknown")
-    stood_still = (
+        raise MoveRefusedError(f"{orphan.key} does not use GTID: its position on {target.key} is unknown")
+    was_idle = (
         failed.binlog_coordinates_stale_seconds > 0 and failed.exec_coordinates == failed.read_coordinates
     )
-    if not stood_still:
+    if not was_idle:
         raise MoveRefusedError(
             f"{orphan.key} does not use GTID, and {failed.key} was writing when it was last polled: the "
-            f"place in {target.key} is unknown"
+            f"position on {target.key} is unknown"
         )
     has_all = orphan.exec_coordinates == orphan.read_coordinates == failed.self_coordinates
     if not has_all or orphan.applier_state is not ThreadState.RUNNING:
         raise MoveRefusedError(
             f"{orphan.key} does not use GTID, and has executed the binary log of {failed.key} up to "
-            f"{orphan.exec_coordinates}, and only the place for {failed.self_coordinates} is known"
+            f"{orphan.exec_coordinates}, but only {failed.self_coordinates} can be mapped to the new source"
         )
     return Step(
         number=0,
@@ -259,5 +260,5 @@ def _by_position(orphan: Instance, failed: Instance, target: Instance) -> Step:
         place=str(failed.exec_coordinates),
         options=RepointOptions(expected_position=str(failed.self_coordinates)),
         required=False,
-        what=f"replicate from {target.key}, from {failed.exec_coordinates} on",
+        what=f"replicate from {target.key}, starting at {failed.exec_coordinates}",
     )

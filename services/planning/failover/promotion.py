@@ -1,4 +1,4 @@
-"""The steps that promote a chosen replica. The numbers are those of the rules in docs/recovery.md."""
+"""Builds the steps that promote the chosen replica, following the rules in docs/recovery.md."""
 
 from __future__ import annotations
 
@@ -36,27 +36,27 @@ def promotion_of(
     policy: PromotionPolicy,
     gate: Verdict | None,
 ) -> FailoverPlan:
-    """Plan the promotion. Without a ``gate`` the successor stays read-only."""
+    """Plan the promotion of a candidate. If ``gate`` is None, the successor stays read-only."""
     steps, chosen = StepList(first_step, first_stage=2), option.candidate
     key, failed = chosen.key, frozen.failed.key
     followers = followers_of(frozen, candidates, option, policy)
-    _catch_up(steps, option, failed)
+    _add_catch_up(steps, option, failed)
     if followers.record != NO_RECORD:
         steps.add_stage([replace(recording(chosen.instance, followers.record), source=failed)])
     stage = next(steps.stages)
-    dialled: dict[str, object] = {"gtid_set": str(option.has), "undo": "make it writable again"}
+    recheck_args: dict[str, object] = {"gtid_set": str(option.has), "undo": "make it writable again"}
     if chosen.by_position:
-        dialled |= {"gtid_set": "", "by_position": True}
+        recheck_args |= {"gtid_set": "", "by_position": True}
     what = "recheck it, and fence it if it is reachable"
-    steps.add(stage, StepKind.DIAL_OLD_MASTER, failed, what, **dialled)
-    _enable_semi_sync(steps, stage, key, followers, required=not policy.forced)
-    _run_fences(steps, key, failed, dialled, policy)
+    steps.add(stage, StepKind.DIAL_OLD_MASTER, failed, what, **recheck_args)
+    _add_semi_sync(steps, stage, key, followers, required=not policy.forced)
+    _add_fencing(steps, key, failed, recheck_args, policy)
     place = str(chosen.instance.self_coordinates) if chosen.by_position else ""
     if place:
-        what = f"verify that its binary log still ends at {place}, where the others will begin"
+        what = f"verify that its binary log still ends at {place}, where the other replicas will start"
         steps.add(next(steps.stages), StepKind.VERIFY, key, what, place=place)
-    _repoint(steps, _turn(steps, key, failed, gate), option, followers, place)
-    _finish(steps, key, failed, policy, is_opened=gate is not None)
+    _add_repoints(steps, _add_switchover(steps, key, failed, gate), option, followers, place)
+    _add_final_steps(steps, key, failed, policy, is_writable=gate is not None)
     if gate is not None:
         steps.add_stage(moving_events(frozen.failed, chosen.instance, policy.durability))
     warning = hanging_writes(key, followers.semi_sync, len(followers.acknowledging))
@@ -74,17 +74,17 @@ def promotion_of(
             )
         ),
         abandoned="" if is_guaranteed(frozen.failed, policy) else str(option.abandoned),
-        acknowledging=tuple(one.key for one in followers.acknowledging),
-        substitutes=tuple(one.key for one in followers.substitutes),
+        acknowledging=tuple(replica.key for replica in followers.acknowledging),
+        substitutes=tuple(replica.key for replica in followers.substitutes),
         warning=warning,
     )
 
 
-def _run_fences(
+def _add_fencing(
     steps: StepList,
     key: InstanceKey,
     failed: InstanceKey,
-    dialled: Mapping[str, object],
+    recheck_args: Mapping[str, object],
     policy: PromotionPolicy,
 ) -> None:
     if not policy.fences:
@@ -94,27 +94,27 @@ def _run_fences(
         next(steps.stages), StepKind.FENCE, failed, what, source=key, required=policy.fence_required
     )  # fmt: skip
     what = "recheck it after fencing"
-    steps.add(next(steps.stages), StepKind.DIAL_OLD_MASTER, failed, what, **dialled)
+    steps.add(next(steps.stages), StepKind.DIAL_OLD_MASTER, failed, what, **recheck_args)
 
 
-def _turn(steps: StepList, key: InstanceKey, failed: InstanceKey, gate: Verdict | None) -> int:
-    """From here on the recovery is completed. Returns the stage in which others may follow (rule 9)."""
+def _add_switchover(steps: StepList, key: InstanceKey, failed: InstanceKey, gate: Verdict | None) -> int:
+    """Add the steps at the point of no return. Return the first stage in which replicas may be re-pointed."""
     if gate is not None:
         steps.add_stage([gate.step("make writable")])
     stage = next(steps.stages)
     steps.add(stage, StepKind.DEPOSE, failed, "record it as deposed", source=key)
-    # If nothing is opened, the deposal is what makes the other one the master.
+    # Re-pointing must wait until the successor is the master: once writable, or else after the DEPOSE step.
     return stage if gate is not None else next(steps.stages)
 
 
-def _finish(
-    steps: StepList, key: InstanceKey, failed: InstanceKey, policy: PromotionPolicy, *, is_opened: bool
+def _add_final_steps(
+    steps: StepList, key: InstanceKey, failed: InstanceKey, policy: PromotionPolicy, *, is_writable: bool
 ) -> None:
     stages = steps.stages
     if policy.apply_promotion:
-        # Last, because it writes a lot, and only a restart of the server would read what is forgotten here.
+        # This comes last because it writes a lot, and the old settings matter only if the server restarts.
         steps.add(next(stages), StepKind.FORGET_SOURCE, key, "reset its replication settings", required=False)
-        if is_opened:
+        if is_writable:
             what = "verify that it is writable and its replicas are connected"
             steps.add(next(stages), StepKind.VERIFY, key, what)
     elif policy.detach_promoted:
@@ -122,7 +122,7 @@ def _finish(
         steps.add(next(stages), StepKind.DETACH, key, what, source=failed, required=False)
 
 
-def _catch_up(steps: StepList, option: Option, failed: InstanceKey) -> None:
+def _add_catch_up(steps: StepList, option: Option, failed: InstanceKey) -> None:
     chosen, key, stage = option.candidate, option.candidate.key, next(steps.stages)
     is_held_back = not chosen.drainable or chosen.instance.sql_delay_seconds > 0
     if chosen.undrained and not option.applies:
@@ -134,26 +134,26 @@ def _catch_up(steps: StepList, option: Option, failed: InstanceKey) -> None:
         steps.add(stage, StepKind.DRAIN, key, what, gtid_set=str(chosen.retrieved), options=options)
     for holder in option.holders:
         if holder.undrained and holder.drainable:
-            what = "apply its relay log, so that the candidate can fetch it"
+            what = "apply its relay log, so that the candidate can fetch those transactions"
             steps.add(stage, StepKind.DRAIN, holder.key, what, gtid_set=str(holder.retrieved))
     for holder in option.holders:
         what = f"replicate from {holder.key} until it has caught up"
         steps.add(
             next(steps.stages), StepKind.COVER, key, what, source=holder.key, gtid_set=str(holder.gives),
-            undo=f"point back to {failed}", source_name=holder.instance.unresolved_hostname,
+            undo=f"point it back to {failed}", source_name=holder.instance.unresolved_hostname,
         )  # fmt: skip
 
 
-def _enable_semi_sync(
+def _add_semi_sync(
     steps: StepList, stage: int, key: InstanceKey, followers: Followers, *, required: bool
 ) -> None:
     semi_sync = followers.semi_sync
-    for one in followers.dismissed:
-        what = f"disable semi-sync: under DurabilityPolicy it does not acknowledge for {key}"
+    for dismissed in followers.dismissed:
+        what = f"disable semi-sync: DurabilityPolicy did not select it as a semi-sync replica of {key}"
         steps.add(
             stage,
             StepKind.SEMI_SYNC_REPLICA,
-            one.key,
+            dismissed.key,
             what,
             options=SemiSyncOptions(enabled=False),
             required=False,
@@ -172,14 +172,14 @@ def _enable_semi_sync(
         key,
         what,
         semi_sync=semi_sync,
-        undo="switch it off",
+        undo="disable it",
         required=required,
     )
-    # Before the first write: a replica does not acknowledge what it received without semi-sync.
+    # This must precede the first write: a replica does not acknowledge events received without semi-sync.
     own = [
-        one.key
-        for one in followers.acknowledging
-        if one.master_key == key and not one.semi_sync_replica_status
+        replica.key
+        for replica in followers.acknowledging
+        if replica.master_key == key and not replica.semi_sync_replica_status
     ]
     for replica in own:
         what = "enable semi-sync, so that the new master can commit"
@@ -196,33 +196,33 @@ def _enable_semi_sync(
         steps.add(stage, StepKind.RESTART_RECEIVER, replica, "restart its IO thread", required=False)
 
 
-def _repoint(steps: StepList, stage: int, option: Option, followers: Followers, place: str) -> None:
-    chosen, acknowledging = option.candidate, {one.key for one in followers.acknowledging}
-    for one in followers.repointed:
+def _add_repoints(steps: StepList, stage: int, option: Option, followers: Followers, place: str) -> None:
+    chosen, acknowledging = option.candidate, {replica.key for replica in followers.acknowledging}
+    for replica in followers.repointed:
         steps.add(
             stage,
             StepKind.REPOINT,
-            one.key,
+            replica.key,
             f"replicate from {chosen.key}",
             source=chosen.key,
-            gtid_set="" if place else str(one.holds),
+            gtid_set="" if place else str(replica.holds),
             required=False,
             place=place,
-            semi_sync_replica=one.key in acknowledging,
+            semi_sync_replica=replica.key in acknowledging,
             source_name=chosen.instance.unresolved_hostname,
             threads=Threads.RECEIVER
-            if one.instance.applier_state is ThreadState.STOPPED
+            if replica.instance.applier_state is ThreadState.STOPPED
             else Threads.DEFAULT,
-            options=RepointOptions(discards_surplus=bool(one.holds & option.abandoned)),
+            options=RepointOptions(discards_surplus=bool(replica.holds & option.abandoned)),
         )
-    for one in followers.left:
+    for replica in followers.left:
         if (
-            one.instance.using_mariadb_gtid
-            and one.undrained
-            and one.instance.applier_state is ThreadState.STOPPED
+            replica.instance.using_mariadb_gtid
+            and replica.undrained
+            and replica.instance.applier_state is ThreadState.STOPPED
         ):
             what = "set MASTER_USE_GTID=no, so that starting its SQL thread does not discard its relay log"
-            steps.add(stage, StepKind.KEEP_RELAY_LOG, one.key, what, required=False)
+            steps.add(stage, StepKind.KEEP_RELAY_LOG, replica.key, what, required=False)
 
 
 def _notes(failed: Instance, option: Option, followers: Followers, policy: PromotionPolicy) -> Iterator[str]:
@@ -235,17 +235,17 @@ def _notes(failed: Instance, option: Option, followers: Followers, policy: Promo
         yield f"{chosen.key} cannot get {option.abandoned} from any replica: {effect}"
     if chosen.stall is Stall.STOPPED and option.applies and (chosen.undrained or option.holders):
         yield f"the stopped SQL thread of {chosen.key} is started in order to promote it"
-    for one in followers.repointed:
-        if one.stall in (Stall.STOPPED, Stall.TRAPPED):
-            yield f"the SQL thread of {one.key} was stopped and stays stopped"
+    for replica in followers.repointed:
+        if replica.stall in (Stall.STOPPED, Stall.TRAPPED):
+            yield f"the SQL thread of {replica.key} was stopped and stays stopped"
     yield events_warning(failed, policy.durability)
     if followers.record.protection is Protection.SUSPENDED:
         yield (
             f"{chosen.key} commits without semi-sync: automatic failover is off until a replica has caught up"
         )
-    if followers.record == NO_RECORD and (restore := _relaxed_settings(failed, chosen.instance, semi_sync)):
+    if followers.record == NO_RECORD and (restore := _restore_settings(failed, chosen.instance, semi_sync)):
         yield (
-            f"too few replicas are left to acknowledge, so {chosen.key} commits without them; once they "
+            f"too few semi-sync replicas are left, so {chosen.key} commits without them; once they "
             f"are back, run SET GLOBAL {restore} there"
         )
     if (
@@ -260,7 +260,7 @@ def _notes(failed: Instance, option: Option, followers: Followers, policy: Promo
         )
     if not policy.apply_promotion and failed.semi_sync_master_enabled:
         yield (
-            f"{failed.key} ran semi-sync, and it is not enabled on {chosen.key}: "
+            f"{failed.key} used semi-sync, but it is not enabled on {chosen.key}: "
             "ApplyMySQLPromotionAfterMasterFailover is false"
         )
     if was_never_seen(failed) and semi_sync is None and acknowledges(chosen.instance):
@@ -270,11 +270,11 @@ def _notes(failed: Instance, option: Option, followers: Followers, policy: Promo
         )
 
 
-def _relaxed_settings(failed: Instance, promoted: Instance, semi_sync: SemiSync | None) -> str:
-    """The assignments that restore the failed master's settings; "" if it has them."""
-    names, found = promoted.semi_sync_source_names, []
+def _restore_settings(failed: Instance, promoted: Instance, semi_sync: SemiSync | None) -> str:
+    """Return the assignments that restore the failed master's semi-sync settings, or "" if none differ."""
+    names, assignments = promoted.semi_sync_source_names, []
     if semi_sync is not None and semi_sync.wait_no_replica != failed.semi_sync_master_wait_no_replica:
-        found.append(f"{names.wait_no_replica} = ON")
+        assignments.append(f"{names.wait_no_replica} = ON")
     if semi_sync is not None and semi_sync.timeout_ms != failed.semi_sync_master_timeout_ms:
-        found.append(f"{names.timeout} = {failed.semi_sync_master_timeout_ms}")
-    return ", ".join(found)
+        assignments.append(f"{names.timeout} = {failed.semi_sync_master_timeout_ms}")
+    return ", ".join(assignments)

@@ -1,4 +1,4 @@
-"""Plans the repair of ``RecoverNonWriteableMaster``."""
+"""Plans the repair of a read-only master, which ``RecoverNonWriteableMaster`` enables."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Why a promotion is unsafe, and what an operator can do (rules 1, 3, 6 and 10 of docs/recovery.md)."""
+"""Explains why a promotion is unsafe, and how to proceed (rules 1, 3, 6 and 10 in docs/recovery.md)."""
 
 from __future__ import annotations
 
@@ -35,26 +35,26 @@ _MAX_ABANDONED_BYTES = 2**20
 
 
 def refusal_of_any(frozen: Frozen) -> Refusal | None:
-    known = [one for one in (frozen.failed, *frozen.reachable) if one.version != "Unknown"]
-    if len({one.is_mariadb for one in known}) > 1:
-        reason = "MySQL and MariaDB servers replicate from each other: what they hold cannot be compared"
+    known = [server for server in (frozen.failed, *frozen.reachable) if server.version != "Unknown"]
+    if len({server.is_mariadb for server in known}) > 1:
+        reason = "the cluster mixes MySQL and MariaDB servers, whose transactions cannot be compared"
         return Refusal(cause=Cause(RefusalCode.NOT_COMPARABLE, reason))
     for replica in frozen.reachable:
         if replica.master_key != frozen.failed.key:
             now = f"replicates from {replica.master_key}" if replica.is_replica else "is no longer a replica"
-            reason = f"{replica.key} {now}: the cluster was changed meanwhile; poll it again"
+            reason = f"{replica.key} {now}: the cluster has changed in the meantime; poll it again"
             return Refusal(cause=Cause(RefusalCode.TOPOLOGY_CHANGED, reason))
     mariadb = [replica for replica in frozen.reachable if replica.is_mariadb]
     if mariadb and not any(replica.using_mariadb_gtid for replica in mariadb):
-        reason = "no replica uses MariaDB's GTID: set MASTER_USE_GTID=slave_pos on them"
+        reason = "no replica uses MariaDB's GTID: set MASTER_USE_GTID=slave_pos on the replicas"
         return Refusal(cause=Cause(RefusalCode.NOT_COMPARABLE, reason))
     return None
 
 
 def acknowledged_and_gone(frozen: Frozen, option: Option) -> Cause | None:
-    """Transactions that a lossless master was seen to have committed, and that the candidate cannot get.
+    """Refuse if a lossless master was seen to commit transactions that the candidate cannot get.
 
-    Only MySQL's GTIDs show what is committed: positions and MariaDB's state include pending commits.
+    This works only with MySQL GTIDs: binary log positions and MariaDB's GTID state include pending commits.
     """
     failed = frozen.failed
     if not isinstance(option.has, GtidSet) or lossless_settings(failed):
@@ -62,54 +62,56 @@ def acknowledged_and_gone(frozen: Frozen, option: Option) -> Cause | None:
     left = executed_by(failed, like=option.has) - option.has
     if not left:
         return None
-    where = "can hand it over" if left & option.abandoned else "still has it"
+    where = "can supply it" if left & option.abandoned else "still has it"
     text = f"a replica had acknowledged {left} to {failed.key}, and no reachable replica {where}"
     return Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text)
 
 
 def abandons_too_much(frozen: Frozen, candidates: Sequence[Candidate], option: Option) -> Cause | None:
-    """Without a lossless guarantee a failover may lose the last commits, but not a reachable backlog."""
+    """Refuse to discard a large backlog on a reachable replica, even without a lossless guarantee."""
     abandoned = option.abandoned
     if isinstance(abandoned, LogPrefix):
-        is_slight = abandoned.size <= _MAX_ABANDONED_BYTES
+        is_small = abandoned.size <= _MAX_ABANDONED_BYTES
     else:
-        is_slight = abandoned.count <= _MAX_ABANDONED_TRANSACTIONS
-    holders = [one for one in candidates if one.holds & abandoned]
-    may_be_lossless = was_never_seen(frozen.failed) and any(acknowledges(one.instance) for one in holders)
-    if not lossless_settings(frozen.failed) or (is_slight and not may_be_lossless):
+        is_small = abandoned.count <= _MAX_ABANDONED_TRANSACTIONS
+    holders = [replica for replica in candidates if replica.holds & abandoned]
+    maybe_lossless = was_never_seen(frozen.failed) and any(acknowledges(peer.instance) for peer in holders)
+    if not lossless_settings(frozen.failed) or (is_small and not maybe_lossless):
         return None
-    text = "; ".join(_cannot_hand_over(one, option) for one in holders)
+    text = "; ".join(_why_cannot_supply(replica, option) for replica in holders)
     return Cause(RefusalCode.BACKLOG_UNAVAILABLE, text) if holders else None
 
 
 def may_still_acknowledge(frozen: Frozen, candidates: Sequence[Candidate], option: Option) -> Cause | None:
-    """Rule 3: with wait count k, fewer than k replicas may have acknowledged what the candidate lacks."""
+    """Refuse if enough replicas to meet the wait count may have acknowledged a commit the candidate lacks."""
     record, is_seen = frozen.failed.durability, not was_never_seen(frozen.failed)
     if is_unprotected(frozen.failed) and (is_seen or not record.is_protected):
         text = f"{frozen.failed.key} was unprotected, and may have confirmed commits that no replica has"
         return Cause(RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, text)
     if not _may_be_lossless(frozen.failed) and not record.is_protected:
-        return None if is_seen else _unknown_to_acknowledge(frozen)
+        return None if is_seen else _check_unpolled_master(frozen)
     failed = _with_latest_departures(frozen)
     clients = clients_of(failed, (*frozen.reachable, *frozen.unreachable))
-    uncovered = [one for one in failed.departures if not includes(option.has, one.bound)]
-    released = {one.key for one in failed.departures if one.is_released and one not in uncovered}
+    uncovered = [entry for entry in failed.departures if not includes(option.has, entry.bound)]
+    released = {entry.key for entry in failed.departures if entry.is_released and entry not in uncovered}
     unstopped = [
-        one.key for one in frozen.unreachable if clients.may_include(one) and one.key not in released
+        down.key for down in frozen.unreachable if clients.may_include(down) and down.key not in released
     ]
-    unstopped += _unseen_followers(frozen)
-    doubts = {one.key: f"{one.key} {_DEPARTED[one.cause]}" for one in uncovered if one.cause in _DEPARTED}
-    doubts |= {
-        one.key: _cannot_hand_over(one, option)
-        for one in candidates
-        if (acknowledges(one.instance) or one.key in record.replicas) and one.holds & option.abandoned
+    unstopped += _possibly_repointed(frozen)
+    risks = {
+        gone.key: f"{gone.key} {_CAUSE_TEXT[gone.cause]}" for gone in uncovered if gone.cause in _CAUSE_TEXT
+    }
+    risks |= {
+        peer.key: _why_cannot_supply(peer, option)
+        for peer in candidates
+        if (acknowledges(peer.instance) or peer.key in record.replicas) and peer.holds & option.abandoned
     }
     wait_count = max(1, failed.semi_sync_master_wait_count)
     if record.is_protected:
         wait_count = min(wait_count, record.wait_count)
-    if len({*unstopped, *doubts}) + clients.unknown < wait_count:
+    if len({*unstopped, *risks}) + clients.unknown < wait_count:
         return None
-    reasons = list(doubts.values())
+    reasons = list(risks.values())
     if unstopped:
         names = ", ".join(map(str, unstopped))
         reasons.insert(0, f"{names} may hold or still acknowledge transactions that no reachable replica has")
@@ -123,13 +125,13 @@ def may_still_acknowledge(frozen: Frozen, candidates: Sequence[Candidate], optio
 
 
 def _may_be_lossless(failed: Instance) -> bool:
-    """A forced failover can relax one setting until the next restart, which this leader may have missed."""
+    # A forced failover disables wait_no_replica only until a restart, which this leader may have missed.
     return has_lossless_settings(
         failed if failed.seen_at else replace(failed, semi_sync_master_wait_no_replica=True)
     )
 
 
-_DEPARTED = {
+_CAUSE_TEXT = {
     DepartureCause.PROMOTED: "failed before any replica had fetched the last commits of the previous master",
     DepartureCause.RELAY_LOG_LOST: "discarded its relay log in a restart, or had not synced it "
     "(sync_relay_log), possibly with the only copy of acknowledged transactions",
@@ -138,28 +140,29 @@ _DEPARTED = {
 }
 
 
-def _unseen_followers(frozen: Frozen) -> list[InstanceKey]:
-    """Return the members that a promotion may have re-pointed, if no poll has shown its result."""
+def _possibly_repointed(frozen: Frozen) -> list[InstanceKey]:
+    """Return the members that a promotion may have re-pointed, if no poll has confirmed the result yet."""
     failed = frozen.failed
     if not any(
-        one.cause is DepartureCause.PROMOTED and one.since >= failed.seen_at for one in failed.departures
+        entry.cause is DepartureCause.PROMOTED and entry.since >= failed.seen_at
+        for entry in failed.departures
     ):
         return []
-    lost = (one for one in frozen.strays if one.is_replica and not one.is_last_check_valid)
-    return [one.key for one in lost if acknowledges(one) and failed.membership.member(one.key)]
+    lost = (server for server in frozen.strays if server.is_replica and not server.is_last_check_valid)
+    return [server.key for server in lost if acknowledges(server) and failed.membership.member(server.key)]
 
 
 def _with_latest_departures(frozen: Frozen) -> Instance:
-    """A replica may have restarted between its last poll and the freeze."""
-    failed, seen = frozen.failed, {one.key: one for one in frozen.seen}
-    for read in frozen.reachable:
-        if read.key in seen:
-            after = replace(read, last_check_outcome=CheckOutcome.OK)
-            failed = after_replica_poll(failed, seen[read.key], after, read.checked_at)
+    """Update the master's departure records for replicas that restarted between their poll and the freeze."""
+    failed, seen = frozen.failed, {replica.key: replica for replica in frozen.seen}
+    for current in frozen.reachable:
+        if current.key in seen:
+            after = replace(current, last_check_outcome=CheckOutcome.OK)
+            failed = after_replica_poll(failed, seen[current.key], after, current.checked_at)
     return failed
 
 
-def _cannot_hand_over(holder: Candidate, option: Option) -> str:
+def _why_cannot_supply(holder: Candidate, option: Option) -> str:
     key, why = holder.key, f"{option.candidate.key} cannot replicate from it"
     if holder.instance.has_replication_filters:
         why = "it has replication filters"
@@ -168,7 +171,7 @@ def _cannot_hand_over(holder: Candidate, option: Option) -> str:
         if holder.stall in (Stall.STOPPED, Stall.BROKEN):
             why += " (the failover proceeds once that thread runs again)"
     surplus = holder.holds & option.abandoned
-    return f"{key} holds {surplus}, which may have been acknowledged, and cannot hand it over: {why}"
+    return f"{key} holds {surplus}, which may have been acknowledged, and cannot supply it: {why}"
 
 
 def accepting_loss(failed: InstanceKey) -> str:
@@ -179,18 +182,18 @@ def accepting_loss(failed: InstanceKey) -> str:
 
 
 def way_to_a_candidate(frozen: Frozen, policy: PromotionPolicy) -> str:
-    """The mildest commands that make a replica eligible when none is."""
+    """Suggest the least drastic commands that would make a replica eligible for promotion."""
     failed = frozen.failed
 
     def best(replicas: Sequence[Instance], under: PromotionPolicy) -> InstanceKey | None:
         options = rank(failed, assess(failed, replicas, under, frozen.unreachable), under)
-        return next((one.candidate.key for one in options if not one.bans), None)
+        return next((option.candidate.key for option in options if not option.bans), None)
 
     def allow(key: InstanceKey) -> str:
         return f"allow one with `orchestray -c register-candidate -i {key} -R neutral`"
 
     neutral, forced = (
-        [replace(one, promotion_rule="neutral") for one in frozen.reachable],
+        [replace(replica, promotion_rule="neutral") for replica in frozen.reachable],
         replace(policy, forced=True, unfit={}),
     )
     if (key := best(neutral, policy)) is not None:
@@ -198,22 +201,22 @@ def way_to_a_candidate(frozen: Frozen, policy: PromotionPolicy) -> str:
     if best(frozen.reachable, forced) is not None:
         return accepting_loss(failed.key)
     pairs = zip(frozen.reachable, neutral, strict=True)
-    for one, allowed in sorted(
+    for replica, allowed in sorted(
         pairs, key=lambda pair: (pair[0].has_replication_filters, pair[0].promotion_rule == "must_not")
     ):
-        if best([allowed], replace(forced, designated=one.key)) is not None:
-            first = f"{allow(one.key)}, then " if one.promotion_rule == "must_not" else ""
+        if best([allowed], replace(forced, designated=replica.key)) is not None:
+            first = f"{allow(replica.key)}, then " if replica.promotion_rule == "must_not" else ""
             return (
-                f"{first}promote it even if data is missing there: "
-                f"`orchestray -c force-master-takeover -i {failed.key} -d {one.key} --accept-loss`"
+                f"{first}promote it even if it is missing data: "
+                f"`orchestray -c force-master-takeover -i {failed.key} -d {replica.key} --accept-loss`"
             )
     return (
         f"start a server or change the setting named above, then run `orchestray -c recover -i {failed.key}`"
     )
 
 
-def _unknown_to_acknowledge(frozen: Frozen) -> Cause | None:
-    """For a master whose settings are unknown: it may have been lossless if its replicas use semi-sync."""
+def _check_unpolled_master(frozen: Frozen) -> Cause | None:
+    """Refuse if the master's settings are unknown, semi-sync is in use, and a replica is unreachable."""
     unstopped = [str(replica.key) for replica in frozen.unreachable if not replica.is_downtimed]
     if not unstopped or not any(map(acknowledges, (*frozen.reachable, *frozen.unreachable))):
         return None

@@ -1,4 +1,4 @@
-"""What a recovery would do if a master died now, or did with what it had read: planned by the same code."""
+"""Predicts a failover with the real planning code, from either the latest polls or a recorded recovery."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ _FIRST_PROMOTION_STEP = 100
 class Rehearsal:
     decided: FailoverPlan | Refusal
     steps: tuple[Step, ...]
-    """From the first STOP on. If a promotion is refused, what was stopped is started again."""
+    """All steps, beginning with the freeze. If the promotion is refused, the IO threads are restarted."""
     loss: Loss
     caveats: tuple[str, ...] = ()
-    """Settings that limit a lossless guarantee."""
+    """Warnings about settings that weaken the lossless guarantee."""
 
 
 def rehearse(
@@ -39,13 +39,13 @@ def rehearse(
     side_replicas: Sequence[Instance] = (),
     strays: Sequence[Instance] = (),
 ) -> Rehearsal:
-    """The plan or the refusal on what is known now, with each replica ranked and the reasons."""
+    """Return the plan or refusal that a failover would produce now, including the ranking of the replicas."""
     seen, policy = caught_up(master, replicas), for_co_master(master, replicas, policy)
     frozen = Frozen(
         cluster_id=cluster_id,
         failed=master,
-        reachable=tuple(one for one in seen if one.is_last_check_valid),
-        unreachable=tuple(one for one in seen if not one.is_last_check_valid),
+        reachable=tuple(replica for replica in seen if replica.is_last_check_valid),
+        unreachable=tuple(replica for replica in seen if not replica.is_last_check_valid),
         below=(*indirect_replicas(master, cluster), *side_replicas),
         strays=tuple(strays),
     )
@@ -53,7 +53,7 @@ def rehearse(
     drain = plan_drain(frozen, policy, first_step=len(steps) + 1)
     if drain is not None:
         steps += tuple(replace(step, stage=step.stage + 1) for step in drain.steps)
-        frozen, policy = _drained(frozen, policy, drain)
+        frozen, policy = _apply_drain(frozen, policy, drain)
     decided = plan_promotion(frozen, policy, first_step=_FIRST_PROMOTION_STEP)
     if isinstance(decided, FailoverPlan):
         before = max((step.stage for step in steps), default=0)
@@ -69,13 +69,15 @@ def rehearse(
     )
 
 
-def _drained(frozen: Frozen, policy: PromotionPolicy, drain: FailoverPlan) -> tuple[Frozen, PromotionPolicy]:
-    """Without GTID: once the replicas in ``drain`` have executed their relay logs."""
+def _apply_drain(
+    frozen: Frozen, policy: PromotionPolicy, drain: FailoverPlan
+) -> tuple[Frozen, PromotionPolicy]:
+    """Simulate the state after the replicas without GTID in ``drain`` have applied their relay logs."""
     able = frozenset(step.instance for step in drain.steps)
     reachable = tuple(
-        replace(one, exec_coordinates=one.read_coordinates, applier_state=ThreadState.RUNNING)
-        if one.key in able
-        else one
-        for one in frozen.reachable
+        replace(replica, exec_coordinates=replica.read_coordinates, applier_state=ThreadState.RUNNING)
+        if replica.key in able
+        else replica
+        for replica in frozen.reachable
     )
     return replace(frozen, reachable=reachable), replace(policy, drained=able)

@@ -1,4 +1,4 @@
-"""How a recovery changes its plan when a step fails or takes long."""
+"""Adjusts the plan of a recovery when a step fails or is slow."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ __all__ = ["after_failure", "is_dispensable", "plan_fetch", "plan_substitutes"]
 def after_failure(
     policy: PromotionPolicy, step: Step, reason: str, *, is_slow: bool, is_own_fault: bool
 ) -> PromotionPolicy:
-    """The policy for the next attempt. A catch-up that is not the replica's own fault is its source's."""
+    """Return the policy for the next attempt, blaming a failed catch-up on the replica or its source."""
     key = step.instance
     if step.kind is StepKind.COVER and not is_own_fault and not is_slow:
         return replace(policy, unusable_sources=policy.unusable_sources | {step.source})
@@ -31,7 +31,7 @@ def after_failure(
 
 
 def is_dispensable(slow: InstanceKey, frozen: Frozen, policy: PromotionPolicy) -> bool:
-    """Whether another replica can be promoted at once, and only with a loss that an operator accepted."""
+    """Return whether another replica can be promoted immediately, without a loss that was not accepted."""
     if slow == policy.designated:
         return False
     plan = plan_promotion(frozen, replace(policy, undrainable=policy.undrainable | {slow}))
@@ -42,7 +42,7 @@ def is_dispensable(slow: InstanceKey, frozen: Frozen, policy: PromotionPolicy) -
 
 
 def plan_fetch(frozen: Frozen, candidate: InstanceKey, surplus: str, *, number: int) -> FailoverPlan:
-    """Have the candidate catch up with a failed master that came back read-only."""
+    """Plan for the candidate to catch up with a failed master that has come back read-only."""
     failed = frozen.failed
     fetch = Step(
         number=number + 1,
@@ -54,7 +54,7 @@ def plan_fetch(frozen: Frozen, candidate: InstanceKey, surplus: str, *, number: 
         gtid_set=surplus,
         what=f"fetch the last transactions from {failed.key}",
     )
-    # With the source side of semi-sync on, its applier would wait for replicas that it does not have yet.
+    # With source-side semi-sync enabled, the SQL thread would wait for replicas that are not attached yet.
     off = Step(
         number=number,
         stage=1,
@@ -68,7 +68,7 @@ def plan_fetch(frozen: Frozen, candidate: InstanceKey, surplus: str, *, number: 
 
 
 def plan_substitutes(plan: FailoverPlan, failed: Collection[InstanceKey]) -> list[Step]:
-    """After a promotion: enable semi-sync on further replicas in place of those that ``failed`` to follow."""
+    """Plan to enable semi-sync on other replicas, in place of those that failed to follow the new master."""
     semi_sync = semi_sync_of(plan.steps)
     needed = semi_sync.wait_count - sum(key not in failed for key in plan.acknowledging) if semi_sync else 0
     keys = [key for key in plan.substitutes if key not in failed][: max(0, needed)]
@@ -84,12 +84,11 @@ def plan_substitutes(plan: FailoverPlan, failed: Collection[InstanceKey]) -> lis
             StepKind.RELEASE_WRITES,
             [plan.successor] if keys else [],
             NO_OPTIONS,
-            "have the waiting commits acknowledged",
+            "release commits that wait for an acknowledgement",
         ),
     )
-    numbers = count(
-        plan.steps[-1].number + len(plan.left_out) + len(failed) + 1
-    )  # after the steps that detach
+    # The numbers continue after those of the steps that detach lost replicas.
+    numbers = count(plan.steps[-1].number + len(plan.left_out) + len(failed) + 1)
     return [
         Step(
             number=next(numbers),

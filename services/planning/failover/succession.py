@@ -31,7 +31,7 @@ __all__ = ["Succession"]
 
 
 class Succession:
-    """``frozen`` and ``policy`` are those on which the candidates are to be ranked."""
+    """Checks a failover against the cluster record, and adjusts ``frozen`` and ``policy`` for the ranking."""
 
     def __init__(self, frozen: Frozen, policy: PromotionPolicy) -> None:
         self._polled = failed = frozen.failed
@@ -39,7 +39,7 @@ class Succession:
         self._loss = lost_data(failed, (*frozen.reachable, *frozen.unreachable)) if failed.read_only else ""
         is_reverting = policy.forced and are_all_ahead
         self._is_replaced = bool(self._loss) or is_reverting
-        self._diverged = {one.key for one in ahead if one.history is History.DIVERGED and not is_reverting}
+        self._diverged = {peer.key for peer in ahead if peer.history is History.DIVERGED and not is_reverting}
         if self._is_replaced:
             policy = replace(policy, keeps_surplus=True)
             frozen = replace(
@@ -48,60 +48,60 @@ class Succession:
                 reachable=without_refusals(frozen.reachable),
                 seen=without_refusals(frozen.seen),
             )
-        if self._diverged:  # their GTIDs may name other transactions than the master's
+        if self._diverged:  # on these replicas, the same GTIDs may identify different transactions
             frozen = replace(
                 frozen,
-                reachable=tuple(one for one in frozen.reachable if one.key not in self._diverged),
-                unreachable=tuple(one for one in frozen.unreachable if one.key not in self._diverged),
+                reachable=tuple(peer for peer in frozen.reachable if peer.key not in self._diverged),
+                unreachable=tuple(peer for peer in frozen.unreachable if peer.key not in self._diverged),
             )
-        unfit = {one.key: why for one in frozen.reachable if (why := _why_unfit(one, failed))}
+        unfit = {peer.key: why for peer in frozen.reachable if (why := _why_unfit(peer, failed))}
         if unfit and not policy.forced:
             policy = replace(policy, unfit={**policy.unfit, **unfit})
         self.frozen, self.policy = frozen, policy
 
     def refusal(self, best: Option | None) -> Refusal | None:
-        """Return why the record or the write gate forbids promoting the best replica, if they do."""
+        """Return a refusal if the cluster record or the write gate forbids promoting the best replica."""
         failed, way = self._polled, accepting_loss(self._polled.key)
         if self.policy.forced:
             return None
         if best is None:
             if not self._diverged or self.frozen.reachable:
                 return None
-            text = f"{failed.key} took writes after it had lost data, and its replicas did not get them"
+            text = f"{failed.key} accepted writes after it had lost data, and its replicas did not get them"
             return Refusal(cause=Cause(RefusalCode.NOT_COMPARABLE, text), way=way)
-        gate = self._verdict(best)  # also if a hook is to make the successor writable
+        gate = self._verdict(best)  # applies even if a hook will make the successor writable
         if not gate.is_granted and not self._is_standby(best):
             return Refusal(
                 cause=Cause(RefusalCode.WRITE_GATE, gate.objections[0].text), way=gate.objections[0].fix
             )
-        text = self._why_not_restored_from(best) if self._loss and not isinstance(best.has, LogPrefix) else ""
+        text = self._why_loss_remains(best) if self._loss and not isinstance(best.has, LogPrefix) else ""
         return Refusal(cause=Cause(RefusalCode.NOT_COMPARABLE, text), way=way) if text else None
 
-    def _why_not_restored_from(self, best: Option) -> str:
-        """Explain why promoting this replica would not undo the master's loss. Return "" if it would."""
+    def _why_loss_remains(self, best: Option) -> str:
+        """Return why promoting this replica would not recover the master's lost data, or "" if it would."""
         failed = self._polled
         executed = executed_by(failed, like=best.has)
         if shares_history(failed, failed.membership) and (extra := executed - best.has):
             return f"{failed.key} has lost data, but has also written {shown(extra)}, which no replica has"
         lost = parsed_for(failed, failed.membership.gtid_set) - executed
         if lost and not best.has - executed:
-            return f"{failed.key} has lost {shown(lost)}, and no replica has more"
+            return f"{failed.key} has lost {shown(lost)}, and no replica has more data"
         return ""
 
     def gate(self, option: Option) -> Verdict | None:
-        """Run the write gate for a candidate. Return None if it is not to be made writable at all."""
-        is_opened = self.policy.apply_promotion and not self._is_standby(option)
-        return self._verdict(option) if is_opened else None
+        """Run the write gate for a candidate, or return None if the candidate is to stay read-only."""
+        makes_writable = self.policy.apply_promotion and not self._is_standby(option)
+        return self._verdict(option) if makes_writable else None
 
     def _verdict(self, option: Option) -> Verdict:
         frozen, policy = self.frozen, self.policy
-        servers = (*map(self._unfrozen, frozen.reachable), *frozen.unreachable, *frozen.below, *frozen.strays)
+        servers = (*map(self._unfreeze, frozen.reachable), *frozen.unreachable, *frozen.below, *frozen.strays)
         return write_gate(
             Claim.FAILOVER, option.candidate.instance, frozen.failed, servers, override=policy.forced
         )
 
     def _is_standby(self, option: Option) -> bool:
-        """Return whether the master took no writes: it is a detached replica, or read-only on purpose."""
+        """Return whether the master accepted no writes, as a detached replica or a read-only standby."""
         failed = self.frozen.failed
         own = failed.membership.member(failed.key)
         if own is not None and own.role is Role.REPLICA and failed.read_only and not failed.is_replica:
@@ -110,20 +110,20 @@ class Succession:
         is_recorded = failed.membership.kind is ClusterKind.STANDBY and not failed.is_co_master
         return is_recorded and executed_by(failed, like=option.has) >= option.has
 
-    def _unfrozen(self, replica: Instance) -> Instance:
-        """Restore the state of the IO thread from before the freeze, which has stopped them all."""
-        before = next((one for one in self.frozen.seen if one.key == replica.key), replica)
+    def _unfreeze(self, replica: Instance) -> Instance:
+        """Give a writable replica the IO thread state that it had before the freeze stopped the thread."""
+        before = next((seen for seen in self.frozen.seen if seen.key == replica.key), replica)
         return replica if replica.read_only else replace(replica, receiver_state=before.receiver_state)
 
     def completed(self, plan: FailoverPlan) -> FailoverPlan:
-        """Add what follows from the record to a promotion."""
+        """Extend a promotion plan with lost replicas, notes and step options from the cluster record."""
         failed = self._polled
         why = f"it has transactions that {failed.key} lost in a restore"
         lost = {key: f"{why}: {rebuild_advice(Instance(key=key))}" for key in sorted(self._diverged)}
         plan = replace(plan, left_out={**plan.left_out, **lost})
         if self.policy.apply_promotion and all(step.kind is not StepKind.OPEN for step in plan.steps):
             note = (
-                f"{plan.successor} stays read-only, as {failed.key} was; if the cluster is to take writes, "
+                f"{plan.successor} stays read-only, as {failed.key} was; to enable writes on the cluster, "
                 f"run `orchestray -c set-writeable -i {plan.successor}`"
             )
             plan = replace(plan, notes=(*plan.notes, note))
@@ -145,6 +145,6 @@ def _why_unfit(replica: Instance, failed: Instance) -> str:
     is_unproven = member is not None and member.was_restored and record.writes is not Writes.NEVER
     if is_unproven and (replica.executed or record.gtid_set) and not shares_history(replica, record):
         return f"has never been seen replicating from {failed.key}, and has none of its transactions"
-    # A backup from before its promotion has a channel to the master of that time.
+    # A backup taken before the server's promotion still has a channel to the master of that time.
     is_restored = not replica.master_server_id and lost_data(replica, ())
     return "was a master until it was restored, and has not replicated since" if is_restored else ""

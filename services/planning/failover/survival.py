@@ -1,4 +1,4 @@
-"""What a cluster would survive: the outcome of losing each server, and each data centre."""
+"""Predicts how a cluster would cope with the loss of each server and of each data centre."""
 
 from __future__ import annotations
 
@@ -34,8 +34,7 @@ class Survival:
     fix: str = ""
     relies_on_policy: bool = False
     """Writes continue only after the durability policy has changed semi-sync."""
-    kind: str = "server"
-    """Or "data-center"."""
+    kind: str = "server"  # or "data-center"
     lost: str = ""
 
 
@@ -45,64 +44,66 @@ def survivals(
     policy: PromotionPolicy,
     failover: FailoverPlan | Refusal | None,
 ) -> tuple[Survival, ...]:
-    """The master first. ``failover`` is the rehearsal of its loss; None if it has no replicas."""
+    """Predict each outage, the master's first. ``failover`` is the rehearsal, or None without replicas."""
     if master.is_group_member or not master.is_last_check_valid:
         return ()
-    commits, zones = _Commits(master, cluster, policy), defaultdict[str, set[InstanceKey]](set)
-    found = [replace(_of_failover(master, failover, policy), lost=str(master.key))]
-    for one in cluster:
-        if one.is_last_check_valid and one.data_center:
-            zones[one.data_center].add(one.key)
-        if one.is_last_check_valid and one.key != master.key:
-            found.append(replace(commits.without({one.key}), lost=str(one.key)))
+    commits, zones = _CommitPredictor(master, cluster, policy), defaultdict[str, set[InstanceKey]](set)
+    results = [replace(_predict_failover(master, failover, policy), lost=str(master.key))]
+    for server in cluster:
+        if server.is_last_check_valid and server.data_center:
+            zones[server.data_center].add(server.key)
+        if server.is_last_check_valid and server.key != master.key:
+            results.append(replace(commits.without({server.key}), lost=str(server.key)))
     for zone, keys in sorted(zones.items()):
-        outcome = _of_own_zone(master, cluster, keys, policy) if master.key in keys else commits.without(keys)
-        found.append(replace(outcome, kind="data-center", lost=zone))
-    return tuple(found)
+        outcome = (
+            _predict_zone_loss(master, cluster, keys, policy) if master.key in keys else commits.without(keys)
+        )
+        results.append(replace(outcome, kind="data-center", lost=zone))
+    return tuple(results)
 
 
-def _of_own_zone(
+def _predict_zone_loss(
     master: Instance, cluster: Sequence[Instance], lost: set[InstanceKey], policy: PromotionPolicy
 ) -> Survival:
     after = [
-        replace(one, last_check_outcome=CheckOutcome.UNREACHABLE, is_last_check_valid=False)
-        if one.key in lost
-        else one
-        for one in cluster
+        replace(server, last_check_outcome=CheckOutcome.UNREACHABLE, is_last_check_valid=False)
+        if server.key in lost
+        else server
+        for server in cluster
     ]
-    replicas = [one for one in after if one.master_key == master.key]
-    if not any(one.is_last_check_valid for one in replicas):
+    replicas = [server for server in after if server.master_key == master.key]
+    if not any(server.is_last_check_valid for server in replicas):
         return Survival(
             Outcome.NEEDS_HUMAN, "no direct replica would be left", "add a replica in another data centre"
         )
     decided = rehearse("", master, replicas, policy, after).decided
-    found = _of_failover(master, decided, policy)
+    survival = _predict_failover(master, decided, policy)
     if isinstance(decided, Refusal) and lost.intersection(decided.cause.unreachable):
         is_set = policy.durability.is_cross_zone
         return replace(
-            found,
+            survival,
             fix="add a healthy replica in another data centre"
             if is_set
             else "set DurabilityPolicy to cross-zone",
         )
-    return found
+    return survival
 
 
-def _of_failover(
+def _predict_failover(
     master: Instance, decided: FailoverPlan | Refusal | None, policy: PromotionPolicy
 ) -> Survival:
     if decided is None:
         return Survival(Outcome.NEEDS_HUMAN, "it has no replica", "add a replica")
     if isinstance(decided, Refusal):
-        fix = "start or fix the replicas that are named"
+        fix = "start or fix the listed replicas"
         if decided.cause.code is RefusalCode.NO_ELIGIBLE_REPLICA:
-            fix = "add a replica that may be promoted, or change the setting that is named"
+            fix = "add a replica that may be promoted, or change the listed setting"
         elif is_unprotected(master):
             fix = "start, fix or rebuild a replica"
         return Survival(Outcome.NEEDS_HUMAN, decided.reason, fix)
     if decided.warning:
         detail = f"{decided.successor} is promoted, but its commits wait for a semi-sync replica"
-        return Survival(Outcome.NEEDS_HUMAN, detail, _more_replicas(policy))
+        return Survival(Outcome.NEEDS_HUMAN, detail, _add_replica_advice(policy))
     if lossless_settings(master):
         fix = "" if policy.durability.is_managed else "set DurabilityPolicy to lossless"
         return Survival(
@@ -111,29 +112,29 @@ def _of_failover(
     return Survival(Outcome.FAILOVER, f"{decided.successor} is promoted")
 
 
-def _more_replicas(policy: PromotionPolicy) -> str:
+def _add_replica_advice(policy: PromotionPolicy) -> str:
     durability = policy.durability
-    where = " in a further data centre" if durability.is_cross_zone else ""
+    where = " in an additional data centre" if durability.is_cross_zone else ""
     first = "" if durability.is_managed else "DurabilityPolicy to lossless and "
     return f"add a semi-sync replica{where}, or set {first}OnLastReplicaLost to continue"
 
 
-class _Commits:
-    """Whether the master can commit without some of its replicas."""
+class _CommitPredictor:
+    """Predicts whether the master can still commit after losing some of its replicas."""
 
     def __init__(self, master: Instance, cluster: Sequence[Instance], policy: PromotionPolicy) -> None:
         self._master, self._policy, durability = master, policy, policy.durability
-        direct = [one for one in cluster if one.master_key == master.key]
-        self._acknowledging = {one.key for one in direct if is_acknowledging(one)}
+        direct = [replica for replica in cluster if replica.master_key == master.key]
+        self._acknowledging = {replica.key for replica in direct if is_acknowledging(replica)}
         self._needed = master.awaited_acknowledgements - clients_of(master, direct).unknown
         self._usable = self._acknowledging | {
-            one.key
-            for one in direct
-            if one.is_last_check_valid
-            and one.replication_running
-            and not is_left_alone(one)
-            and not why_not_acknowledge(one, durability)
-            and (is_remote(one, master) or not durability.insists_on_zones(master))
+            replica.key
+            for replica in direct
+            if replica.is_last_check_valid
+            and replica.replication_running
+            and not is_left_alone(replica)
+            and not why_not_acknowledge(replica, durability)
+            and (is_remote(replica, master) or not durability.insists_on_zones(master))
         }
 
     def without(self, lost: set[InstanceKey]) -> Survival:
@@ -152,7 +153,7 @@ class _Commits:
                 "" if has_others else "add a replica",
                 True,
             )
-        fix = "set DurabilityPolicy to lossless" if has_others else _more_replicas(self._policy)
+        fix = "set DurabilityPolicy to lossless" if has_others else _add_replica_advice(self._policy)
         if master.semi_sync_master_timeout_ms < LOSSLESS_TIMEOUT_MS:
             detail = f"after the semi-sync timeout of {master.semi_sync_master_timeout_ms} ms"
             return Survival(Outcome.WRITES_CONTINUE, detail, fix)
