@@ -1,5 +1,5 @@
-"""Servers, clusters and GTID sets as values, and everything that follows from them alone.
+"""Value types for servers, clusters and GTID sets, and pure functions on them.
 
-Pure: no connection, file, clock, setting or log. `instance` is what is known of one server, `tree` derives
-the clusters of a topology, `gtid` and `mariadb_gtid` compare what servers have executed.
+This package uses no connections, files, clocks, settings or logging. `instance` holds the state of a server,
+`topology` derives clusters from servers, and `gtid` and `mariadb_gtid` compare executed transactions.
 """

@@ -1,4 +1,4 @@
-"""The privileges that steps need, independent of the server's flavour."""
+"""The privileges that plan steps require, independent of the server's flavour."""
 
 from enum import Enum
 
@@ -6,7 +6,7 @@ __all__ = ["Ability"]
 
 
 class Ability(Enum):
-    """What a step needs. The values name the privilege on MySQL, on MariaDB, and on old versions of both."""
+    """A required privilege. Each value holds its names on MySQL, on MariaDB, and on old versions of both."""
 
     REPLICATION = "REPLICATION_SLAVE_ADMIN", "REPLICATION SLAVE ADMIN", "SUPER"
     READ_ONLY = "SYSTEM_VARIABLES_ADMIN", "READ_ONLY ADMIN", "SUPER"

@@ -1,4 +1,4 @@
-"""Whether a host is given as an IP address, and whether it can only be the local one."""
+"""Recognizes IP addresses and loopback hosts."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def is_address(host: str) -> bool:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether no other host can be behind this name or address."""
+    """Return whether the host is ``localhost`` or a loopback address."""
     if not is_address(host):
         return host.lower() == "localhost"
     address = ipaddress.ip_address(host)

@@ -9,7 +9,7 @@ __all__ = ["Backoff"]
 
 @dataclass(slots=True)
 class Backoff:
-    """Yields pauses in seconds that grow from ``first`` to ``longest``."""
+    """Produces retry delays, in seconds, that grow exponentially from ``first`` to ``longest``."""
 
     first: float
     longest: float

@@ -1,6 +1,6 @@
-"""Replication channels: one server may have several, each with a source of its own.
+"""Replication channels. A server can have several, each with its own source.
 
-`Instance` has a list of all of them, and single fields for the one that the HTTP API shows.
+`Instance` lists all channels, and also has top-level fields for the channel that the HTTP API shows.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from services.model.keys import NO_KEY, InstanceKey
 __all__ = ["GROUP_CHANNELS", "NO_TLS", "Channel", "ChannelTls", "ThreadState", "channel_fields"]
 
 GROUP_CHANNELS = "group_replication_"
-"""How the channels of Group Replication begin."""
+"""The name prefix of Group Replication channels."""
 
 
 class ThreadState(str, Enum):
-    """State of a replication thread; the API shows -1, 0, 1, 2 in this order."""
+    """The state of a replication thread. The API shows the members as -1, 0, 1 and 2, in that order."""
 
     NO_THREAD = "none"
     STOPPED = "stopped"
@@ -31,7 +31,7 @@ class ThreadState(str, Enum):
 @fast_pickle
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChannelTls:
-    """How a channel's connection is encrypted: paths and names as the server shows them, "" where not set."""
+    """The TLS settings of a channel, as the server reports them. Unset paths and names are empty."""
 
     ca_file: str = ""
     ca_path: str = ""
@@ -40,7 +40,7 @@ class ChannelTls:
     crl_file: str = ""
     crl_path: str = ""
     private_key: str = ""
-    verify_server_certificate: bool | None = None  # None: the server does not show it
+    verify_server_certificate: bool | None = None  # None if the server does not report it
     tls_version: str = ""
     tls_ciphersuites: str = ""
     source_public_key_path: str = ""
@@ -52,12 +52,12 @@ NO_TLS = ChannelTls()
 @fast_pickle
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Channel:
-    """One channel as its server shows it. Seconds; GTID sets are the server's own text."""
+    """The status of a replication channel. Times are in seconds, and GTID sets are unparsed text."""
 
     name: str = ""
     master_key: InstanceKey = NO_KEY
     source_host: str = ""
-    """The host of the source as the server has it; ``master_key`` may name it otherwise."""
+    """The source host as configured on the server. ``master_key`` may use another name for that host."""
     master_uuid: str = ""
     master_server_id: int = 0
     user: str = ""
@@ -75,9 +75,9 @@ class Channel:
     using_oracle_gtid: bool = False
     using_mariadb_gtid: bool = False
     has_replication_filters: bool = False
-    replication_filters: str = ""  # in a normal form, for comparison
+    replication_filters: str = ""  # normalized for comparison
     numbers_anonymous: bool = False
-    """It assigns GTIDs to transactions that have none (ASSIGN_GTIDS_TO_ANONYMOUS_TRANSACTIONS)."""
+    """Whether ASSIGN_GTIDS_TO_ANONYMOUS_TRANSACTIONS is enabled for the channel."""
     seconds_behind_master: int | None = None
     sql_delay_seconds: int = 0
     allow_tls: bool = False
@@ -86,13 +86,13 @@ class Channel:
 
 
 _RENAMED = frozenset({"name", "user", "tls", "get_source_public_key", "numbers_anonymous"})
-"""Fields of a channel that an instance has under another name."""
-_SAME = tuple(field.name for field in fields(Channel) if field.name not in _RENAMED)
-_same_of = attrgetter(*_SAME)
+"""The `Channel` fields that have a different name in `Instance`."""
+_SHARED_FIELDS = tuple(field.name for field in fields(Channel) if field.name not in _RENAMED)
+_shared_values = attrgetter(*_SHARED_FIELDS)
 
 
 def channel_fields(channel: Channel) -> dict[str, object]:
-    """The single fields of an `Instance` that shows this channel."""
+    """Return the values of the top-level `Instance` fields that describe the given channel."""
     return {
         "channel_name": channel.name,
         "replication_user": channel.user,
@@ -100,5 +100,5 @@ def channel_fields(channel: Channel) -> dict[str, object]:
         "has_replication_credentials": bool(channel.user),
         "replication_get_source_public_key": channel.get_source_public_key,
         "replication_tls": channel.tls,
-        **dict(zip(_SAME, _same_of(channel), strict=True)),
+        **dict(zip(_SHARED_FIELDS, _shared_values(channel), strict=True)),
     }

@@ -1,7 +1,7 @@
 """Classifies servers: location, aliases, promotion rule, semi-sync priority.
 
-The values are returned by queries of the configuration. Where a query returns no location, a pattern may find
-it in the host name. A value stays when its query fails later, or the server is dead.
+The values come from the configured detection queries. If no query returns a location, a pattern can extract
+it from the host name. The last value is kept when a query fails or the server is down.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ __all__ = [
 ]
 
 LOCATION_FIELDS = ("data_center", "region", "physical_environment")
-_OTHERS = (
+_QUERY_ONLY_FIELDS = (
     "instance_alias",
     "suggested_cluster_alias",
     "detected_cluster_domain",
@@ -32,51 +32,51 @@ _OTHERS = (
     "semi_sync_priority",
     "using_pseudo_gtid",
 )
-CLASSIFIED_FIELDS = LOCATION_FIELDS + _OTHERS
-"""Fields of an instance that queries return."""
+CLASSIFIED_FIELDS = LOCATION_FIELDS + _QUERY_ONLY_FIELDS
+"""The `Instance` fields that detection queries can set."""
 
 RULES_BY_QUERY = frozenset({"prefer", "neutral", "prefer_not", "must_not"})
 """Promotion rules that a query may return; ``must`` can only be registered."""
 
-_CANDIDATES = ("must", "prefer")
+_CANDIDATE_RULES = ("must", "prefer")
 _UNSET: dict[str, Any] = {name: getattr(Instance(key=NO_KEY), name) for name in CLASSIFIED_FIELDS}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClassificationPolicy:
-    """Regular expressions whose first group is searched in the host name; "" for none."""
+    """The host name patterns for locations. The first group of each is the value; "" means no pattern."""
 
     data_center: str = ""
     region: str = ""
     physical_environment: str = ""
     queried: frozenset[str] = frozenset()
-    """Those of `CLASSIFIED_FIELDS` for which the configuration has a query."""
+    """The `CLASSIFIED_FIELDS` that have a detection query configured."""
 
 
 def classified(instance: Instance, policy: ClassificationPolicy) -> Instance:
-    """The server with its classification: by queries, and by its host name."""
+    """Return the instance with its classification set from query results and host name patterns."""
     wanted: dict[str, Any] = {}
     for name in LOCATION_FIELDS:
         known = getattr(instance, name)
         wanted[name] = (
-            known if known and name in policy.queried else _by_name(instance, getattr(policy, name))
+            known if known and name in policy.queried else _from_hostname(instance, getattr(policy, name))
         )
-    wanted |= {name: _UNSET[name] for name in _OTHERS if name not in policy.queried}
+    wanted |= {name: _UNSET[name] for name in _QUERY_ONLY_FIELDS if name not in policy.queried}
     rule = wanted.get("detected_promotion_rule", instance.detected_promotion_rule)
     if rule:
-        wanted |= {"promotion_rule": rule, "is_candidate": rule in _CANDIDATES}
+        wanted |= {"promotion_rule": rule, "is_candidate": rule in _CANDIDATE_RULES}
     changes = {name: value for name, value in wanted.items() if getattr(instance, name) != value}
     return replace(instance, **changes) if changes else instance
 
 
 def previous_classification(fresh: Instance, known: Instance, detected: Collection[str]) -> dict[str, Any]:
-    """Fields for a server that was just polled: the ``detected`` ones from this poll, others as before."""
+    """Return the classification after a poll, keeping the known values of fields that were not detected."""
     return {
         name: getattr(fresh, name) if name in detected else getattr(fresh, name) or getattr(known, name)
         for name in CLASSIFIED_FIELDS
     }
 
 
-def _by_name(instance: Instance, pattern: str) -> str:
-    found = re.search(pattern, instance.key.hostname) if pattern else None
-    return (found[1] or "") if found else ""
+def _from_hostname(instance: Instance, pattern: str) -> str:
+    match = re.search(pattern, instance.key.hostname) if pattern else None
+    return (match[1] or "") if match else ""

@@ -1,4 +1,4 @@
-"""Clusters: the identity that the store keeps, and the cluster in a snapshot of the topology."""
+"""The stored identity of a cluster, and its representation in a topology snapshot."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ __all__ = ["Cluster", "ClusterIdentity"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterIdentity:
-    """What the store keeps of a cluster."""
+    """The persistent identity of a cluster, which survives failovers."""
 
     id: str
     master_key: InstanceKey
-    """The master now: the server promoted last."""
-    alias: str = ""  # given by a person; goes before what the servers suggest
+    """The current master, which is the most recently promoted server."""
+    alias: str = ""  # set by an operator; overrides the alias that the servers suggest
     current_alias: str = ""
-    """The alias that it has now, and keeps if another cluster suggests the same."""
+    """The alias in use. The cluster keeps it even if another cluster suggests the same alias."""
     domain: str = ""
     deposed: frozenset[InstanceKey] = frozenset()
     """Former masters that have not rejoined."""
@@ -30,13 +30,13 @@ class ClusterIdentity:
 class Cluster:
     """One replication tree."""
 
-    id: str  # "": no identity is known yet
-    name: str  # host:port of its top
-    alias: str  # the name where nothing suggests one
+    id: str  # empty until the cluster has an identity
+    name: str  # host:port of the root server
+    alias: str  # defaults to the name
     domain: str
     master_key: InstanceKey
-    """Its top. Not a known instance if several replicas have one source that is not known."""
+    """The root server. It is not a known instance if several replicas share an unknown source."""
     instance_keys: tuple[InstanceKey, ...]  # sorted
     is_fragment: bool = False
     contested_alias: str = ""
-    """An alias that its servers suggest and that another cluster has."""
+    """An alias that this cluster's servers suggest, but that belongs to another cluster."""

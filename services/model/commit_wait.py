@@ -1,4 +1,4 @@
-"""Commits that do not end, and what they wait for. Pure."""
+"""Detects stuck commits and their cause."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ __all__ = ["WAITING_STATES", "CommitWait", "CommitWatch", "WaitCause", "Waiting"
 
 
 class WaitCause(str, Enum):
-    """The first that applies counts: others wait for a session that waits for an acknowledgement."""
+    """The reason why a commit waits, in priority order: a wait for a semi-sync ACK blocks other sessions."""
 
-    ACKNOWLEDGEMENT = "acknowledgement"  # of a semi-sync replica
-    SERVER = "server"  # its disk is full or does not answer, or one transaction takes very long
+    ACKNOWLEDGEMENT = "acknowledgement"  # from a semi-sync replica
+    SERVER = "server"  # a full or unresponsive disk, or a very slow transaction
     READ_LOCK = "read lock"  # FLUSH TABLES WITH READ LOCK, or a backup
 
 
@@ -25,20 +25,20 @@ WAITING_STATES: Mapping[str, WaitCause] = {
     "waiting for semi-sync ack from slave": WaitCause.ACKNOWLEDGEMENT,
     "waiting for handler commit": WaitCause.SERVER,
     "query end": WaitCause.SERVER,  # MySQL 5.7
-    "commit": WaitCause.SERVER,  # from here on MariaDB
+    "commit": WaitCause.SERVER,  # MariaDB, like the next two
     "waiting for someone to free space": WaitCause.SERVER,
     "waiting for prior transaction to commit": WaitCause.SERVER,
     "waiting for global read lock": WaitCause.READ_LOCK,
     "waiting for commit lock": WaitCause.READ_LOCK,
     "waiting for backup lock": WaitCause.READ_LOCK,
 }
-"""States of a client's session, in small letters, in which a commit can be stuck."""
+"""The process list states, in lower case, in which a commit can be stuck."""
 
 
 @fast_pickle
 @dataclass(frozen=True, slots=True)
 class CommitWait:
-    """``sessions`` have waited for ``seconds`` at most, and no transaction was added meanwhile."""
+    """The number of blocked sessions and their longest wait, during which no transaction was committed."""
 
     cause: WaitCause
     sessions: int
@@ -46,22 +46,22 @@ class CommitWait:
 
 
 def lacks_acknowledgement(wait: CommitWait | None) -> bool:
-    """Commits have waited for a semi-sync replica for longer than any network takes."""
+    """Return whether commits have waited for a semi-sync ACK longer than network latency can explain."""
     return wait is not None and wait.cause is WaitCause.ACKNOWLEDGEMENT and wait.seconds >= 1
 
 
 class Waiting(NamedTuple):
-    """One session at one look."""
+    """A waiting session in one sample of the process list."""
 
     cause: WaitCause
     seconds: int
-    """How long its statement has run, in whole seconds."""
+    """The running time of the session's statement, in whole seconds."""
 
 
 class CommitWatch:
-    """Finds out from several looks at a server whether its commits are stuck.
+    """Detects stuck commits by comparing successive samples of a server's process list.
 
-    One look is not enough: a busy server always has sessions that commit.
+    One sample is not enough, because a busy server always has sessions that are committing.
     """
 
     def __init__(self) -> None:
@@ -69,16 +69,16 @@ class CommitWatch:
         self._executed = ""
 
     def seen(self, waiting: Mapping[int, Waiting], executed: str, now: float) -> CommitWait | None:
-        """``waiting`` has the sessions in `WAITING_STATES`, ``executed`` all transactions of the server."""
-        # Without GTIDs, it shows that a commit has ended that its session does something else.
+        """Record the sessions in `WAITING_STATES` and the executed GTIDs, and return the current wait."""
+        # Without GTIDs, the only sign of a finished commit is that its session has left the waiting states.
         has_ended = not executed and not self._since.keys() <= waiting.keys()
         since = {} if has_ended or executed != self._executed else self._since
         self._executed = executed
-        self._since = {  # a session that commits again and again has begun another statement since
-            session: max(since.get(session, now), now - one.seconds - 1) for session, one in waiting.items()
+        self._since = {  # a session that commits repeatedly may have started a new statement
+            session: max(since.get(session, now), now - wait.seconds - 1) for session, wait in waiting.items()
         }
-        causes = [one.cause for one in waiting.values()]
-        cause = next((one for one in WaitCause if one in causes), None)
+        causes = [wait.cause for wait in waiting.values()]
+        cause = next((candidate for candidate in WaitCause if candidate in causes), None)
         if cause is None:
             return None
         return CommitWait(

@@ -1,7 +1,7 @@
 """Binary log coordinates: a log file and a byte position in it.
 
-Files are numbered, and the number is what orders them: a server counts ``mysql-bin.999999``,
-``mysql-bin.1000000``, where a comparison of texts would put the later file first.
+Files are ordered by their numeric suffix. A string comparison would wrongly sort ``mysql-bin.1000000``
+before ``mysql-bin.999999``.
 """
 
 from __future__ import annotations
@@ -20,23 +20,22 @@ _POSITION = re.compile(r"[0-9]{1,19}")
 
 
 class InvalidCoordinatesError(ValueError):
-    """A text that should be ``file:position`` is not; the message says why."""
+    """Raised when a string is not a valid ``file:position``."""
 
 
 class IncomparableCoordinatesError(ValueError):
-    """Neither of two coordinates comes before the other: they are not of one sequence of files."""
+    """Raised when two coordinates cannot be ordered because they belong to different log sequences."""
 
 
 @total_ordering
 @fast_pickle
 @dataclass(frozen=True, slots=True)
 class BinlogCoordinates:
-    """A place in a sequence of binary log files, or of relay log files if ``is_relay``.
+    """A position in a binary log, or in a relay log if ``is_relay`` is set.
 
-    ``log_pos`` is in bytes. Equality is of the values; it never raises. Order is by file number, then
-    position, and requires that both are of one sequence: the same base name, both binary or both
-    relay logs, neither absent nor detached. IncomparableCoordinatesError otherwise, because an
-    answer would be a guess about which server is ahead.
+    ``log_pos`` is in bytes. Equality compares the fields and never raises. Ordering is by file number, then
+    by position. It raises IncomparableCoordinatesError, rather than guess which server is ahead, unless both
+    sides have the same base name and log type, and neither is empty or detached.
     """
 
     log_file: str
@@ -50,44 +49,44 @@ class BinlogCoordinates:
         if not isinstance(other, BinlogCoordinates):
             return NotImplemented
         if self.is_relay != other.is_relay:
-            raise IncomparableCoordinatesError(f"{self} and {other}: one is of a relay log, the other is not")
+            raise IncomparableCoordinatesError(f"{self} and {other}: only one is a relay log position")
         base, number = self._base_and_number()
         other_base, other_number = other._base_and_number()
         if base != other_base:
             raise IncomparableCoordinatesError(
-                f"{self} and {other}: files named {base!r} and {other_base!r} are not one sequence"
+                f"{self} and {other}: {base!r} and {other_base!r} are different log file sequences"
             )
-        # The text comes last so that x.1 and x.000001, equal as places, still agree with ==.
+        # The file name breaks the tie between x.1 and x.000001, to keep the order consistent with ==.
         return (number, self.log_pos, self.log_file) < (other_number, other.log_pos, other.log_file)
 
     @classmethod
     def parse(cls, text: str, *, is_relay: bool = False) -> BinlogCoordinates:
-        """Read ``file:position``, the form in which coordinates are printed.
+        """Parse coordinates in the form ``file:position``.
 
         Raises InvalidCoordinatesError if a part is missing or the position is not within 0..2^63-1.
         """
         log_file, colon, position = text.strip().rpartition(":")
         if not colon:
-            raise InvalidCoordinatesError(f"no position in {text!r}: write file:position")
+            raise InvalidCoordinatesError(f"no position in {text!r}: expected file:position")
         if not _POSITION.fullmatch(position) or int(position) > _MAX_POSITION:
             raise InvalidCoordinatesError(f"the position in {text!r} is not a number within 0..2^63-1")
         if not log_file and int(position) != 0:
-            raise InvalidCoordinatesError(f"no file name in {text!r}: write file:position")
+            raise InvalidCoordinatesError(f"no file name in {text!r}: expected file:position")
         return cls(log_file, int(position), is_relay)
 
     @property
     def is_empty(self) -> bool:
-        """No file: the server has no binary log, or nothing was read yet."""
+        """Return whether the file name is empty: binary logging is off, or nothing has been read yet."""
         return not self.log_file
 
     @property
     def is_detached(self) -> bool:
-        """Made unusable on purpose, to stop a replica: the file name carries ``//``."""
+        """Return whether the file name was prefixed with ``//`` to keep the replica from replicating."""
         return self.log_file.startswith("//")
 
     @property
     def file_number(self) -> int | None:
-        """The number at the end of the file name; None if there is none."""
+        """Return the numeric suffix of the file name, or None if it has none."""
         match = _NUMBERED_FILE.fullmatch(self.log_file)
         return int(match["number"]) if match else None
 
@@ -95,10 +94,10 @@ class BinlogCoordinates:
         match = _NUMBERED_FILE.fullmatch(self.log_file)
         if match is None or self.is_detached:
             raise IncomparableCoordinatesError(
-                f"{str(self)!r} is not a place in a numbered log: it has no order"
+                f"{str(self)!r} cannot be compared: it is not a position in a numbered log file"
             )
         return match["base"], int(match["number"])
 
 
 NO_COORDINATES = BinlogCoordinates("", 0)
-"""The absent coordinates: no binary log, or not known."""
+"""The placeholder for unknown coordinates, or for a server without a binary log."""

@@ -1,4 +1,4 @@
-"""A cluster's durability policy, and which replicas may acknowledge under it."""
+"""A cluster's durability policy, and the rules for which replicas may acknowledge commits."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ __all__ = [
 class DurabilityPolicy:
     name: str = "unmanaged"
     may_continue: bool = False
-    """``OnLastReplicaLost`` is ``continue``."""
+    """Whether ``OnLastReplicaLost`` is set to ``continue``."""
     uses_priorities: bool = False
-    """There is a ``DetectSemiSyncEnforcedQuery``."""
+    """Whether ``DetectSemiSyncEnforcedQuery`` is configured."""
     is_exact: bool = False
-    """``EnforceExactSemiSyncReplicas``."""
+    """The value of ``EnforceExactSemiSyncReplicas``."""
     lag_seconds: int = 10
-    """A replica that lags more has not caught up."""
+    """The maximum lag at which a replica counts as caught up."""
     moves_events: bool = False
-    """``MoveScheduledEvents``."""
+    """The value of ``MoveScheduledEvents``."""
     is_paused: bool = False
-    """A recovery switch is off, so only the recorded state is restored."""
+    """Whether recoveries are disabled, in which case the policy only restores the recorded state."""
 
     @property
     def is_managed(self) -> bool:
@@ -47,7 +47,7 @@ class DurabilityPolicy:
         return self.name == "cross-zone"
 
     def insists_on_zones(self, master: Instance) -> bool:
-        """Whether commits wait, rather than be acknowledged in the master's own data centre."""
+        """Return whether commits must block rather than be acknowledged in the master's data centre."""
         record = master.durability
         return self.is_cross_zone and not self.may_continue and record.is_protected and record.is_cross_zone
 
@@ -56,7 +56,7 @@ UNMANAGED = DurabilityPolicy()
 
 
 def why_not_acknowledge(replica: Instance, policy: DurabilityPolicy) -> str:
-    """Empty if it may: it can then hand every commit that it has received to a new master."""
+    """Return why the replica must not acknowledge, or "" if it can pass all its commits to a new master."""
     checks = (
         (not replica.semi_sync_available, "lacks the semi-sync plugins"),
         (policy.uses_priorities and replica.semi_sync_priority <= 0, "has semi-sync priority 0"),
@@ -73,29 +73,29 @@ def why_not_acknowledge(replica: Instance, policy: DurabilityPolicy) -> str:
 
 
 def is_remote(replica: Instance, master: Instance) -> bool:
-    """An unknown data centre may be the same one."""
+    """Return whether the replica is known to be in a different data centre from the master."""
     return bool(master.data_center) and replica.data_center not in ("", master.data_center)
 
 
 def is_unprotected(master: Instance) -> bool:
-    """It had reached its policy, and may since have confirmed commits that no replica has."""
+    """Return whether a previously protected master may have confirmed commits that no replica has."""
     is_lossless = has_lossless_settings(master) and master.semi_sync_master_status
     has_lapsed = master.durability.is_protected and not master.read_only and not is_lossless
     return has_lapsed or master.durability.protection is Protection.SUSPENDED
 
 
 def has_restarted(master: Instance) -> bool:
-    """Since it was last recorded as writable. Two readings of one start time can differ by a second."""
+    """Return whether the master has restarted since it was recorded as writable, allowing 1 s of jitter."""
     return abs(master.started_at - master.durability.started_at) > 1
 
 
 def is_left_alone(server: Instance) -> bool:
-    """An operator has asked for no automatic changes on it."""
+    """Return whether an operator has excluded the server from automatic changes."""
     return bool(server.maintenance) or (server.is_downtimed and server.downtime_reason != LOST_IN_RECOVERY)
 
 
 def awaits_reopening(master: Instance) -> bool:
-    """It is read-only because it booted so or its writes are held, and not because a DBA has set that."""
+    """Return whether the master is read-only because of a restart or the policy, not by a DBA's choice."""
     if not master.read_only or master.durability == NO_RECORD:
         return False
     return master.durability.is_held or (

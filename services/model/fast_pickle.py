@@ -1,8 +1,8 @@
-"""Faster pickling for data classes that are sent between actors by the thousand.
+"""Faster pickling for data classes that actors exchange in large numbers.
 
-A frozen data class with slots is unpickled by looking up its fields again for each value: 40 microseconds for
-an instance, 40 ms for a topology of a thousand, several times a second in each gateway, which answers no
-request meanwhile. Here the fields are looked up once for the class.
+By default, unpickling a frozen data class with slots looks up its fields for every object. That takes 40
+microseconds per instance, or 40 ms for 1,000 servers, and blocks each gateway several times a second. This
+module looks up the fields once per class.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ T = TypeVar("T")
 
 
 def fast_pickle(kind: type[T]) -> type[T]:
-    """For frozen data classes with slots and at least two fields. Put it above ``@dataclass``."""
+    """Speed up pickling of a frozen data class with slots and at least 2 fields. Use above ``@dataclass``."""
     names = [field.name for field in fields(kind)]  # type: ignore[arg-type]
-    assert len(names) > 1  # of one, attrgetter gives no tuple
+    assert len(names) > 1  # attrgetter returns no tuple for a single name
     values_of = attrgetter(*names)
-    setters = [getattr(kind, name).__set__ for name in names]  # of the slots: past what forbids changes
+    setters = [getattr(kind, name).__set__ for name in names]  # slot descriptors bypass the frozen check
 
     def getstate(self: T) -> tuple[Any, ...]:
         values: tuple[Any, ...] = values_of(self)

@@ -1,4 +1,4 @@
-"""Parses the GTIDs of a server in the format of its flavour."""
+"""Parses GTIDs in either MySQL or MariaDB format."""
 
 from __future__ import annotations
 
@@ -10,5 +10,5 @@ __all__ = ["parse_gtids"]
 
 
 def parse_gtids(text: str, *, mariadb: bool) -> TransactionSet:
-    """A GTID set of MySQL, or a state or position of MariaDB. Raises GtidSyntaxError."""
+    """Parse a MySQL GTID set, or a MariaDB GTID state or position. Raises GtidSyntaxError."""
     return MariadbGtidSet.parse(text) if mariadb else GtidSet.parse(text)

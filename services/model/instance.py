@@ -1,6 +1,6 @@
-"""One MySQL server as it is known: what polls read, what is registered, and what is derived from both.
+"""The known state of a MySQL server: polled values, registered values, and values derived from both.
 
-Values only. ``api/wire/instances.py`` maps the fields to the names of the HTTP API.
+``api/wire/instances.py`` maps the fields to their names in the HTTP API.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ __all__ = ["CheckOutcome", "Instance", "Observation", "ThreadState"]
 
 
 class CheckOutcome(str, Enum):
-    """How one check (connect, handshake, poll) of a server ended."""
+    """The outcome of a server check, which consists of connecting, the handshake and a poll."""
 
     OK = "ok"
     UNRESOLVED = "unresolved"  # the name does not resolve
-    REFUSED = "refused"  # the host answers, no process listens on the port
-    UNREACHABLE = "unreachable"  # no route, or the connect was not answered in time
-    SILENT = "silent"  # accepted the connection and sent nothing in time
-    STALLED = "stalled"  # sent something, then stopped answering
-    LOST = "lost"  # the connection was reset or closed in the middle
-    NOT_MYSQL = "not-mysql"  # another protocol
+    REFUSED = "refused"  # the host is up, but no process listens on the port
+    UNREACHABLE = "unreachable"  # no route to the host, or the connection attempt timed out
+    SILENT = "silent"  # accepted the connection, but sent nothing before the timeout
+    STALLED = "stalled"  # sent some data, then stopped responding
+    LOST = "lost"  # the connection was reset or closed during the check
+    NOT_MYSQL = "not-mysql"  # the peer uses another protocol
     DENIED = "denied"  # an error packet: wrong credentials or host not allowed (1044, 1045, 1130, 1698)
     REJECTED = "rejected"  # any other error packet at connect (1040, 1129, 1203, ...)
     FAILED = "failed"  # an error packet in the poll itself
@@ -41,35 +41,35 @@ class CheckOutcome(str, Enum):
 
     @property
     def is_answer(self) -> bool:
-        """The MySQL server itself replied, if only with an error: it is alive."""
-        return self in _ANSWERS
+        """Return whether the MySQL server replied. Even an error proves that it is up."""
+        return self in _REPLIED
 
     @property
     def is_definite(self) -> bool:
-        """It answers, or its port is closed: nothing that was sent to it is still on its way."""
+        """Return whether the server replied or its port is closed, so that no request is still in flight."""
         return self.is_answer or self is CheckOutcome.REFUSED
 
     @property
     def is_silence(self) -> bool:
-        """A fresh connection was refused or went unanswered: half of the evidence of death."""
-        return self in _SILENCES
+        """Return whether a new connection was refused or got no reply. That alone is no proof of failure."""
+        return self in _CONNECTION_FAILURES
 
     @property
     def is_unanswered(self) -> bool:
-        """A fresh connection was neither refused nor answered: another attempt may hang too."""
-        return self in _UNANSWERED
+        """Return whether a new connection hung, in which case another attempt may hang too."""
+        return self in _TIMEOUTS
 
     @property
     def compared_words(self) -> str:
-        """Words of orchestrator's replies that clients look for; "" if there are none for this outcome."""
+        """Return the phrase that clients match in orchestrator's replies for this outcome, or ""."""
         if self is CheckOutcome.UNRESOLVED:
             return "no such host"
-        return "i/o timeout" if self in _UNANSWERED else ""
+        return "i/o timeout" if self in _TIMEOUTS else ""
 
 
-_ANSWERS = frozenset({CheckOutcome.OK, CheckOutcome.DENIED, CheckOutcome.REJECTED, CheckOutcome.FAILED})
-_UNANSWERED = frozenset({CheckOutcome.SILENT, CheckOutcome.UNREACHABLE, CheckOutcome.STALLED})
-_SILENCES = frozenset(
+_REPLIED = frozenset({CheckOutcome.OK, CheckOutcome.DENIED, CheckOutcome.REJECTED, CheckOutcome.FAILED})
+_TIMEOUTS = frozenset({CheckOutcome.SILENT, CheckOutcome.UNREACHABLE, CheckOutcome.STALLED})
+_CONNECTION_FAILURES = frozenset(
     {
         CheckOutcome.REFUSED,
         CheckOutcome.UNREACHABLE,
@@ -83,20 +83,20 @@ _SILENCES = frozenset(
 @fast_pickle
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Instance:
-    """One server. Times are seconds; GTID sets are the server's own text.
+    """The state of one server. Times are in seconds, and GTID sets are unparsed text.
 
-    The last group is derived for a snapshot by ``services.model.topology.tree`` and is meaningless in a
-    fresh probe's value.
+    ``services.model.topology.tree`` derives the last group of fields for each snapshot. They have no meaning
+    in an instance that comes directly from a probe.
     """
 
     key: InstanceKey
 
     # read from the server
     instance_alias: str = ""
-    reported_hostname: str = ""  # its @@hostname
-    reported_host: str = ""  # its @@report_host
+    reported_hostname: str = ""  # @@hostname
+    reported_host: str = ""  # @@report_host
     uptime_seconds: int = 0
-    started_at: int = 0  # Unix time on its own clock
+    started_at: int = 0  # Unix time, by the server's clock
     server_id: int = 0
     server_uuid: str = ""
     version: str = "Unknown"
@@ -118,35 +118,35 @@ class Instance:
     relay_log_recovery: bool = False
     sync_relay_log: int | None = None
     sync_binlog: int | None = None
-    replicas: tuple[InstanceKey, ...] = ()  # as this server lists them, not necessarily known
-    registered_replicas: tuple[ReportedReplica, ...] = ()  # their ids, as this server lists them
+    replicas: tuple[InstanceKey, ...] = ()  # as listed by this server; may include undiscovered replicas
+    registered_replicas: tuple[ReportedReplica, ...] = ()  # the replicas' ids, as listed by this server
 
     channels: tuple[Channel, ...] = ()
-    """All of its replication channels, as it lists them."""
+    """All replication channels, in the order in which the server lists them."""
 
-    # the channel that the API shows: of several the last, as in orchestrator
+    # the channel that the API shows: the last one if there are several, as in orchestrator
     channel_name: str = ""
     replication_user: str = ""
     master_key: InstanceKey = NO_KEY
-    source_host: str = ""  # of the source, as the server has it; master_key may name it otherwise
+    source_host: str = ""  # as configured on the server; master_key may use another name
     master_uuid: str = ""
-    master_server_id: int = 0  # as MariaDB's replicas know it
+    master_server_id: int = 0  # identifies the source on MariaDB
     receiver_state: ThreadState = ThreadState.NO_THREAD
     applier_state: ThreadState = ThreadState.NO_THREAD
     last_io_error: str = ""
-    last_io_errno: int | None = None  # None: not known (a file carries only the text)
+    last_io_errno: int | None = None  # None if unknown (a topology file has only the error text)
     last_sql_error: str = ""
     last_sql_errno: int | None = None
     read_coordinates: BinlogCoordinates = NO_COORDINATES
     exec_coordinates: BinlogCoordinates = NO_COORDINATES
     relaylog_coordinates: BinlogCoordinates = NO_COORDINATES
     retrieved_gtid_set: str = ""
-    gtid_io_pos: str = ""  # MariaDB: up to where it received
+    gtid_io_pos: str = ""  # MariaDB: the last received position
     using_oracle_gtid: bool = False
     using_mariadb_gtid: bool = False
     using_pseudo_gtid: bool = False
     has_replication_filters: bool = False
-    replication_filters: str = ""  # in a normal form, for comparison
+    replication_filters: str = ""  # normalized for comparison
     binlog_filters: str = ""  # the same for binlog-do-db and binlog-ignore-db
     seconds_behind_master: int | None = None
     replication_lag_seconds: int | None = None
@@ -173,14 +173,14 @@ class Instance:
     semi_sync_replica_enabled: bool = False
     semi_sync_replica_status: bool = False
     semi_sync_unbroken: bool = False
-    """The settings are lossless, and replicas have all that was committed while they were not."""
+    """Whether semi-sync is lossless, and replicas have received everything committed while it was not."""
     semi_sync_lapse_end: Position = NO_POSITION
-    """Where the settings became lossless, until the replicas have passed that point."""
+    """The position at which semi-sync became lossless. It is kept until the replicas have passed it."""
     departures: tuple[Departure, ...] = ()
 
     event_scheduler: bool = False
-    scheduled_events: tuple[ScheduledEvent, ...] = ()  # the enabled ones that the account may see
-    sees_all_events: bool = False  # it has the EVENT privilege, or there is no enabled event
+    scheduled_events: tuple[ScheduledEvent, ...] = ()  # the enabled events that are visible to the account
+    sees_all_events: bool = False  # the account has the EVENT privilege, or no event is enabled
 
     # group replication
     replication_group_name: str = ""
@@ -190,52 +190,52 @@ class Instance:
     replication_group_members: tuple[InstanceKey, ...] = ()
     replication_group_primary_key: InstanceKey = NO_KEY
     group_state: str = ""
-    """Its member state in any mode of Group Replication; OFFLINE if a group is only configured."""
+    """The Group Replication member state, in any mode. It is OFFLINE if a group is only configured."""
     is_galera_node: bool = False
 
     lacking_privileges: str = ""
-    """Privileges that orchestray's account lacks there for a recovery, with the GRANT that adds them."""
+    """The privileges that orchestray's account lacks for a recovery, followed by the GRANT that adds them."""
     missing_grant: str = ""
-    """That GRANT statement alone."""
+    """The GRANT statement that adds the missing privileges."""
 
     refused_connections: int = 0
-    """How often it has refused one since its start because all were in use."""
+    """The number of connections refused since startup because the connection limit was reached."""
 
-    # how the last checks went
+    # results of the latest checks
     last_check_outcome: CheckOutcome = CheckOutcome.UNKNOWN
     last_check_error: str = ""
     last_check_errno: int = 0
-    """Of the server's error packet, if there was one."""
+    """The error number that the server returned in the last check, if any."""
     last_check_partial_success: bool = False
     checked_at: float = 0.0
-    """Start of the last finished check, in seconds of the snapshot's monotonic clock; 0: never."""
+    """The start of the last completed check, in seconds on the snapshot's monotonic clock; 0 means never."""
     seen_at: float = 0.0
-    """Start of the last successful check, same clock."""
+    """The start of the last successful check, on the same clock as ``checked_at``."""
     contact_at: float = 0.0
-    """While checks fail: its last sign of life, which is usually later than ``seen_at``; same clock."""
+    """The time of the last sign of life, set while checks fail. It is usually later than ``seen_at``."""
     last_seen_timestamp: str = ""  # UTC, 2026-11-22T20:46:24Z
     last_discovery_latency_ns: int = 0
     former_master_key: InstanceKey = NO_KEY
-    """The source that it had last, while it has none."""
+    """The previous source of a server that currently has none."""
     detached_at: float = 0.0
-    """When it was first seen without that source; same clock as ``checked_at``."""
+    """The time when the server was first seen without a source, on the same clock as ``checked_at``."""
     is_distant: bool = False
-    """Its network round trip from this node is long enough to matter in a failover."""
+    """Whether the network round trip from this node is long enough to matter in a failover."""
     binlog_coordinates_stale_seconds: float = 0.0
     is_refusing_connections: bool = False
-    """It did between its last two polls."""
+    """Whether the server refused connections between its last two polls."""
     commit_wait: CommitWait | None = None
 
-    # registered by people, or returned by queries of the configuration
+    # registered by operators, or returned by detection queries
     data_center: str = ""
     region: str = ""
     physical_environment: str = ""
     suggested_cluster_alias: str = ""
     also_known_as: tuple[InstanceKey, ...] = ()
-    """Other names that lead to this server; replicas may have them as their source."""
+    """Other names of this server, which replicas may use as their source address."""
     detected_cluster_domain: str = ""
     detected_promotion_rule: str = ""
-    """Returned by a query; goes before a registered rule."""
+    """The promotion rule that a detection query returned. It overrides a registered rule."""
     promotion_rule: str = "neutral"  # must, prefer, neutral, prefer_not, must_not
     is_candidate: bool = False
     is_downtimed: bool = False
@@ -243,15 +243,15 @@ class Instance:
     downtime_owner: str = ""
     downtime_end_timestamp: str = ""
     downtimed_at: float | None = None
-    """When the downtime began, in seconds of the snapshot's clock."""
-    maintenance: str = ""  # owner and reason, while it lasts
-    holds_backend: bool = False  # this node's store is on it
-    has_incomplete_copy: bool = False  # it has the tag INCOMPLETE_COPY
-    needs_accept_loss: bool = False  # it has the tag NEEDS_ACCEPT_LOSS
+    """The start of the downtime, in seconds on the snapshot's clock."""
+    maintenance: str = ""  # the owner and reason of an active maintenance
+    holds_backend: bool = False  # the server hosts this node's store
+    has_incomplete_copy: bool = False  # tagged INCOMPLETE_COPY
+    needs_accept_loss: bool = False  # tagged NEEDS_ACCEPT_LOSS
     unresolved_hostname: str = ""
     durability: DurabilityRecord = NO_RECORD
     membership: Membership = NO_MEMBERSHIP
-    """The record of the cluster whose master it is."""
+    """The cluster record, if this server is the master of its cluster."""
 
     # derived for a snapshot
     cluster_name: str = ""
@@ -271,7 +271,7 @@ class Instance:
 
     @property
     def is_replica(self) -> bool:
-        """A source is configured (detached ones count) and it is known how to read from it."""
+        """Return whether a source (even a detached one) is configured, with a log position or with GTID."""
         return (
             self.master_key.hostname not in ("", "_")
             and self.master_key.port != 0
@@ -280,7 +280,7 @@ class Instance:
 
     @property
     def must_name_channel(self) -> bool:
-        """Replication statements without a channel's name would apply to all its channels, or to another."""
+        """Return whether replication statements need a channel name to affect only the intended channel."""
         return len(self.channels) > 1 or bool(self.channel_name)
 
     @property
@@ -289,13 +289,13 @@ class Instance:
 
     @property
     def numbers_anonymous(self) -> bool:
-        """It assigns GTIDs that its source does not have, and can therefore not replace it."""
-        return any(one.numbers_anonymous for one in self.channels)
+        """Return whether the server assigns GTIDs that its source lacks, and so cannot replace the source."""
+        return any(channel.numbers_anonymous for channel in self.channels)
 
     @property
     def source_channels(self) -> tuple[Channel, ...]:
-        """Its channels except those of Group Replication, which have no single source."""
-        return tuple(one for one in self.channels if not one.name.startswith(GROUP_CHANNELS))
+        """Return all channels except those of Group Replication, which have no single source."""
+        return tuple(channel for channel in self.channels if not channel.name.startswith(GROUP_CHANNELS))
 
     @property
     def replication_running(self) -> bool:
@@ -315,7 +315,7 @@ class Instance:
 
     @property
     def in_group(self) -> bool:
-        """Whether it takes part in Group Replication, in any mode, or in a Galera cluster."""
+        """Return whether the server is a member of Group Replication, in any mode, or of a Galera cluster."""
         return self.is_galera_node or self.is_group_member or self.group_state not in ("", "OFFLINE")
 
     @property
@@ -324,23 +324,23 @@ class Instance:
 
     @property
     def executed(self) -> str:
-        """What it has executed: MySQL's GTID set, or MariaDB's binlog state and slave position together."""
+        """Return the executed GTID set, or on MariaDB the binlog state combined with the slave position."""
         return self.executed_gtid_set or ",".join(filter(None, (self.gtid_binlog_state, self.gtid_slave_pos)))
 
     @property
     def awaited_acknowledgements(self) -> int:
-        """Of semi-sync replicas, for each commit. MariaDB has no setting for it."""
+        """Return the number of semi-sync ACKs that each commit waits for. MariaDB has no such setting."""
         return self.semi_sync_master_wait_count or int(self.is_mariadb and self.semi_sync_master_enabled)
 
     @property
     def may_await_acknowledgement(self) -> bool:
-        """Its polls hang, as they do on MariaDB behind commits that wait for a semi-sync replica."""
+        """Return whether polls hang, as they do on MariaDB while commits wait for a semi-sync replica."""
         is_late = self.last_check_outcome in (CheckOutcome.STALLED, CheckOutcome.FAILED)
         return self.semi_sync_master_enabled and is_late and not self.last_check_errno
 
     @property
     def semi_sync_source_names(self) -> SemiSyncNames:
-        """Those of the plugin that is loaded."""
+        """Return the variable names of the loaded source-side semi-sync plugin."""
         return NEW_NAMES if self.semi_sync_master_new_names else OLD_NAMES
 
     @property
@@ -349,12 +349,12 @@ class Instance:
 
     @property
     def can_persist(self) -> bool:
-        """It knows SET PERSIST."""
+        """Return whether the server supports SET PERSIST."""
         return not self.is_mariadb and not self.version.startswith("5.")
 
     @property
     def events_may_ignore_read_only(self) -> bool:
-        """On MariaDB, ``read_only`` does not stop an event whose definer is privileged."""
+        """Return whether events may bypass ``read_only``, as they do on MariaDB with a privileged definer."""
         return (
             self.is_mariadb
             and self.event_scheduler
@@ -367,7 +367,7 @@ class Instance:
 
     @property
     def restart_may_lose_relay_log(self) -> bool:
-        """A restart may have been a power loss, which drops what was not synced."""
+        """Return whether a restart can lose relay logs, including unsynced writes after a power failure."""
         return self.restart_discards_relay_log or self.sync_relay_log not in (None, 1)
 
     @property
@@ -377,27 +377,27 @@ class Instance:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Observation:
-    """The result of one poll of one server; probes report these to the topology actor.
+    """The result of one poll of a server, which a probe reports to the Topology actor.
 
-    ``instance`` is None unless the poll succeeded; a poll that failed changes nothing of what was known.
-    ``error`` beside an instance names a less important statement that failed.
+    ``instance`` is None if the poll failed, in which case the previously polled values are kept. If both
+    ``instance`` and ``error`` are set, a non-essential statement failed.
     """
 
     key: InstanceKey
     outcome: CheckOutcome
     error: str = ""
     partial_success: bool = False
-    age_seconds: float = 0.0  # since the check began, when it was sent
+    age_seconds: float = 0.0  # from the start of the check until the report was sent
     latency_seconds: float = 0.0
     instance: Instance | None = field(default=None)
     own_key: InstanceKey | None = None
-    """The name that the server reports, if that is another one and was seen to lead to the same server."""
+    """The name that the server reports, if it differs from ``key`` and was verified to be the same server."""
     errno: int = 0
     commit_wait: CommitWait | None = None
-    """Commits that were stuck when the server was last looked at."""
+    """The commits that were stuck in the latest sample of the process list."""
     detected_fields: frozenset[str] = frozenset()
-    """Fields that queries of the configuration returned in this poll; the others stay as they were."""
+    """The fields that detection queries returned in this poll. The other fields keep their values."""
     silent_seconds: float | None = None
-    """Of a failed check: the time since the last sign of life, if there was one."""
+    """The time since the last sign of life, if the check failed and there was such a sign."""
     is_awaited: bool = False
-    """The check was requested, and its result may be waited for."""
+    """Whether the check was explicitly requested, so that a caller may be waiting for the result."""

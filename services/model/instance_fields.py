@@ -1,6 +1,6 @@
-"""Copies of instances with other values in some fields, faster than by ``dataclasses.replace``.
+"""Copies instances with modified fields, faster than ``dataclasses.replace``.
 
-Topology makes two for each poll, and a gateway one.
+For each poll, the Topology actor makes two copies and each gateway makes one.
 """
 
 from __future__ import annotations
@@ -16,19 +16,19 @@ from services.model.instance import Instance
 __all__ = ["FIELD_NAMES", "Changed", "changed_fields", "with_changed_fields", "with_fields"]
 
 FIELD_NAMES = tuple(field.name for field in fields(Instance))
-_NUMBERS = range(len(FIELD_NAMES))
+_INDEXES = range(len(FIELD_NAMES))
 _values = attrgetter(*FIELD_NAMES)
 
 _Draft: Any = type("_Draft", (), {"__slots__": FIELD_NAMES})
-"""Has the fields of an instance, and allows changes: a copy is one until it is complete."""
+"""A mutable class with the fields of `Instance`. A copy has this class until it is frozen."""
 
 
 def _make_copier() -> Callable[[Instance], Any]:
-    """Written out as source, as ``dataclass`` does with ``__init__``: a loop takes six times as long."""
+    """Generate the copy function from source code, as ``dataclass`` does. A loop is six times slower."""
     lines = [f"    draft.{name} = instance.{name}" for name in FIELD_NAMES]
     source = "\n".join(["def copy(instance):", "    draft = new(Draft)", *lines, "    return draft"])
     names: dict[str, Any] = {"new": object.__new__, "Draft": _Draft}
-    exec(source, names)  # noqa: S102 - of the names of our own fields
+    exec(source, names)  # noqa: S102 - the source contains only our own field names
     copier: Callable[[Instance], Any] = names["copy"]
     return copier
 
@@ -36,22 +36,22 @@ def _make_copier() -> Callable[[Instance], Any]:
 _copy = _make_copier()
 
 Changed = tuple[tuple[int, Any], ...]
-"""Fields by their number, each with its value."""
+"""Pairs of a field index and the field's new value."""
 
 
 def with_fields(instance: Instance, changes: Mapping[str, Any]) -> Instance:
-    """A copy with these values."""
+    """Return a copy of the instance with the given field values."""
     draft = _copy(instance)
     for name, value in changes.items():
         setattr(draft, name, value)
-    return _finished(draft)
+    return _freeze(draft)
 
 
 def changed_fields(before: Instance, after: Instance) -> Changed:
-    """What `with_changed_fields` needs to make ``after`` of ``before``."""
+    """Return the fields that differ between two instances, in the format of `with_changed_fields`."""
     old, new = _values(before), _values(after)
-    # Equal values are mostly the same objects: those need no comparison.
-    others = compress(_NUMBERS, map(is_not, old, new))
+    # Most equal values are identical objects, which need no comparison.
+    others = compress(_INDEXES, map(is_not, old, new))
     return tuple((number, new[number]) for number in others if old[number] != new[number])
 
 
@@ -59,10 +59,10 @@ def with_changed_fields(instance: Instance, changes: Changed) -> Instance:
     draft = _copy(instance)
     for number, value in changes:
         setattr(draft, FIELD_NAMES[number], value)
-    return _finished(draft)
+    return _freeze(draft)
 
 
-def _finished(draft: Any) -> Instance:
+def _freeze(draft: Any) -> Instance:
     draft.__class__ = Instance
     instance: Instance = draft
     return instance

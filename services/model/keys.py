@@ -1,4 +1,4 @@
-"""How instances are named: ``host:port``."""
+"""Instance keys, which identify servers by ``host:port``."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from services.model.fast_pickle import fast_pickle
 
 __all__ = ["NO_KEY", "InstanceKey", "InvalidInstanceKeyError", "host_and_port", "same_host"]
 
-_LONGEST_NUMBER = 18
-"""Digits; of some thousands Python makes no number."""
-_LEAST_PORT = 1024
-"""Behind an address without brackets a smaller number is a part of the address."""
+_MAX_DIGITS = 18
+"""The most digits that a port may have. ``int()`` raises an error for strings of thousands of digits."""
+_MIN_IPV6_PORT = 1024
+"""The lowest port after an IPv6 address without brackets. A smaller number is part of the address."""
 
 
 class InvalidInstanceKeyError(ValueError):
-    """A text that should name an instance does not; the message says why."""
+    """Raised when a string is not a valid instance key."""
 
 
 @fast_pickle
 @dataclass(frozen=True, slots=True, order=True)
 class InstanceKey:
-    """The name of one MySQL server. Sorted by hostname, then port, as the API lists them."""
+    """The address of a MySQL server. Keys sort by host name and then by port, as the API lists them."""
 
     hostname: str
     port: int
@@ -32,37 +32,37 @@ class InstanceKey:
 
     @classmethod
     def parse(cls, text: str, default_port: int = 3306) -> InstanceKey:
-        """Read ``host``, ``host:port``, ``[v6]:port``, and ``v6:port`` as it is printed.
+        """Parse ``host``, ``host:port``, ``[v6]:port``, or ``v6:port`` as ``str()`` prints it.
 
         Raises InvalidInstanceKeyError if the host is empty or the port is not within 1..65535.
         """
         text = text.strip()
         host, port_text = host_and_port(text)
         if not host:
-            raise InvalidInstanceKeyError(f"no host name in {text!r}: write host:port")
+            raise InvalidInstanceKeyError(f"no host name in {text!r}: expected host:port")
         if not port_text:
             return cls(host, default_port)
-        is_number = port_text.isascii() and port_text.isdigit() and len(port_text) <= _LONGEST_NUMBER
+        is_number = port_text.isascii() and port_text.isdigit() and len(port_text) <= _MAX_DIGITS
         if not is_number or not 1 <= int(port_text) <= 65535:
             raise InvalidInstanceKeyError(f"the port in {text!r} is not a number within 1..65535")
         return cls(host, int(port_text))
 
     @property
     def is_detached(self) -> bool:
-        """A replica whose source host was made unusable on purpose carries ``//host``."""
+        """Return whether the host name was prefixed with ``//`` to detach a replica from its source."""
         return self.hostname.startswith("//")
 
     @property
     def names_a_server(self) -> bool:
-        """False for the absent key, ``_`` (replication was reset) and detached names."""
+        """Return whether the key is a real address: not empty, detached, or ``_`` (replication was reset)."""
         return self.hostname not in ("", "_") and not self.is_detached and self.port != 0
 
 
 def host_and_port(text: str) -> tuple[str, str]:
-    """The two parts of what names an instance; the port is "" if there is none, and may be no number.
+    """Split an address into host and port. The port is not validated, and is "" if it is missing.
 
-    ``2001:db8::5:3306`` can be read in two ways: as our own output, or as an address that ends so. It is the
-    former. With brackets there is no doubt.
+    ``2001:db8::5:3306`` is ambiguous. It is read as a host and a port, because orchestray prints keys in that
+    form. Brackets remove the ambiguity.
     """
     if text.startswith("[") and "]" in text:
         host, _, rest = text[1:].partition("]")
@@ -71,18 +71,20 @@ def host_and_port(text: str) -> tuple[str, str]:
         host, _, port = text.partition(":")
         return host, port
     host, _, port = text.rpartition(":")
-    is_port = port.isascii() and port.isdigit() and len(port) <= _LONGEST_NUMBER and int(port) >= _LEAST_PORT
-    return (host, port) if is_port and _ipv6(host) is not None else (text, "")
+    is_port = port.isascii() and port.isdigit() and len(port) <= _MAX_DIGITS and int(port) >= _MIN_IPV6_PORT
+    return (host, port) if is_port and _as_ipv6(host) is not None else (text, "")
 
 
-def same_host(one: str, other: str) -> bool:
-    """Whether two texts are one host name or address, whatever letters and zeros it is written with."""
-    if one.casefold() == other.casefold():
+def same_host(first: str, second: str) -> bool:
+    """Return whether two hosts are equal, ignoring case and differences in IPv6 notation."""
+    if first.casefold() == second.casefold():
         return True
-    return ":" in one and ":" in other and _ipv6(one) is not None and _ipv6(one) == _ipv6(other)
+    return (
+        ":" in first and ":" in second and _as_ipv6(first) is not None and _as_ipv6(first) == _as_ipv6(second)
+    )
 
 
-def _ipv6(text: str) -> IPv6Address | None:
+def _as_ipv6(text: str) -> IPv6Address | None:
     try:
         return IPv6Address(text)
     except ValueError:
@@ -90,4 +92,4 @@ def _ipv6(text: str) -> IPv6Address | None:
 
 
 NO_KEY = InstanceKey("", 0)
-"""The absent key: the master of a master."""
+"""The empty key, used for example as the source of a master."""

@@ -18,27 +18,27 @@ __all__ = ["Shortcoming", "lossless_settings", "shortcomings", "too_few_acknowle
 
 @dataclass(frozen=True, slots=True)
 class Shortcoming:
-    """``fix`` is the statement to run on the master, or ""."""
+    """A semi-sync setting that is not lossless, and the statement that fixes it on the master, if any."""
 
     text: str
     fix: str = ""
 
 
 def lossless_settings(master: Instance) -> str:
-    """Why a failover could lose acknowledged commits; "" if it cannot (rule 3 in docs/recovery.md)."""
-    found = next(shortcomings(master), None)
-    if found is not None:
-        return found.text
+    """Return why a failover could lose acknowledged commits, or "" (rule 3 in docs/recovery.md)."""
+    worst = next(shortcomings(master), None)
+    if worst is not None:
+        return worst.text
     return (
         "" if master.semi_sync_unbroken else "the replicas have not caught up since semi-sync became lossless"
     )
 
 
 def shortcomings(master: Instance) -> Iterator[Shortcoming]:
-    """All settings that are not lossless as of the master's last poll, the worst first."""
+    """Yield the settings that were not lossless at the master's last poll, most serious first."""
     names, put = master.semi_sync_source_names, "SET PERSIST" if master.can_persist else "SET GLOBAL"
     if not master.semi_sync_master_enabled:
-        # Never persisted: the server would hang after a restart as a replica.
+        # Do not persist this setting: the server would hang after restarting as a replica.
         yield Shortcoming(f"{names.source_enabled} is OFF", f"SET GLOBAL {names.source_enabled} = ON")
     if master.semi_sync_master_wait_point != "AFTER_SYNC":
         point = master.semi_sync_master_wait_point or "unknown"

@@ -1,18 +1,17 @@
-"""MariaDB's GTIDs: which transactions a server has, as far as its states and positions show.
+"""Derives transaction sets from MariaDB's GTID states and positions.
 
-A GTID is ``domain-server-sequence``. A *state* (``gtid_binlog_state``) names, for each domain and server, the
-highest sequence number; a *position* (``gtid_slave_pos``, ``Gtid_IO_Pos``) names the last transaction of each
-domain and nothing of what came before it. Both are written ``0-1-100,0-2-150,1-1-7``.
+A GTID is ``domain-server-sequence``. A *state* (``gtid_binlog_state``) has the highest sequence number for
+each domain and server. A *position* (``gtid_slave_pos``, ``Gtid_IO_Pos``) has only the last transaction of
+each domain. Both are written ``0-1-100,0-2-150,1-1-7``.
 
-What is read here is a set of transactions, under two rules that hold for servers that replicate from one
-another and number as MariaDB does:
+Both are interpreted as sets by two rules, which hold for MariaDB servers that replicate from one another:
 
-1. A replica that has a transaction of a server has all earlier ones of that server in that domain:
-   ``0-1-100`` stands for sequence numbers 1 to 100 of server 1 in domain 0.
-2. Along one history a domain's sequence numbers grow, whichever server assigns them. So a position stands for
-   more transactions where its history is known: see ``reached``.
+1. A replica that has a transaction from a server also has that server's earlier transactions in the domain.
+   So ``0-1-100`` stands for sequence numbers 1 to 100 of server 1 in domain 0.
+2. Within one history, a domain's sequence numbers increase regardless of which server assigns them. So a
+   position implies more transactions if its history is known (see ``MariadbGtidSet.reached``).
 
-Differences need not begin at 1; those are written ``0-1-101..105``, a notation that only orchestray uses.
+A set difference may not start at 1. It is written ``0-1-101..105``, a notation that only orchestray uses.
 """
 
 from __future__ import annotations
@@ -31,11 +30,11 @@ __all__ = ["MAX_SEQUENCE", "MariadbGtidSet", "MariadbSource"]
 MAX_SEQUENCE = 2**64 - 1
 _MAX_ID = 2**32 - 1
 _MAX_TEXT_LENGTH = 1024 * 1024
-_PIECE = re.compile(r"([0-9]{1,10})-([0-9]{1,10})-([0-9]{1,20})(?:\.\.([0-9]{1,20}))?")
+_GTID_PATTERN = re.compile(r"([0-9]{1,10})-([0-9]{1,10})-([0-9]{1,20})(?:\.\.([0-9]{1,20}))?")
 
 
 class MariadbSource(NamedTuple):
-    """The origin of transactions: a server, in a domain."""
+    """The origin of a transaction: a replication domain and a server id."""
 
     domain: int
     server: int
@@ -43,7 +42,7 @@ class MariadbSource(NamedTuple):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class MariadbGtidSet(TransactionSet):
-    """Transactions of MariaDB servers. Made by ``parse``, ``reached`` and by operations on others."""
+    """A set of MariaDB transactions. Create one with ``parse``, ``reached`` or a set operation."""
 
     EMPTY: ClassVar[MariadbGtidSet]
 
@@ -51,22 +50,22 @@ class MariadbGtidSet(TransactionSet):
 
     @classmethod
     def parse(cls, text: str) -> MariadbGtidSet:
-        """Read a state, a position, or what ``str`` printed; "" is the empty set. Raises GtidSyntaxError."""
+        """Parse a state, a position or ``str()`` output; "" is the empty set. Raises GtidSyntaxError."""
         if len(text) > _MAX_TEXT_LENGTH:
-            raise GtidSyntaxError(f"a MariaDB GTID state of {len(text)} characters is not read")
-        found: dict[MariadbSource, list[tuple[int, int]]] = {}
+            raise GtidSyntaxError(f"the MariaDB GTID state is too long: {len(text)} characters")
+        parsed: dict[MariadbSource, list[tuple[int, int]]] = {}
         for piece in filter(None, (part.strip() for part in text.split(","))):
-            source, interval = _read(piece)
-            found.setdefault(source, []).append(interval)
-        runs = ((source, bounds_of(i for i in found[source] if i[0] < i[1])) for source in sorted(found))
+            source, interval = _parse_gtid(piece)
+            parsed.setdefault(source, []).append(interval)
+        runs = ((source, bounds_of(i for i in parsed[source] if i[0] < i[1])) for source in sorted(parsed))
         return cls(tuple(run for run in runs if run[1]))
 
     @classmethod
     def reached(cls, position: str, history: MariadbGtidSet, masters: Collection[int] = ()) -> MariadbGtidSet:
-        """What a server has that replicates from the one that has ``history``, and has come to ``position``.
+        """Return the transactions of a replica at ``position`` whose source has executed ``history``.
 
-        The history continues with what ``masters`` numbered since. In a domain where the position is not part
-        of that history, rule 2 does not apply, and the result follows from rule 1 alone.
+        Later transactions from the servers in ``masters`` count as part of the history. In a domain where the
+        position is outside the history, the result has only the transactions of the position's own server.
         """
         at = cls.parse(position)
         known = dict(history._runs)
@@ -83,7 +82,7 @@ class MariadbGtidSet(TransactionSet):
 
     def __str__(self) -> str:
         return ",".join(
-            f"{source.domain}-{source.server}-{_interval(start, end)}"
+            f"{source.domain}-{source.server}-{_format_interval(start, end)}"
             for source, bounds in self._runs
             for start, end in intervals_of(bounds)
         )
@@ -93,7 +92,7 @@ class MariadbGtidSet(TransactionSet):
 
     @property
     def count(self) -> int:
-        """How many transactions at least: one number of a domain is that of one transaction (rule 2)."""
+        """Return a lower bound on the number of transactions, counting each number once per domain."""
         total = 0
         for _, runs in groupby(self._runs, key=lambda run: run[0].domain):
             merged = bounds_of(interval for _, bounds in runs for interval in intervals_of(bounds))
@@ -101,12 +100,12 @@ class MariadbGtidSet(TransactionSet):
         return total
 
     def in_domains_of(self, other: MariadbGtidSet) -> MariadbGtidSet:
-        """The transactions of the domains that ``other`` has any of."""
+        """Return the transactions in the domains that also occur in ``other``."""
         domains = {source.domain for source, _ in other._runs}
         return MariadbGtidSet(tuple(run for run in self._runs if run[0].domain in domains))
 
     def without(self, servers: Iterable[int]) -> MariadbGtidSet:
-        """The transactions of all other servers."""
+        """Return the set without the transactions of the given server ids."""
         unwanted = frozenset(servers)
         return MariadbGtidSet(tuple(run for run in self._runs if run[0].server not in unwanted))
 
@@ -114,17 +113,17 @@ class MariadbGtidSet(TransactionSet):
 MariadbGtidSet.EMPTY = MariadbGtidSet(())
 
 
-def _interval(start: int, end: int) -> str:
+def _format_interval(start: int, end: int) -> str:
     if start == 1:
         return str(end - 1)
     return f"{start}..{end - 1}"
 
 
-def _read(piece: str) -> tuple[MariadbSource, tuple[int, int]]:
-    match = _PIECE.fullmatch(piece)
+def _parse_gtid(piece: str) -> tuple[MariadbSource, tuple[int, int]]:
+    match = _GTID_PATTERN.fullmatch(piece)
     if match is None:
         raise GtidSyntaxError(
-            f"{piece[:100]!r} is not a MariaDB GTID: write domain-server-sequence, as 0-1-100"
+            f"{piece[:100]!r} is not a MariaDB GTID: expected domain-server-sequence, such as 0-1-100"
         )
     domain, server, first, last = (int(part) if part else 0 for part in match.groups())
     if domain > _MAX_ID or server > _MAX_ID or max(first, last) > MAX_SEQUENCE:

@@ -1,10 +1,10 @@
-"""Numbers with their nouns, for messages."""
+"""Formats counts with singular or plural nouns."""
 
 from __future__ import annotations
 
 __all__ = ["many"]
 
 
-def many(number: int, one: str, more: str = "") -> str:
-    """``1 server``, ``2,310 transactions``."""
-    return f"{number:,} {one if number == 1 else more or one + 's'}"
+def many(number: int, singular: str, plural: str = "") -> str:
+    """Format a count with its noun, such as ``1 server`` or ``2,310 transactions``."""
+    return f"{number:,} {singular if number == 1 else plural or singular + 's'}"

@@ -1,7 +1,7 @@
-"""What a probe sends of a poll: the whole result, or what has moved since the last one that it sent. Pure.
+"""The reports that a probe sends after a poll: either the full result, or the changes since the last report.
 
-Most polls find nothing new, or only positions that moved. Both sides number the results, so that a difference
-is never applied to another result than the one that it was made from.
+Most polls find no change, or only advancing positions. Reports are numbered, so that a delta is applied only
+to the result from which it was computed.
 """
 
 from __future__ import annotations
@@ -37,48 +37,44 @@ MOVING_FIELDS = _MOVING_IN_CHANNELS | {
     "uptime_seconds", "self_coordinates", "executed_gtid_set", "gtid_purged", "gtid_binlog_state",
     "gtid_slave_pos", "gtid_binlog_start", "replication_lag_seconds", "semi_sync_master_no_tx",
 }  # fmt: skip
-"""Fields that change while a server merely works. ``channels`` counts as one if only these fields differ in
-them."""
+"""The fields that change in normal operation. A ``channels`` change limited to these fields counts too."""
 
 _NAMES = tuple(field.name for field in fields(Instance))
 _UPTIME, _CHANNELS = _NAMES.index("uptime_seconds"), _NAMES.index("channels")
 _MOVING = frozenset(map(_NAMES.index, MOVING_FIELDS))
-_NUMBERS = range(len(_NAMES))
+_INDEXES = range(len(_NAMES))
 _VALUES = attrgetter(*_NAMES)
-_STATE_OF_CHANNEL = attrgetter(
+_CHANNEL_STATE = attrgetter(
     *(field.name for field in fields(Channel) if field.name not in _MOVING_IN_CHANNELS)
 )
-_OF_THE_POLL = attrgetter(
+_POLL_STATUS = attrgetter(
     "outcome", "error", "errno", "partial_success", "own_key", "detected_fields", "commit_wait"
 )
 
 Changes = tuple[tuple[int, Any], ...]
-"""Fields of an instance, each by its number, with the new value."""
+"""Pairs of an `Instance` field index and the field's new value."""
 
 
 class News(IntEnum):
-    """How much a poll has found."""
+    """The extent of the change that a poll found."""
 
     NOTHING = 0
     MOVED = 1
-    """Only `MOVING_FIELDS` differ: nothing depends on it at once."""
+    """Only `MOVING_FIELDS` changed, which requires no immediate reaction."""
     STATE = 2
 
 
 @fast_pickle
 @dataclass(frozen=True, slots=True)
 class WholeReport:
-    """Everything that a poll found: the first of a server, and whenever its state has changed."""
+    """A full poll result, sent for the first poll of a server and whenever its state changes."""
 
     number: int
     observation: Observation
 
 
 class Difference(NamedTuple):
-    """What has moved since the poll with the number ``base``; ``changes`` may be empty.
-
-    The uptime is here because it always differs.
-    """
+    """The changes, if any, since report number ``base``. The uptime is separate because it always changes."""
 
     base: int
     number: int
@@ -92,17 +88,17 @@ Report = WholeReport | Difference
 
 
 def difference(before: Observation, after: Observation) -> tuple[News, Changes] | None:
-    """What differs, except times; None if ``after`` has to be sent whole."""
-    if _OF_THE_POLL(before) != _OF_THE_POLL(after):
+    """Return the changes between two polls, ignoring times, or None if a full report is required."""
+    if _POLL_STATUS(before) != _POLL_STATUS(after):
         return None
     old, new = before.instance, after.instance
     if old is None or new is None:
         return (News.NOTHING, ()) if old is new else None
     old_values, new_values = _VALUES(old), _VALUES(new)
-    # Equal values are mostly the same objects: those need no comparison.
+    # Most equal values are identical objects, which need no comparison.
     changed = [
         number
-        for number in compress(_NUMBERS, map(is_not, old_values, new_values))
+        for number in compress(_INDEXES, map(is_not, old_values, new_values))
         if old_values[number] != new_values[number]
         and (number != _UPTIME or new.uptime_seconds < old.uptime_seconds)
     ]
@@ -110,7 +106,7 @@ def difference(before: Observation, after: Observation) -> tuple[News, Changes] 
         return News.NOTHING, ()
     is_moving = all(
         (number in _MOVING and number != _UPTIME)
-        or (number == _CHANNELS and _only_moved(old.channels, new.channels))
+        or (number == _CHANNELS and _only_positions_changed(old.channels, new.channels))
         for number in changed
     )
     return (
@@ -119,9 +115,9 @@ def difference(before: Observation, after: Observation) -> tuple[News, Changes] 
     )
 
 
-def _only_moved(old: Sequence[Channel], new: Sequence[Channel]) -> bool:
+def _only_positions_changed(old: Sequence[Channel], new: Sequence[Channel]) -> bool:
     return len(old) == len(new) and all(map(_same_state, old, new))
 
 
 def _same_state(old: Channel, new: Channel) -> bool:
-    return bool(_STATE_OF_CHANNEL(old) == _STATE_OF_CHANNEL(new))
+    return bool(_CHANNEL_STATE(old) == _CHANNEL_STATE(new))

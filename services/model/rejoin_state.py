@@ -1,4 +1,4 @@
-"""What a deposed master that answers again has beyond its successor, and how it can come back. Pure."""
+"""Compares a deposed master with its successor, and advises how it can rejoin the cluster."""
 
 from __future__ import annotations
 
@@ -28,41 +28,41 @@ __all__ = [
     "why_not_comparable",
 ]
 
-_SHOWN_CHARACTERS = 1000
+_MAX_GTID_CHARACTERS = 1000
 _CANNOT_READ_BINLOG = frozenset({1236, 13114})
 
 
 def why_not_comparable(deposed: Instance, master: Instance) -> str:
-    """Why it cannot be told what only ``deposed`` has; "" if it can."""
+    """Return why the transactions of two servers cannot be compared, or "" if they can."""
     if deposed.is_mariadb != master.is_mariadb:
-        return f"{deposed.key} and {master.key} have GTIDs of different kinds"
-    without = [one for one in (deposed, master) if not one.is_mariadb and one.gtid_mode != "ON"]
+        return f"{deposed.key} and {master.key} use different GTID formats"
+    without = [server for server in (deposed, master) if not server.is_mariadb and server.gtid_mode != "ON"]
     if without:
-        return f"{without[0].key} does not use GTID, so it is unknown what only {deposed.key} has"
+        return f"{without[0].key} does not use GTID, so extra transactions on {deposed.key} are unknown"
     return ""
 
 
 def own_transactions(deposed: Instance, master: Instance) -> TransactionSet:
-    """Those that ``master``, which took its place, has not. Raises GtidSyntaxError."""
-    theirs, ours = (parse_gtids(one.executed, mariadb=one.is_mariadb) for one in (master, deposed))
+    """Return the deposed master's transactions that its successor lacks. Raises GtidSyntaxError."""
+    theirs, ours = (parse_gtids(server.executed, mariadb=server.is_mariadb) for server in (master, deposed))
     retrieved = parse_gtids(deposed.retrieved_gtid_set or deposed.gtid_io_pos, mariadb=deposed.is_mariadb)
     held = ours | retrieved
     return (held - theirs) | (held & reused_gtids(deposed, master))
 
 
 def reused_gtids(server: Instance, master: Instance) -> TransactionSet:
-    """Return the GTIDs that name other transactions on the server than on the master, as far as recorded."""
+    """Return the GTIDs recorded as identifying different transactions on the server and on the master."""
     member = master.membership.member(server.key)
     text = member.orphaned_gtids if member is not None and member.are_gtids_reused else ""
     return parse_gtids(text, mariadb=master.is_mariadb)
 
 
 def errant_or_extra(server: Instance, master: Instance | None) -> str:
-    """Return a server's errant transactions. One that a failover left behind is compared with ``master``."""
+    """Return a server's errant transactions. If a failover left it behind, compare it with ``master``."""
     if master is None or master.cluster_name == server.cluster_name or why_not_comparable(server, master):
         return server.gtid_errant
     try:
-        ours, theirs = (parse_gtids(each.executed, mariadb=each.is_mariadb) for each in (server, master))
+        ours, theirs = (parse_gtids(host.executed, mariadb=host.is_mariadb) for host in (server, master))
     except GtidSyntaxError:
         return server.gtid_errant
     return str(ours - theirs)
@@ -102,7 +102,7 @@ def rebuild_command(server: Instance) -> str:
 def rebuild_advice(server: Instance) -> str:
     advice = f"replace its data with {rebuild_command(server)}"
     if server.needs_accept_loss:
-        return f"{advice} (CLONE leaves tables empty that are not InnoDB: reload them, or convert them first)"
+        return f"{advice} (CLONE leaves non-InnoDB tables empty: reload them, or convert them first)"
     return advice
 
 
@@ -114,19 +114,19 @@ def unfinished_rebuild(server: Instance) -> str:
 
 
 def forgotten(had: TransactionSet, ours: TransactionSet, theirs: TransactionSet) -> str:
-    """Why a server would execute transactions for a second time; "" if it would not.
+    """Return why a server would execute transactions twice, or "" if it would not.
 
-    After a reset, or a crash without ``sync_binlog``, it may not know that it executed them. ``had`` is what
-    it had when it was last polled as a master, ``theirs`` what its successor has.
+    A reset, or a crash without ``sync_binlog``, can remove executed transactions from its GTID state. ``had``
+    is its set when last polled as a master, ``ours`` its current set, and ``theirs`` the successor's set.
     """
     lacking = (had & theirs) - ours
     if lacking:
-        return f"it does not know any more that it executed {_shown(lacking)}"
-    return "" if ours or not (had or theirs) else "it does not know what it has executed"
+        return f"its GTID state is missing the previously executed transactions {_format_gtids(lacking)}"
+    return "" if ours or not (had or theirs) else "its executed GTID set is empty"
 
 
 def way_back(deposed: Instance, master: Instance) -> str:
-    """For operators: whether it can replicate from ``master`` as it is, and what to do."""
+    """Explain to an operator whether the deposed master can replicate from its successor, and what to do."""
     key, new = deposed.key, master.key
     if deposed.downtime_reason == REBUILDING:
         return unfinished_rebuild(deposed)
@@ -137,16 +137,16 @@ def way_back(deposed: Instance, master: Instance) -> str:
         own, why = None, f"the transactions of {key} and {new} cannot be compared: {error}"
     if own is None:
         return f"{why}: compare their data, or clone {key} from {new}"
-    if not own and (why := _why_not_as_it_is(deposed, master)):
+    if not own and (why := _why_rebuild_needed(deposed, master)):
         return f"{key} {why}: {rebuild_advice(deposed)}"
     if not own:
         command = f"`orchestray -c rejoin -i {key}`"
         return f"{key} has no transaction that {new} lacks: {command} makes it a replica of {new}"
-    choices = _choices(key, new, deposed)
-    return f"{key} has {many(own.count, 'transaction')} that {new} lacks: {_shown(own)}; {choices}"
+    choices = _extra_transactions_advice(key, new, deposed)
+    return f"{key} has {many(own.count, 'transaction')} that {new} lacks: {_format_gtids(own)}; {choices}"
 
 
-def _why_not_as_it_is(deposed: Instance, master: Instance) -> str:
+def _why_rebuild_needed(deposed: Instance, master: Instance) -> str:
     """Explain why a server without extra transactions cannot simply replicate. Return "" if it can."""
     if needs_purged_logs(deposed, master):
         return f"needs binary logs that {master.key} has purged"
@@ -162,16 +162,16 @@ def is_restored_master(server: Instance, master: Instance) -> bool:
     return member is not None and member.role is Role.MASTER and member.was_restored
 
 
-def _shown(own: TransactionSet) -> str:
+def _format_gtids(own: TransactionSet) -> str:
     text = str(own).replace("\n", "")
-    return text if len(text) <= _SHOWN_CHARACTERS else f"{text[:_SHOWN_CHARACTERS]}…"
+    return text if len(text) <= _MAX_GTID_CHARACTERS else f"{text[:_MAX_GTID_CHARACTERS]}…"
 
 
-def _choices(key: InstanceKey, new: InstanceKey, deposed: Instance) -> str:
+def _extra_transactions_advice(key: InstanceKey, new: InstanceKey, deposed: Instance) -> str:
     if deposed.is_mariadb or deposed.is_replica:
-        return f"save what you need of them, then {rebuild_advice(deposed)}"
+        return f"save any that you need, then {rebuild_advice(deposed)}"
     return (
-        f"save what you need of them, then {rebuild_advice(deposed)}, or have them forgotten there "
-        f"(`orchestray -c gtid-errant-reset-master -i {key}`) or counted as executed on {new} "
-        f"(`orchestray -c gtid-errant-inject-empty -i {key}`), and `orchestray -c rejoin -i {key}`"
+        f"save any that you need, then {rebuild_advice(deposed)}, or remove them from its GTID set "
+        f"(`orchestray -c gtid-errant-reset-master -i {key}`) or inject empty transactions on {new} "
+        f"(`orchestray -c gtid-errant-inject-empty -i {key}`) and run `orchestray -c rejoin -i {key}`"
     )

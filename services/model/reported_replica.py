@@ -12,9 +12,9 @@ __all__ = ["ReportedReplica"]
 @fast_pickle
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
 class ReportedReplica:
-    """One connected replica. The ids are reliable; the host and port that it reports may be unreachable."""
+    """A connected replica. Its ids are reliable, but the host and port that it reports may be unreachable."""
 
     hostname: str = ""  # its report_host; "" if it reports none
     port: int = 0
     server_id: int = 0
-    server_uuid: str = ""  # "": MariaDB
+    server_uuid: str = ""  # empty on MariaDB

@@ -1,15 +1,4 @@
-"""Why a request to a node failed. Imports little, because every probe imports it.
-
-Each error has the text that the caller is shown::
-
-    NodeError
-    |-- NotLeaderError          another node acts: nothing was done here
-    |-- UnknownInstanceError    no such instance is known
-    |-- UnknownClusterError     no such cluster is known
-    |-- RefusedError            a rule forbids it, or it was tried and failed; `details` for the reply
-    |-- RequestUnconfirmedError no answer in time: it may or may not have been done
-    `-- UnavailableError        the actor or backend for it does not answer now: nothing was done
-"""
+"""The errors of requests to a node. Keep the imports light, because every probe imports this module."""
 
 from __future__ import annotations
 
@@ -27,9 +16,9 @@ __all__ = [
 
 
 class NodeError(Exception):
-    """A request that failed. ``str(error)`` is what the caller is shown.
+    """The base class for failed requests. ``str(error)`` is the message shown to the caller.
 
-    Pickled between actors, so that all of it must be in ``args``.
+    Errors are pickled between actors, so all their state must be in ``args``.
     """
 
     def __init__(self, message: str, details: InstanceKey | None = None) -> None:
@@ -40,30 +29,30 @@ class NodeError(Exception):
 
     @property
     def details(self) -> InstanceKey | None:
-        """What the enveloped reply carries as ``Details``."""
+        """Return the value for the ``Details`` field of the API reply."""
         details: InstanceKey | None = self.args[1]
         return details
 
 
 class NotLeaderError(NodeError):
-    """This node does not lead; nothing was done."""
+    """Raised when this node is not the leader. Nothing was changed."""
 
 
 class UnknownInstanceError(NodeError):
-    """No such instance is known here."""
+    """Raised when this node does not know the requested instance."""
 
 
 class UnknownClusterError(NodeError):
-    """No such cluster is known here."""
+    """Raised when this node does not know the requested cluster."""
 
 
 class RefusedError(NodeError):
-    """A rule forbids it, or it was tried and failed; the text says which."""
+    """Raised when a rule forbids the request, or when it was attempted and failed. The message says which."""
 
 
 class RequestUnconfirmedError(NodeError):
-    """There was no answer in time. It may have been done: check before repeating the request."""
+    """Raised when a request times out. It may have taken effect, so check before retrying."""
 
 
 class UnavailableError(NodeError):
-    """The actor or backend that does this does not answer now; nothing was done."""
+    """Raised when the responsible actor or backend is unavailable. Nothing was changed."""

@@ -1,7 +1,7 @@
-"""The names of semi-sync variables, which differ by the plugin that is loaded, not by the server's version.
+"""The names of the semi-sync variables, which depend on the loaded plugin rather than the server version.
 
-MySQL has plugins with new names since 8.0.26 and still loads the old ones; the plugin of the source can be of
-one kind and that of the replica of the other. MariaDB has the old names.
+MySQL 8.0.26 added plugins with new names, but the old plugins can still be loaded. A server can mix an old
+source plugin with a new replica plugin, or the reverse. MariaDB uses the old names.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ __all__ = ["NEW_NAMES", "OLD_NAMES", "SemiSyncNames"]
 
 @dataclass(frozen=True, slots=True)
 class SemiSyncNames:
-    """What the plugins call a source and a replica, and the variables that are named after it.
+    """Builds semi-sync variable names from a plugin's terms for source and replica.
 
-    Status variables begin with a capital letter (``Rpl_…``) in what a server shows.
+    The names are in lower case, although the server capitalizes status variables (``Rpl_…``).
     """
 
     source: str
@@ -31,7 +31,7 @@ class SemiSyncNames:
 
     @property
     def wait_count(self) -> str:
-        """How many replicas must acknowledge. MariaDB has no such variable and waits for one."""
+        """Return the name of the wait count variable. MariaDB has none, and waits for one replica."""
         return f"rpl_semi_sync_{self.source}_wait_for_{self.replica}_count"
 
     @property
@@ -40,7 +40,7 @@ class SemiSyncNames:
 
     @property
     def timeout(self) -> str:
-        """In milliseconds."""
+        """Return the name of the timeout variable, whose value is in milliseconds."""
         return f"rpl_semi_sync_{self.source}_timeout"
 
     @property

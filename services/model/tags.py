@@ -1,14 +1,12 @@
-"""Tags as callers write them, and the servers that an expression selects.
+"""Parses tag expressions and selects the servers that match them.
 
-::
+White space around names and values is ignored. An expression selects servers as follows::
 
-    name             has the tag, whatever its value
-    name=value       has it with that value
-    ~name, !name     lacks it, of the servers that have any tag
-    ~name=value      has it with another value
-    a,b              both
-
-Names and values lose blanks around them.
+    name             servers that have the tag, with any value
+    name=value       servers that have the tag with that value
+    ~name, !name     servers that lack the tag, but have at least one other tag
+    ~name=value      servers that have the tag with a different value
+    a,b              servers that match both terms
 """
 
 from __future__ import annotations
@@ -31,31 +29,31 @@ __all__ = [
 ]
 
 INCOMPLETE_COPY = "incomplete-copy"
-"""The tag of a server that may lack data after a rebuild. It is never promoted, and never a donor."""
+"""The tag of a server that may lack data after a rebuild. The server is never promoted or used as a donor."""
 NEEDS_ACCEPT_LOSS = "rebuild-needs-accept-loss"
 """The tag of a server whose rebuild was last refused because CLONE would leave tables empty."""
-_NOT = ("~", "!")
+_NEGATION_PREFIXES = ("~", "!")
 
 
 class InvalidTagError(ValueError):
-    """A text is no tag, or no expression over tags; the message says why."""
+    """Raised when a string is not a valid tag or tag expression."""
 
 
 @dataclass(frozen=True, slots=True)
 class TagTerm:
-    """One condition of an expression; without negation also a tag to be set or removed."""
+    """One condition in a tag expression. If not negated, it can also specify a tag to set or remove."""
 
     name: str
     value: str | None = None
-    """None: none was given."""
+    """The tag value, or None if the term has no value."""
     negated: bool = False
 
     def matches_tag(self, tag: InstanceTag) -> bool:
-        """Whether a tag is of this name and, if one is given, of this value; regardless of negation."""
+        """Return whether the tag has this term's name and, if given, its value. Negation is ignored."""
         return tag.name == self.name and self.value in (None, tag.value)
 
     def matches_server(self, tags: dict[str, str]) -> bool:
-        """Whether it selects a server with these tags."""
+        """Return whether this term selects a server that has the given tags."""
         if not self.negated:
             return self.name in tags and self.value in (None, tags[self.name])
         if self.value is None:
@@ -64,23 +62,23 @@ class TagTerm:
 
 
 def parse_term(text: str) -> TagTerm:
-    """``name``, ``name=value``, or one of them after ``~`` or ``!``. Raises InvalidTagError."""
+    """Parse ``name`` or ``name=value``, optionally prefixed with ``~`` or ``!``. Raises InvalidTagError."""
     stripped = text.strip()
-    negated = stripped.startswith(_NOT)
+    negated = stripped.startswith(_NEGATION_PREFIXES)
     name, equals, value = stripped[negated:].partition("=")
     name = name.strip()
-    if not name or name.startswith(_NOT):
+    if not name or name.startswith(_NEGATION_PREFIXES):
         raise InvalidTagError(f"Unable to parse tag: {text!r}; write name or name=value")
     return TagTerm(name, value.strip() if equals else None, negated)
 
 
 def parse_expression(text: str) -> tuple[TagTerm, ...]:
-    """Terms with commas between them. Raises InvalidTagError."""
+    """Parse a comma-separated list of terms. Raises InvalidTagError."""
     return tuple(parse_term(term) for term in text.split(","))
 
 
 def matching(tags: Iterable[InstanceTag], terms: Iterable[TagTerm]) -> tuple[InstanceKey, ...]:
-    """The servers that match all terms, sorted. Servers without any tag never match."""
+    """Return the sorted keys of the servers that match all terms. A server without tags never matches."""
     by_key: defaultdict[InstanceKey, dict[str, str]] = defaultdict(dict)
     for tag in tags:
         by_key[tag.key][tag.name] = tag.value

@@ -1,8 +1,8 @@
-"""Sets of numbered transactions: union, difference and comparison, for the GTIDs of all flavours.
+"""Union, difference and comparison of transaction sets, for the GTIDs of all flavours.
 
-The transactions of one source are held as one tuple of bounds, ``start, end, start, end, …``, strictly
-increasing, each end excluded. So a number is in the set if an odd number of bounds is not greater
-than it, and no operation looks at single transactions: a set of 2^62 of them costs two numbers.
+The transactions of each source are stored as a strictly increasing tuple of bounds, ``start, end, start, end,
+…``, with exclusive ends. A number is in the set if an odd number of bounds is less than or equal to it. No
+operation iterates over single transactions, so a range of 2^62 transactions takes only two numbers.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 __all__ = ["Bounds", "TransactionSet", "bounds_of", "intervals_of"]
 
 Bounds = tuple[int, ...]
-_BEYOND = 1 << 128  # greater than any bound
+_SENTINEL = 1 << 128  # greater than any bound
 _Set = TypeVar("_Set", bound="TransactionSet")
 
 
@@ -24,13 +24,13 @@ _Set = TypeVar("_Set", bound="TransactionSet")
 class TransactionSet:
     """An immutable, hashable set of transactions.
 
-    ``|``, ``-``, ``&`` are union, difference and intersection; ``>=``, ``>``, ``<=``, ``<`` compare by
-    inclusion, so that of two sets neither may be ``>=`` the other. All are linear in the number of
-    intervals. A set is true if it is not empty. Sets of two flavours do not mix.
+    ``|``, ``-`` and ``&`` are union, difference and intersection. ``>=``, ``>``, ``<=`` and ``<`` test
+    inclusion, which is only a partial order. All operations are linear in the number of intervals. A set is
+    true if it is not empty. Sets of different flavours cannot be combined.
     """
 
     _runs: tuple[tuple[Any, Bounds], ...]
-    """Sorted by source; no source twice, none without bounds."""
+    """The bounds of each source, sorted by source. Every source occurs once and has at least one interval."""
 
     def __bool__(self) -> bool:
         return bool(self._runs)
@@ -42,7 +42,7 @@ class TransactionSet:
         return self._combined(other, operator.and_)
 
     def __sub__(self: _Set, other: _Set) -> _Set:
-        return self._combined(other, operator.gt)  # in this one > in the other: here and not there
+        return self._combined(other, operator.gt)  # True > False: in this set, but not in the other
 
     def __ge__(self: _Set, other: _Set) -> bool:
         return self.contains(other)
@@ -57,7 +57,7 @@ class TransactionSet:
         return self != other and other.contains(self)
 
     def contains(self: _Set, other: _Set) -> bool:
-        """Every transaction of ``other`` is in this set (``GTID_SUBSET(other, self)``)."""
+        """Return whether this set has every transaction of ``other``, like ``GTID_SUBSET(other, self)``."""
         mine = dict(self._runs)
         return all(_covers(mine.get(source, ()), bounds) for source, bounds in other._runs)
 
@@ -67,17 +67,17 @@ class TransactionSet:
 
     @property
     def count(self) -> int:
-        """How many transactions; may exceed 64 bits."""
+        """Return the number of transactions, which may exceed 64 bits."""
         return sum(end - start for _, bounds in self._runs for start, end in intervals_of(bounds))
 
     def intervals(self) -> dict[Any, list[tuple[int, int]]]:
-        """Return the intervals of each source, with their ends excluded."""
+        """Return the half-open intervals of each source."""
         return {source: list(intervals_of(bounds)) for source, bounds in self._runs}
 
     def _combined(self: _Set, other: _Set, keep: Callable[[bool, bool], bool]) -> _Set:
         if type(other) is not type(self):
-            raise TypeError(f"{type(self).__name__} and {type(other).__name__} do not mix")
-        if self._runs == other._runs:  # the usual case, at the speed of C
+            raise TypeError(f"cannot combine {type(self).__name__} and {type(other).__name__}")
+        if self._runs == other._runs:  # fast path for the usual case
             return self if keep(True, True) else type(self)(())
         if not other._runs:
             return self if keep(True, False) else other
@@ -92,7 +92,7 @@ class TransactionSet:
 
 
 def bounds_of(intervals: Iterable[tuple[int, int]]) -> Bounds:
-    """Intervals, ends excluded, in one tuple: sorted, and merged where they overlap or touch."""
+    """Flatten half-open intervals into a sorted tuple of bounds, merging those that overlap or touch."""
     bounds: list[int] = []
     for start, end in sorted(intervals):
         if not bounds or start > bounds[-1]:
@@ -107,16 +107,16 @@ def intervals_of(bounds: Bounds) -> Iterator[tuple[int, int]]:
 
 
 def _combine(left: Bounds, right: Bounds, keep: Callable[[bool, bool], bool]) -> Bounds:
-    """Walk both in step and keep the numbers for which ``keep(is in left, is in right)``.
+    """Merge two tuples of bounds, keeping the numbers for which ``keep(in_left, in_right)`` is true.
 
     ``keep(False, False)`` must be false.
     """
     if left == right or not left or not right:
         return (left or right) if keep(bool(left), bool(right)) else ()
-    left, right = (*left, _BEYOND), (*right, _BEYOND)
-    at_left = at_right = 0  # how many bounds are passed: odd means inside an interval
+    left, right = (*left, _SENTINEL), (*right, _SENTINEL)
+    at_left = at_right = 0  # the number of bounds passed; odd means inside an interval
     kept: list[int] = []
-    while (bound := min(left[at_left], right[at_right])) != _BEYOND:
+    while (bound := min(left[at_left], right[at_right])) != _SENTINEL:
         at_left += left[at_left] == bound
         at_right += right[at_right] == bound
         if keep(at_left % 2 == 1, at_right % 2 == 1) != (len(kept) % 2 == 1):
@@ -125,7 +125,7 @@ def _combine(left: Bounds, right: Bounds, keep: Callable[[bool, bool], bool]) ->
 
 
 def _covers(outer: Bounds, inner: Bounds) -> bool:
-    if outer == inner:  # the usual case, at the speed of C
+    if outer == inner:  # fast path for the usual case
         return True
     at = 0
     for start, end in intervals_of(inner):

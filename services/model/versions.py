@@ -1,7 +1,7 @@
-"""Server versions, compared as numbers, and the product that a version text belongs to.
+"""Parses and compares server versions, and identifies the product from a version string.
 
-Numbers of different flavours share no scale: MariaDB's 10.11 is neither newer nor older than MySQL's
-8.4. Check ``is_mariadb`` (or the flavour) before comparing numbers.
+Version numbers of different flavours are not comparable: MariaDB 10.11 is neither newer nor older than MySQL
+8.4. Check ``is_mariadb`` or the flavour before comparing them.
 """
 
 from __future__ import annotations
@@ -19,33 +19,33 @@ _HANDSHAKE_PREFIX = "5.5.5-"  # MariaDB 10 and 11 put it before their version in
 @total_ordering
 @dataclass(frozen=True, slots=True, eq=False)
 class Version:
-    """A server's version. Equal and ordered as the numbers are: 9.7.4-2 is 9.7.4, and 8.4 is 8.4.0."""
+    """A server version, compared by its numbers only: 9.7.4-2 equals 9.7.4, and 8.4 equals 8.4.0."""
 
     text: str
-    """As the server gave it."""
+    """The version string as the server reported it."""
     numbers: tuple[int, ...]
-    """(9, 7, 4) of ``9.7.4-2``; empty if the text does not begin with a number: older than all others."""
+    """The leading numbers, such as (9, 7, 4) for ``9.7.4-2``. A version without any sorts as the oldest."""
 
     @classmethod
     def parse(cls, text: str) -> Version:
-        """Read ``@@version``, or the version of a handshake. Never raises."""
-        return _parsed(text)
+        """Parse ``@@version`` or the version in a handshake. This never raises an error."""
+        return _parse_version(text)
 
     def __str__(self) -> str:
         return self.text
 
     def __eq__(self, other: object) -> bool:
-        return self._scale == other._scale if isinstance(other, Version) else NotImplemented
+        return self._sort_key == other._sort_key if isinstance(other, Version) else NotImplemented
 
     def __lt__(self, other: object) -> bool:
-        return self._scale < other._scale if isinstance(other, Version) else NotImplemented
+        return self._sort_key < other._sort_key if isinstance(other, Version) else NotImplemented
 
     def __hash__(self) -> int:
-        return hash(self._scale)
+        return hash(self._sort_key)
 
     @property
     def major(self) -> str:
-        """The first two numbers, "9.7"; "" if there are none."""
+        """Return the first two numbers, such as "9.7", or "" if there are none."""
         return ".".join(str(number) for number in self.numbers[:2])
 
     @property
@@ -57,16 +57,16 @@ class Version:
         return "maxscale" in self.text.lower()
 
     @property
-    def _scale(self) -> tuple[int, ...]:
-        scale = self.numbers
-        while scale and scale[-1] == 0:
-            scale = scale[:-1]
-        return scale
+    def _sort_key(self) -> tuple[int, ...]:
+        numbers = self.numbers
+        while numbers and numbers[-1] == 0:
+            numbers = numbers[:-1]
+        return numbers
 
 
 @lru_cache(maxsize=1024)
-def _parsed(text: str) -> Version:
-    """Planning compares each server with each other one, and they have few versions."""
+def _parse_version(text: str) -> Version:
+    """Parse a version. The result is cached, because planning compares every pair of servers."""
     rest = text.strip()
     if "mariadb" in rest.lower():
         rest = rest.removeprefix(_HANDSHAKE_PREFIX)
@@ -75,10 +75,10 @@ def _parsed(text: str) -> Version:
 
 
 def flavor(version: str, version_comment: str) -> str:
-    """The product, by ``@@version`` and ``@@version_comment``, as the API names it.
+    """Return the API's name for the product, given ``@@version`` and ``@@version_comment``.
 
-    "MariaDB", "Percona", "MaxScale", "MySQL" (NDB included), or "unknown" for a text without a version
-    number, such as the ``Unknown`` of a server that was never reached. The first rule that holds decides.
+    The result is the first match of "MariaDB", "Percona", "MaxScale" and "MySQL" (including NDB). It is
+    "unknown" if there is no version number, as with the ``Unknown`` of a server that was never reached.
     """
     parsed = Version.parse(version)
     if parsed.is_mariadb:

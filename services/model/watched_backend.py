@@ -1,4 +1,4 @@
-"""Describes a watched server that also holds orchestray's own store."""
+"""The warning about a monitored server that also hosts orchestray's own store."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ __all__ = ["backend_warning"]
 
 
 def backend_warning(server: Instance) -> tuple[str, str]:
-    """Return the problem and its fix."""
+    """Return the warning text and the suggested fix for a monitored server that hosts the store."""
     return (
         f"{server.key} is the backend of orchestray, so no node can lead while it is down or read-only",
         "move the store to another server with `orchestray backup` and `orchestray restore`",

@@ -1,4 +1,4 @@
-"""Audit entries whose fields are read again. The audit has one text column, so these are stored formats."""
+"""Audit messages that are parsed again later. The audit has one text column, so their wording is fixed."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ class DowntimeBegun:
 
     @classmethod
     def decode(cls, message: str) -> DowntimeBegun | None:
-        found = _DOWNTIME.fullmatch(message)
-        return cls(*found.groups()) if found else None
+        match = _DOWNTIME.fullmatch(message)
+        return cls(*match.groups()) if match else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,5 +36,5 @@ class TermBegun:
 
     @classmethod
     def decode(cls, message: str) -> TermBegun | None:
-        found = _TERM.fullmatch(message)
-        return cls(found[1], int(found[2])) if found else None
+        match = _TERM.fullmatch(message)
+        return cls(match[1], int(match[2])) if match else None

@@ -1,6 +1,6 @@
 """The cluster record: the role and identity of each member, which a single poll cannot show.
 
-A server that has lost its channel, its group or its data looks like a master. The record shows what it was.
+A server that has lost its channel, group or data looks like a master. The record preserves its previous role.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ __all__ = [
 
 class ClusterKind(str, Enum):
     ASYNCHRONOUS = "asynchronous"
-    STANDBY = "standby"  # its master is read-only on purpose
+    STANDBY = "standby"  # the master is intentionally read-only
     GROUP = "group"
     GALERA = "galera"
 
@@ -38,7 +38,7 @@ class Role(str, Enum):
 
 
 class Writes(str, Enum):
-    """What the master was last seen to do with writes. Booting read-only does not change this."""
+    """The last observed write state of the master. Restarting in read-only mode does not change it."""
 
     NEVER = "never"
     WRITABLE = "writable"
@@ -49,8 +49,8 @@ class History(str, Enum):
     """How a member compares with a master that was made writable after it had lost data."""
 
     SAME = "same"
-    AHEAD = "ahead"  # it has transactions that the master lost, and still replicates
-    DIVERGED = "diverged"  # the same, and it does not get the master's new transactions
+    AHEAD = "ahead"  # has transactions that the master lost, but still replicates
+    DIVERGED = "diverged"  # has such transactions, and does not receive the master's new ones
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,41 +60,41 @@ class Member:
     role: Role = Role.REPLICA
     is_detached: bool = False
     is_writable: bool = False
-    """Both are as of the last time that the master was seen writable, so neither indicates a promotion."""
+    """Recorded, like ``is_detached``, while the master was writable, so neither indicates a promotion."""
     has_left: bool = False
     history: History = History.SAME
     acknowledging_run: int = 0
-    """Its start time when it was last seen with replica-side semi-sync; 0 if that was disabled since."""
+    """The server's start time when last seen with replica-side semi-sync, or 0 if that was disabled since."""
     is_unconfirmed: bool = False
-    """It was unreachable when the restarted master became writable, and has not been seen read-only since."""
+    """Set if the member was unreachable when the restarted master became writable, until seen read-only."""
     was_promoted: bool = False
-    """It was made writable and has taken writes since the master last was writable."""
+    """Whether the member was made writable and has accepted writes since the master was last writable."""
     was_restored: bool = False
-    """It has not replicated since it lost transactions or was discovered, so it may be a restored copy."""
+    """Whether the member may be a restored copy: it has not replicated since its discovery or a data loss."""
     diverged_run: int = 0
-    """Its start time when it diverged. Equal GTIDs prove nothing until it has restarted, as for a restore."""
+    """The server's start time when it diverged. Equal GTIDs count only after a restart, as in a restore."""
     orphaned_gtids: str = ""
-    """Transactions that it has, and that both the master and their author lacked."""
+    """The member's transactions that were missing on both the master and the server that wrote them."""
     are_gtids_reused: bool = False
-    """Their author has since given some of those GTIDs to other transactions."""
+    """Whether the originating server has since reused some of the orphaned GTIDs for other transactions."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Membership:
-    """``members`` includes the master. The fields after it describe the master."""
+    """The cluster record. ``members`` includes the master, and the remaining fields describe the master."""
 
     kind: ClusterKind = ClusterKind.ASYNCHRONOUS
     members: tuple[Member, ...] = ()
     master: InstanceKey = NO_KEY
     writes: Writes = Writes.NEVER
     started_at: int = 0
-    """Its start time when ``writes`` was observed."""
+    """The master's start time when ``writes`` was observed."""
     gtid_set: str = ""
-    """Transactions that it is known to have had."""
+    """The transactions that the master is known to have had."""
     semi_sync: tuple[object, ...] = ()
-    """Its values of `SEMI_SYNC_FIELDS` when it was last seen writable."""
+    """The master's values of `SEMI_SYNC_FIELDS` when it was last seen writable."""
     server_id: int = 0
-    """As of the same poll; 0 if unknown."""
+    """The master's server id when it was last seen writable, or 0 if unknown."""
 
     def member(self, key: InstanceKey) -> Member | None:
         return next((member for member in self.members if member.key == key), None)
@@ -115,10 +115,10 @@ class Membership:
 
     @classmethod
     def from_json(cls, text: str) -> Membership:
-        """Parse a stored record, ignoring what a later version has appended. Raises ValueError."""
+        """Parse a stored record, ignoring fields that a later version has added. Raises ValueError."""
         try:
             values = json.loads(text)
-            members = tuple(map(_member_from, values["members"]))
+            members = tuple(map(_parse_member, values["members"]))
             return cls(
                 kind=ClusterKind(values["kind"]),
                 members=members,
@@ -133,7 +133,7 @@ class Membership:
             raise ValueError(f"not a cluster record: {error!r}") from None
 
 
-def _member_from(values: list[Any]) -> Member:
+def _parse_member(values: list[Any]) -> Member:
     named = dict(zip((field.name for field in fields(Member)), values, strict=False))
     named.update(key=InstanceKey(*named["key"]), role=Role(named["role"]), history=History(named["history"]))
     return Member(**named)
@@ -146,4 +146,4 @@ SEMI_SYNC_FIELDS = (
     "semi_sync_master_timeout_ms", "semi_sync_master_wait_count", "semi_sync_master_wait_no_replica",
     "semi_sync_unbroken",
 )  # fmt: skip
-"""The fields of an instance that a failover needs from a master which has since been replaced by a copy."""
+"""The `Instance` fields that a failover needs from a master that has since been replaced by a copy."""

@@ -1,4 +1,4 @@
-"""What a master's record keeps about replicas that stopped acknowledging its commits."""
+"""Records of replicas that have stopped acknowledging a master's commits."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class DepartureCause(str, Enum):
     UNREACHABLE = "unreachable"
     RELAY_LOG_LOST = "relay-log-lost"
     RECONFIGURED = "reconfigured"  # moved to another source, or semi-sync disabled
-    PROMOTED = "promoted"  # the master itself, for what it acknowledged to its predecessor
+    PROMOTED = "promoted"  # the master itself, for the commits that it acknowledged as a replica
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,10 +38,10 @@ class Departure:
     server_id: int = 0
     cause: DepartureCause = DepartureCause.UNREACHABLE
     since: float = 0.0
-    """When it was noticed, on the snapshot's clock."""
+    """The time when the departure was detected, on the snapshot's clock."""
     bound: Position = NO_POSITION
-    """It acknowledged nothing after this point, so a replica that has reached it can be promoted."""
+    """The replica acknowledged nothing after this position, so any replica that reached it is promotable."""
     is_overdue: bool = False
-    """The master was up after the replica had been unreachable for ``AbsentReplicaSeconds``."""
+    """Whether the master was still up after the replica had been unreachable for ``AbsentReplicaSeconds``."""
     is_released: bool = False
-    """Unreachable, overdue, disconnected from the master, and another replica has reached ``bound``."""
+    """Whether the replica is unreachable, overdue and disconnected, and another one has reached ``bound``."""

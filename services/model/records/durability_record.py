@@ -1,4 +1,4 @@
-"""What the store keeps about a master under a managed ``DurabilityPolicy``."""
+"""The stored state of a master under a managed ``DurabilityPolicy``."""
 
 from __future__ import annotations
 
@@ -11,30 +11,30 @@ from services.model.keys import InstanceKey
 __all__ = ["HELD", "NO_RECORD", "DurabilityRecord", "Protection"]
 
 HELD = 1
-"""In place of a start time: the policy has made the master read-only, and reopens it as after a restart."""
+"""A special start time: the policy set the master read-only, and makes it writable as after a restart."""
 
 
 class Protection(str, Enum):
     UNRECORDED = "unrecorded"
-    PENDING = "pending"  # the policy has not been reached yet, so failovers work as without it
+    PENDING = "pending"  # the policy is not satisfied yet, so failovers ignore it
     PROTECTED = "protected"
     SUSPENDED = "suspended"  # the master may have confirmed commits that no replica has
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DurabilityRecord:
-    """While PROTECTED, ``wait_count`` of the ``replicas`` have each confirmed commit."""
+    """A master's durability state. While PROTECTED, every confirmed commit is on ``wait_count`` replicas."""
 
     protection: Protection = Protection.UNRECORDED
     replicas: tuple[InstanceKey, ...] = ()
-    """All that can acknowledge, or may hold the only copy of a commit."""
+    """The replicas that can acknowledge commits, or that may hold the only copy of a commit."""
     wait_count: int = 1
     full_count: int = 0
     """The wait count to restore, while it is lowered for lack of replicas."""
     is_cross_zone: bool = False
-    """Only replicas in other data centres acknowledged, when that was last possible."""
+    """Whether only replicas in other data centres acknowledged, the last time that this was possible."""
     started_at: int = 0
-    """``Instance.started_at`` when the master was last seen writable; 0 if it never was; or `HELD`."""
+    """The master's start time when it was last seen writable, 0 if it never was, or `HELD`."""
 
     @property
     def is_protected(self) -> bool:

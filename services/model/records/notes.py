@@ -1,4 +1,4 @@
-"""Lines of a change's log that also carry their facts, so that no reader has to parse the sentence."""
+"""Log lines of a change that also carry structured fields, so that readers need not parse the text."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class NoteCode(str, Enum):
 
 
 class Note(str):
-    """A string for the audit, which can be passed wherever a plain line can."""
+    """An audit line with a code and fields. It can be used wherever a plain string is expected."""
 
     __slots__ = ("code", "fields")
     code: NoteCode

@@ -1,10 +1,10 @@
-"""Detections, recoveries and their journal, and the general audit.
+"""Records of failure detections, recoveries, the recovery journal and the general audit.
 
-Values only: ``services.store`` keeps them, ``api/wire`` maps them to the names of the HTTP API
-(``TopologyRecovery`` stands there for a recovery and for a detection), planning reads the journal.
+``services.store`` persists them, and planning reads the journal. ``api/wire`` maps them to the HTTP API,
+where ``TopologyRecovery`` represents both recoveries and detections.
 
-Times are texts in UTC, ``2026-11-22T20:46:24Z``, or empty where the thing has not happened; they
-sort as they read. An id is the number of its row and is 0 before it is stored.
+Timestamps are UTC strings (``2026-11-22T20:46:24Z``) that sort chronologically, and are empty until the event
+has occurred. An id is the row number, or 0 if the record has not been stored yet.
 """
 
 from __future__ import annotations
@@ -30,30 +30,30 @@ __all__ = [
 ]
 
 ReportEvent = Callable[[str, str, InstanceKey, str], None]
-"""Reports an event to operators: kind, message, server and cluster that it is about."""
+"""A callback that reports an event to operators. Its arguments are kind, message, server and cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AnalysisEntry:
-    """The part of an analysis that the audit keeps: the server that failed, how, and its replicas."""
+    """The part of an analysis that the audit stores: the failed server, the failure type and the replicas."""
 
     analyzed_instance_key: InstanceKey
-    analysis: str  # the code, DeadMaster
+    analysis: str  # the analysis code, such as DeadMaster
     cluster_name: str
     cluster_alias: str = ""  # as the API shows it: the alias, or the cluster's name
-    cluster_id: str = ""  # survives the cluster's masters; what a recovery locks
+    cluster_id: str = ""  # stable across failovers; a recovery locks this id
     count_replicas: int = 0
     replicas: tuple[InstanceKey, ...] = ()
 
 
 MASTER_RECOVERY = "MasterRecovery"
-"""As ``type``: the master of a cluster failed."""
+"""The ``type`` of a recovery from a master failure."""
 
 NOT_MASTER_RECOVERY = "NotMasterRecovery"
-"""As ``recovery_type``: a recovery that promotes no server; ``type`` names the kind."""
+"""The ``recovery_type`` of a recovery that promotes no server. Its ``type`` gives the kind of recovery."""
 
 OPERATION = "operation"
-"""As ``recovery_type``: no recovery, but an operation that somebody requested; ``type`` names it."""
+"""The ``recovery_type`` of an operation that a user requested. Its ``type`` names the operation."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,7 +64,7 @@ class Recovery:
     analysis_entry: AnalysisEntry
     recovery_start_timestamp: str
     term: int
-    """The election under which it was begun; 0 where no election gave one."""
+    """The election term in which the recovery started, or 0 if there was no election."""
     id: int = 0
     processing_node_hostname: str = ""
     processing_node_token: str = ""
@@ -73,21 +73,21 @@ class Recovery:
     last_detection_id: int = 0
     related_recovery_id: int = 0
 
-    # how it ended
+    # the outcome
     recovery_end_timestamp: str = ""
     is_successful: bool = False
     successor_key: InstanceKey = NO_KEY
     successor_alias: str = ""
-    successor_binlog_coordinates: BinlogCoordinates | None = None  # live only, never in the audit
+    successor_binlog_coordinates: BinlogCoordinates | None = None  # in memory only, not stored in the audit
     lost_replicas: tuple[InstanceKey, ...] = ()
     participating_instance_keys: tuple[InstanceKey, ...] = ()
     all_errors: tuple[str, ...] = ()
 
-    # how long it blocks the next one
+    # blocking of further recoveries
     blocked_until: str = ""
-    """End of the block that a successful promotion puts on its cluster; empty: it puts none."""
+    """The time until which a successful promotion blocks further recoveries of the cluster, or "" if none."""
     is_active: bool = False
-    """When read: it runs, or its block lasts and was not acknowledged."""
+    """Whether, at the time of reading, the recovery was running or had an unacknowledged block in effect."""
     acknowledged: bool = False
     acknowledged_at: str = ""
     acknowledged_by: str = ""
@@ -100,7 +100,7 @@ class Recovery:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoveryStep:
-    """One decision or action of a recovery, in words, for people."""
+    """A human-readable description of one decision or action in a recovery."""
 
     id: int = 0
     recovery_uid: str
@@ -109,7 +109,7 @@ class RecoveryStep:
 
 
 class JournalPhase(str, Enum):
-    """How far a step has come. An INTENT without a later phase of the same step has an unknown outcome."""
+    """The progress of a step. If INTENT is the step's last entry, its outcome is unknown."""
 
     INTENT = "intent"
     DONE = "done"
@@ -120,7 +120,7 @@ class JournalPhase(str, Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JournalEntry:
-    """One line of the journal of a plan's execution, for machines: a later term resumes from it."""
+    """An entry in the execution journal of a plan, from which a later leader can resume the plan."""
 
     id: int = 0
     recovery_uid: str
@@ -129,19 +129,19 @@ class JournalEntry:
     kind: str
     instance: InstanceKey = NO_KEY
     phase: JournalPhase
-    detail: str = ""  # JSON of the writer's own
+    detail: str = ""  # JSON in a format that the writer defines
     at: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FailureDetection:
-    """A failure that was noticed. While active, no second one of this server and actionability is made."""
+    """A detected failure. While active, it prevents duplicates with the same server and ``is_actionable``."""
 
     id: int = 0
     analysis_entry: AnalysisEntry
     is_actionable: bool
     recovery_start_timestamp: str
-    """When it was detected; the API shows it as ``StartActivePeriod`` too."""
+    """The time of detection, which the API also shows as ``StartActivePeriod``."""
     processing_node_hostname: str = ""
     processing_node_token: str = ""
     is_active: bool = False
@@ -150,7 +150,7 @@ class FailureDetection:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BlockedRecovery:
-    """An attempt that was refused because another recovery of the cluster runs or blocks it."""
+    """A recovery attempt that was refused because another recovery is running or blocks the cluster."""
 
     failed_instance_key: InstanceKey
     cluster_name: str
@@ -161,23 +161,23 @@ class BlockedRecovery:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeposedMaster:
-    """A master that was replaced while it did not answer: it is fenced when it answers again."""
+    """A master that was replaced while it was unreachable. It is fenced when it becomes reachable again."""
 
     cluster_id: str
     key: InstanceKey
     deposed_at: str
     until: str
-    """It is dialled each heartbeat up to then; it stays deposed until it rejoins."""
+    """The server is checked at every heartbeat until this time. It remains deposed until it rejoins."""
     term: int
     recovery_uid: str
     executed_gtid_set: str = ""
-    """As of its last poll: what the successor lacks of this is a lower bound of the loss."""
+    """The GTID set at the last poll. The part that the successor lacks is a lower bound on the data loss."""
     seen_again_at: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AuditEntry:
-    """One line of the general audit; ``instance`` is NO_KEY where no server is meant."""
+    """An entry in the general audit. ``instance`` is NO_KEY if the entry does not concern a server."""
 
     id: int = 0
     at: str

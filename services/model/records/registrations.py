@@ -1,6 +1,6 @@
-"""What people register about servers, pools and clusters: values only. ``services.store`` keeps them.
+"""Records that operators register for servers, pools and clusters. ``services.store`` persists them.
 
-Times are texts in UTC, ``2026-11-22T20:46:24Z``. A registration has no effect after its end.
+Timestamps are UTC strings, such as ``2026-11-22T20:46:24Z``. An expired registration has no effect.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class CandidateRule:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Downtime:
-    """A server that is to be left alone until ``ends_at``."""
+    """A period during which a server is excluded from automatic changes."""
 
     key: InstanceKey
     owner: str
@@ -44,13 +44,13 @@ class Downtime:
 
     @property
     def summary(self) -> str:
-        """For the audit, when it begins."""
+        """Return the audit message for the start of the downtime."""
         return DowntimeBegun(self.owner, self.reason, self.ends_at).encode()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Maintenance:
-    """A person works on a server, and no one else may. ``id`` is 0 before it is stored."""
+    """An operator's exclusive maintenance lock on a server. ``id`` is 0 until the record is stored."""
 
     id: int = 0
     key: InstanceKey
@@ -62,19 +62,19 @@ class Maintenance:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoveriesOff:
-    """Automatic recoveries are switched off, of one cluster or of all."""
+    """A record that automatic recoveries are disabled, for one cluster or globally."""
 
     cluster_id: str = ""
-    """Empty: of all."""
+    """The affected cluster, or "" for all clusters."""
     owner: str = ""
     reason: str = ""
     begins_at: str = ""
     ends_at: str = ""
-    """Empty: until they are switched on again."""
+    """The end time, or "" if recoveries stay disabled until they are enabled again."""
 
     @property
     def details(self) -> str:
-        """Who did it, why and until when, to follow "switched off"; "" if nothing of it is known."""
+        """Return the owner, reason and end time, where known, as a suffix for the words "switched off"."""
         by = f" by {self.owner}" if self.owner else ""
         why = f" ({self.reason})" if self.reason else ""
         return f"{by}{why}" + (f" until {self.ends_at}" if self.ends_at else "")
@@ -82,7 +82,7 @@ class RecoveriesOff:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InstanceTag:
-    """A label of a server, with a value or without. A server has each name once."""
+    """A tag on a server, with an optional value. Tag names are unique per server."""
 
     key: InstanceKey
     name: str
@@ -91,7 +91,7 @@ class InstanceTag:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PoolMember:
-    """A server in a pool, of which the whole content is registered at once."""
+    """A server in a pool. All members of a pool are registered together."""
 
     pool: str
     key: InstanceKey
@@ -101,7 +101,7 @@ class PoolMember:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostnameUnresolve:
-    """The name by which replicas are to know a host, in place of the one that it resolves to."""
+    """The name that replicas should use for a host, instead of its resolved name."""
 
     hostname: str
     unresolved_hostname: str
@@ -111,7 +111,7 @@ class HostnameUnresolve:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostAttribute:
-    """A named value of a host, for the programs that set and read it."""
+    """A named attribute of a host, which external programs set and read."""
 
     hostname: str
     name: str

@@ -1,7 +1,4 @@
-"""Follows replicas to their sources: replication trees and rings, ancestors, errant transactions.
-
-`services.model.topology.tree` makes clusters of it.
-"""
+"""Builds replication trees and rings, and computes each server's ancestors and errant transactions."""
 
 from __future__ import annotations
 
@@ -16,20 +13,20 @@ from services.model.keys import InstanceKey
 
 __all__ = ["NO_UUID", "TreePlace", "ancestry_of", "errant_transactions", "is_unread", "trees"]
 
-_NEVER_READ = "Unknown"  # the API's word for the version of a server that was never polled with success
-NO_UUID = "No"  # the API's word for the UUID of a source that has none (MariaDB)
+_NEVER_READ = "Unknown"  # the version that the API shows for a server that was never polled successfully
+NO_UUID = "No"  # the UUID that the API shows for a source without one (MariaDB)
 
 
 @dataclass(frozen=True, slots=True)
 class TreePlace:
-    """An instance in its tree."""
+    """The position of an instance in its replication tree."""
 
     instance: Instance
     source: Instance | None
-    """The known server that it takes its attributes from: its source, or the primary of its group."""
+    """The known server from which the instance inherits attributes: its source, or its group's primary."""
     depth: int
     is_co_master: bool
-    """It and its source replicate from each other."""
+    """Whether the instance and its source replicate from each other."""
 
     @property
     def key(self) -> InstanceKey:
@@ -37,21 +34,21 @@ class TreePlace:
 
 
 def is_unread(instance: Instance) -> bool:
-    """Another server names it, and no poll of it ever succeeded: it may not exist, or be a known server."""
+    """Return whether the server was never polled successfully. It may not exist, or may be a duplicate."""
     return instance.version == _NEVER_READ and not instance.seen_at
 
 
 def trees(
     known: Mapping[InstanceKey, Instance], masters: Collection[InstanceKey]
 ) -> Iterator[list[TreePlace]]:
-    """Each known instance in exactly one tree; the top first, sources before those below them.
+    """Yield the replication trees, listing sources before replicas. Each instance is in exactly one tree.
 
-    A ring is a tree too. Its top is the first of it that is one of ``masters``, else a writable one: the
-    one that it was named after before, else the smallest key. An unread server that no server replicates from
-    is below the one that lists it among its replicas.
+    A ring also counts as a tree. Its root is chosen by preferring a member of ``masters``, then a writable
+    server, then the server that the cluster was named after, then the smallest key. A server that was never
+    polled and has no replicas is attached to the server that lists it as a replica.
     """
     parents = {key: _parent(instance, known) for key, instance in known.items()}
-    parents.update(_listed(known, {*masters, *parents.values()}))
+    parents.update(_sources_of_unpolled(known, {*masters, *parents.values()}))
     children: defaultdict[InstanceKey | None, list[InstanceKey]] = defaultdict(list)
     for key, parent in parents.items():
         children[parent].append(key)
@@ -63,17 +60,17 @@ def trees(
         is_co_master = parent is not None and parents[parent] == key
         return TreePlace(known[key], known[parent] if parent else None, depth, is_co_master)
 
-    def grow(top: InstanceKey) -> list[TreePlace]:
+    def build_tree(top: InstanceKey) -> list[TreePlace]:
         tree = [place(top, 0)]
-        for above in tree:  # grows while it is walked
+        for above in tree:  # the list grows during the iteration
             tree += [place(key, above.depth + 1) for key in children[above.key] if key not in placed]
         return tree
 
     for top in children[None]:
-        yield grow(top)
+        yield build_tree(top)
     for key in known:
-        if key not in placed:  # in a ring, or below one
-            yield grow(_top_of_ring(_ring_above(key, parents), known, masters))
+        if key not in placed:  # in a ring, or replicating from one
+            yield build_tree(_ring_root(_find_ring(key, parents), known, masters))
 
 
 def _parent(instance: Instance, known: Collection[InstanceKey]) -> InstanceKey | None:
@@ -83,10 +80,10 @@ def _parent(instance: Instance, known: Collection[InstanceKey]) -> InstanceKey |
     return parent if parent in known and parent != instance.key else None
 
 
-def _listed(
+def _sources_of_unpolled(
     known: Mapping[InstanceKey, Instance], sources: Collection[InstanceKey | None]
 ) -> dict[InstanceKey, InstanceKey]:
-    """Unread servers, each with one that has it among its replicas."""
+    """Map each server that was never polled to a server that lists it as a replica."""
     unread = {
         key
         for key, instance in known.items()
@@ -98,7 +95,7 @@ def _listed(
     return {key: source.key for source in readable for key in source.replicas if key in unread}
 
 
-def _ring_above(
+def _find_ring(
     key: InstanceKey, parents: Mapping[InstanceKey, InstanceKey | None]
 ) -> tuple[InstanceKey, ...]:
     path: dict[InstanceKey, None] = {}
@@ -106,12 +103,12 @@ def _ring_above(
     while at is not None and at not in path:
         path[at] = None
         at = parents[at]
-    assert at is not None, "what is below a server without a source was placed with it"
+    assert at is not None, "a server that descends from a root must already be in that root's tree"
     walked = list(path)
     return tuple(sorted(walked[walked.index(at) :]))
 
 
-def _top_of_ring(
+def _ring_root(
     ring: tuple[InstanceKey, ...], known: Mapping[InstanceKey, Instance], masters: Collection[InstanceKey]
 ) -> InstanceKey:
     names = {known[key].cluster_name for key in ring}
@@ -119,9 +116,9 @@ def _top_of_ring(
 
 
 def ancestry_of(place: TreePlace, ancestries: Mapping[InstanceKey, tuple[str, ...]]) -> tuple[str, ...]:
-    """UUIDs from the top master down to this server, then the name of its group.
+    """Return the UUIDs from the root master down to this server, followed by its group name.
 
-    ``ancestries`` are those of the places before this one in its tree.
+    ``ancestries`` holds the results for the servers that precede this one in its tree.
     """
     instance, source = place.instance, place.source
     if source is None:
@@ -129,7 +126,7 @@ def ancestry_of(place: TreePlace, ancestries: Mapping[InstanceKey, tuple[str, ..
     elif place.is_co_master:
         above = (source.server_uuid or instance.master_uuid,)
     else:
-        above = ancestries.get(source.key, ())  # none: the top of a ring, whose source comes later
+        above = ancestries.get(source.key, ())  # missing for the root of a ring, whose source comes later
     own = (*above, instance.server_uuid, instance.replication_group_name)
     return tuple(part for part in own if part and part != NO_UUID)
 
@@ -137,23 +134,23 @@ def ancestry_of(place: TreePlace, ancestries: Mapping[InstanceKey, tuple[str, ..
 def errant_transactions(
     executed: str, source_executed: str, ancestors: frozenset[str], source_uuid: str
 ) -> str:
-    """What a server executed that neither came from an ancestor nor is on its source; "" if unknown.
+    """Return the executed transactions that are neither from an ancestor nor on the source; "" if unknown.
 
-    Only what other servers wrote is read and compared: that hardly ever changes, and is mostly nothing.
+    Only the transactions of other servers are parsed and compared. They rarely change, and usually are none.
     """
     if not executed or not source_executed:
         return ""
-    own = _without(executed, ancestors)
-    return _errant(own, _without(source_executed, ancestors), ancestors, source_uuid) if own else ""
+    own = _strip_uuids(executed, ancestors)
+    return _errant_gtids(own, _strip_uuids(source_executed, ancestors), ancestors, source_uuid) if own else ""
 
 
-def _without(executed: str, uuids: frozenset[str]) -> str:
-    """The GTID set without the transactions of these servers, as far as that shows without reading it."""
+def _strip_uuids(executed: str, uuids: frozenset[str]) -> str:
+    """Remove the entries of the given UUIDs from a GTID set, as far as possible without parsing it."""
     return ",".join([piece for piece in executed.split(",") if piece.partition(":")[0].strip() not in uuids])
 
 
 @lru_cache(maxsize=4096)
-def _errant(executed: str, source_executed: str, ancestors: frozenset[str], source_uuid: str) -> str:
+def _errant_gtids(executed: str, source_executed: str, ancestors: frozenset[str], source_uuid: str) -> str:
     try:
         own = GtidSet.parse(executed).without(ancestors)
         return str(own - GtidSet.parse(source_executed).without((source_uuid,))) if own else ""

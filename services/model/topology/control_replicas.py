@@ -1,4 +1,4 @@
-"""Replicas by whose lag an online schema change is throttled."""
+"""Selects the control replicas, whose lag is used to throttle an online schema change."""
 
 from __future__ import annotations
 
@@ -10,32 +10,32 @@ from services.model.keys import InstanceKey
 
 __all__ = ["control_replicas"]
 
-_EACH = 2
+_PER_GROUP = 2
 
 
 def control_replicas(
     members: Iterable[Instance], is_ignored: Callable[[InstanceKey], bool]
 ) -> tuple[Instance, ...]:
-    """Of one cluster: two of depth 1 in each data centre, two below each of these, two of depth 3 in each."""
+    """Select two replicas per data centre at depths 1 and 3, and two replicas of each choice at depth 1."""
     valid = [member for member in members if member.is_last_check_valid and not is_ignored(member.key)]
-    first = list(_by_data_center(member for member in valid if member.replication_depth == 1))
+    first = list(_pick_per_data_center(member for member in valid if member.replication_depth == 1))
     second = [
         replica
         for above in first
         for replica in sorted(
             (member for member in valid if member.master_key == above.key),
             key=lambda member: (-len(member.replicas), member.key),
-        )[:_EACH]
+        )[:_PER_GROUP]
     ]
-    third = list(_by_data_center(member for member in valid if member.replication_depth == 3))
-    return tuple({found.key: found for found in (*first, *second, *third)}.values())
+    third = list(_pick_per_data_center(member for member in valid if member.replication_depth == 3))
+    return tuple({member.key: member for member in (*first, *second, *third)}.values())
 
 
-def _by_data_center(members: Iterable[Instance]) -> Iterator[Instance]:
-    """Most replicas first; of those without, most lagging first."""
+def _pick_per_data_center(members: Iterable[Instance]) -> Iterator[Instance]:
+    """Yield two servers per data centre, preferring those with the most replicas, then the most lag."""
     taken: Counter[str] = Counter()
     for member in sorted(members, key=_rank):
-        if taken[member.data_center] < _EACH:
+        if taken[member.data_center] < _PER_GROUP:
             taken[member.data_center] += 1
             yield member
 

@@ -1,4 +1,4 @@
-"""When something is due, by key: finds what is due without a look at the rest."""
+"""A queue of deadlines that finds the expired ones without scanning the rest."""
 
 from __future__ import annotations
 
@@ -10,37 +10,37 @@ __all__ = ["Deadlines"]
 
 
 class Deadlines:
-    """Each server has one deadline at most. Setting a later one again and again costs nothing."""
+    """Holds at most one deadline per server. Postponing a deadline repeatedly adds nothing to the queue."""
 
     def __init__(self) -> None:
         self._at: dict[InstanceKey, float] = {}
-        self._queued: dict[InstanceKey, float] = {}  # the earliest entry of each in the queue
+        self._queued: dict[InstanceKey, float] = {}  # the earliest queue entry of each key
         self._queue: list[tuple[float, InstanceKey]] = []
 
     def set(self, key: InstanceKey, at: float | None) -> None:
-        """None: it has none any more."""
+        """Set the deadline of a server, or clear it if ``at`` is None."""
         if at is None:
             self._at.pop(key, None)
             return
         self._at[key] = at
         if at < self._queued.get(key, float("inf")):
-            self._queue_at(key, at)
+            self._enqueue(key, at)
 
     def set_if_none(self, key: InstanceKey, at: float) -> None:
         if key not in self._at:
             self.set(key, at)
 
-    def _queue_at(self, key: InstanceKey, at: float) -> None:
+    def _enqueue(self, key: InstanceKey, at: float) -> None:
         self._queued[key] = at
         heapq.heappush(self._queue, (at, key))
 
     def take_due(self, now: float) -> list[InstanceKey]:
-        """Those whose deadline has come. They have none from now on."""
+        """Return the servers whose deadlines have expired, and clear those deadlines."""
         due: list[InstanceKey] = []
         later: list[tuple[InstanceKey, float]] = []
         while self._queue and self._queue[0][0] <= now:
             queued, key = heapq.heappop(self._queue)
-            if self._queued.get(key) != queued:  # an earlier entry has taken its place
+            if self._queued.get(key) != queued:  # superseded by an earlier entry
                 continue
             del self._queued[key]
             at = self._at.get(key)
@@ -50,5 +50,5 @@ class Deadlines:
                 del self._at[key]
                 due.append(key)
         for key, at in later:
-            self._queue_at(key, at)
+            self._enqueue(key, at)
         return due

@@ -1,11 +1,11 @@
-"""Finds servers that are known under two names, of which one cannot be reached from here, as with containers.
+"""Finds servers that are known under two names, one of which this node cannot reach, as with containers.
 
-A replica is known under the name by which it was discovered, and its source lists it under the name that it
-reports. If that name can never be polled, only the sources show that both are one server: a source lists its
-replicas by id and uuid, and keeps one connection for each.
+A replica is known by the name under which it was discovered, but its source lists the name that it reports.
+If that name cannot be polled, only the source can show that both are the same server: it lists its replicas
+by id and UUID, and keeps one connection for each.
 
-Such names are valid in the network of the server that uses them. Two networks may use one name for two
-servers, so a name counts only for the servers that report it.
+A reported name is valid only in the network of the server that uses it. Two networks may use the same name
+for different servers, so a name applies only to the servers that report it.
 """
 
 from __future__ import annotations
@@ -25,57 +25,59 @@ __all__ = ["possible_duplicates", "without_duplicates"]
 _STARTED_WITHIN_SECONDS = 3.0
 
 _Names = defaultdict[InstanceKey, dict[InstanceKey, InstanceKey]]
-"""By server that uses them: names, each with the known server to which it leads."""
+"""For each server, a mapping from the names that it uses to the known servers that they refer to."""
 
 
 def without_duplicates(
     known: Mapping[InstanceKey, Instance], masters: Collection[InstanceKey]
 ) -> dict[InstanceKey, Instance]:
-    """The instances without those that are other names of known ones, which get them in `also_known_as`.
+    """Remove instances that are only other names of known servers, and add those names to `also_known_as`.
 
-    ``masters`` stay in any case.
+    The keys in ``masters`` are never removed.
     """
     unread = {key for key, instance in known.items() if is_unread(instance)}
     if not unread:
         return dict(known)
     readable = {key: instance for key, instance in known.items() if key not in unread}
-    meant: _Names = defaultdict(dict)
-    for replica, source in _sources(readable, unread):
-        meant[replica.key][replica.master_key] = source
+    resolved: _Names = defaultdict(dict)
+    for replica, source in _match_sources(readable, unread):
+        resolved[replica.key][replica.master_key] = source
         readable[replica.key] = replace(replica, master_key=source)
-    for source_key, name, key in _replicas(readable, unread):
-        meant[source_key][name] = key
-    if not meant:
+    for source_key, name, key in _match_replicas(readable, unread):
+        resolved[source_key][name] = key
+    if not resolved:
         return dict(known)
     names: defaultdict[InstanceKey, set[InstanceKey]] = defaultdict(set)
-    for used in meant.values():
+    for used in resolved.values():
         for name, key in used.items():
             names[key].add(name)
     renamed = {
-        key: _renamed(one, meant.get(key, {}), names.get(key, ())) if key in meant or key in names else one
-        for key, one in readable.items()
+        key: _apply_names(instance, resolved.get(key, {}), names.get(key, ()))
+        if key in resolved or key in names
+        else instance
+        for key, instance in readable.items()
     }
-    still_meant = {name for one in renamed.values() for name in (one.master_key, *one.replicas)}
-    hidden = {name for found in names.values() for name in found} - still_meant - set(masters)
-    return {key: renamed.get(key, one) for key, one in known.items() if key not in hidden}
+    referenced = {name for instance in renamed.values() for name in (instance.master_key, *instance.replicas)}
+    hidden = {name for other_names in names.values() for name in other_names} - referenced - set(masters)
+    return {key: renamed.get(key, instance) for key, instance in known.items() if key not in hidden}
 
 
-def _renamed(
-    instance: Instance, meant: Mapping[InstanceKey, InstanceKey], names: Collection[InstanceKey]
+def _apply_names(
+    instance: Instance, resolved: Mapping[InstanceKey, InstanceKey], names: Collection[InstanceKey]
 ) -> Instance:
-    replicas = tuple(sorted({meant.get(key, key) for key in instance.replicas}))
+    replicas = tuple(sorted({resolved.get(key, key) for key in instance.replicas}))
     also_known_as = tuple(sorted({*instance.also_known_as, *names}))
     if replicas == instance.replicas and also_known_as == instance.also_known_as:
         return instance
     return replace(instance, replicas=replicas, also_known_as=also_known_as)
 
 
-def _sources(
+def _match_sources(
     readable: Mapping[InstanceKey, Instance], unread: AbstractSet[InstanceKey]
 ) -> Iterator[tuple[Instance, InstanceKey]]:
-    """Replicas whose source has an unreachable name, with the known server that it is.
+    """Yield each replica whose source address is unreachable, with the key of its actual source.
 
-    Both sides must show it: the replica by the uuid of its source, the source by that of its replica.
+    Both sides must agree: the replica reports the source's UUID, and the source lists the replica's UUID.
     """
     by_uuid: defaultdict[str, list[Instance]] = defaultdict(list)
     for instance in readable.values():
@@ -84,36 +86,40 @@ def _sources(
         sources = by_uuid.get(replica.master_uuid, []) if replica.server_uuid else []
         if replica.master_key not in unread or len(sources) != 1 or len(by_uuid[replica.server_uuid]) != 1:
             continue
-        listed = {one.server_uuid for one in sources[0].registered_replicas}
+        listed = {entry.server_uuid for entry in sources[0].registered_replicas}
         if replica.server_uuid in listed and sources[0] is not replica:
             yield replica, sources[0].key
 
 
-def _replicas(
+def _match_replicas(
     readable: Mapping[InstanceKey, Instance], unread: AbstractSet[InstanceKey]
 ) -> Iterator[tuple[InstanceKey, InstanceKey, InstanceKey]]:
-    """Sources with unreachable names of replicas, each with the known replica that it is."""
-    below: defaultdict[InstanceKey, list[Instance]] = defaultdict(list)
+    """Yield (source, unreachable name, known key) for each replica that a source lists under such a name."""
+    by_source: defaultdict[InstanceKey, list[Instance]] = defaultdict(list)
     for instance in readable.values():
-        below[instance.master_key].append(instance)
+        by_source[instance.master_key].append(instance)
     for source in readable.values():
         if unread.isdisjoint(source.replicas):
             continue
-        for name, registered in _listed(source, unread):
-            found = [one for one in below[source.key] if _is_same_server(one, registered)]
-            if len(found) == 1:
-                yield source.key, name, found[0].key
+        for name, registered in _unreachable_registrations(source, unread):
+            matches = [replica for replica in by_source[source.key] if _is_same_server(replica, registered)]
+            if len(matches) == 1:
+                yield source.key, name, matches[0].key
 
 
-def _listed(
+def _unreachable_registrations(
     source: Instance, unread: AbstractSet[InstanceKey]
 ) -> Iterator[tuple[InstanceKey, ReportedReplica]]:
-    """Unreachable names, each with the replica that registered under it.
+    """Yield each unreachable replica name, with the replica that registered under it.
 
-    A replica may report no host. If one such replica and one name are left, they belong together.
+    A replica may report no host. If exactly one such replica and one name remain, they are paired.
     """
-    named = {InstanceKey(one.hostname, one.port): one for one in source.registered_replicas if one.hostname}
-    unnamed = [one for one in source.registered_replicas if not one.hostname]
+    named = {
+        InstanceKey(entry.hostname, entry.port): entry
+        for entry in source.registered_replicas
+        if entry.hostname
+    }
+    unnamed = [entry for entry in source.registered_replicas if not entry.hostname]
     rest = [key for key in source.replicas if key in unread and key not in named]
     yield from ((key, named[key]) for key in source.replicas if key in unread and key in named)
     if len(unnamed) == len(rest) == 1:
@@ -127,23 +133,25 @@ def _is_same_server(replica: Instance, registered: ReportedReplica) -> bool:
 
 
 def possible_duplicates(instances: Iterable[Instance]) -> tuple[tuple[Instance, ...], ...]:
-    """Instances that may be one server under several names: of one uuid, and started at one time.
+    """Return groups of instances that may be one server, because they share a UUID and a start time.
 
-    Clones may be alike too; only connections to both show whether they are one. MariaDB has no uuid: there
-    the server id, host name and version are compared.
+    Clones can match too, and only connecting to both can tell them apart. MariaDB has no UUID, so the server
+    id, host name and version are compared instead.
     """
     groups: defaultdict[tuple[object, ...], list[Instance]] = defaultdict(list)
-    for one in instances:
-        if one.last_check_outcome is CheckOutcome.OK and one.uptime_seconds:
+    for server in instances:
+        if server.last_check_outcome is CheckOutcome.OK and server.uptime_seconds:
             identity = (
-                (one.server_uuid,) if one.server_uuid else (one.server_id, one.reported_hostname, one.version)
+                (server.server_uuid,)
+                if server.server_uuid
+                else (server.server_id, server.reported_hostname, server.version)
             )
-            groups[identity].append(one)
+            groups[identity].append(server)
     return tuple(
         alike
         for group in groups.values()
         if len(group) > 1
-        for alike in _started_together(sorted(group, key=_started_at))
+        for alike in _group_by_start_time(sorted(group, key=_started_at))
     )
 
 
@@ -151,11 +159,11 @@ def _started_at(instance: Instance) -> float:
     return instance.seen_at - instance.uptime_seconds
 
 
-def _started_together(group: list[Instance]) -> Iterator[tuple[Instance, ...]]:
+def _group_by_start_time(group: list[Instance]) -> Iterator[tuple[Instance, ...]]:
     alike = group[:1]
-    for one in group[1:]:
-        if _started_at(one) - _started_at(alike[-1]) > _STARTED_WITHIN_SECONDS:
+    for server in group[1:]:
+        if _started_at(server) - _started_at(alike[-1]) > _STARTED_WITHIN_SECONDS:
             yield from [tuple(alike)] if len(alike) > 1 else []
             alike = []
-        alike.append(one)
+        alike.append(server)
     yield from [tuple(alike)] if len(alike) > 1 else []

@@ -1,4 +1,4 @@
-"""Places in the binary logs of several servers at which the same transactions end."""
+"""Finds binary log positions on different servers that correspond to the same transactions."""
 
 from __future__ import annotations
 
@@ -14,22 +14,22 @@ Place = tuple[InstanceKey, BinlogCoordinates]
 
 
 def equivalent_places(instances: Iterable[Instance], place: Place) -> tuple[Place, ...]:
-    """The other places that are known to be equivalent to ``place``.
+    """Return the other binary log positions that are known to be equivalent to the given one.
 
-    A replica shows one while its applier stands still: the end of its own binary log, and the place that it
-    has reached in that of its source.
+    A replica with a stopped SQL thread provides an equivalent pair: the end of its own binary log, and its
+    executed position in the source's binary log.
     """
     pairs = [
-        ((one.master_key, one.exec_coordinates), (one.key, one.self_coordinates))
-        for one in instances
-        if one.is_last_check_valid
-        and one.applier_state is ThreadState.STOPPED
-        and one.log_bin_enabled
-        and one.log_replica_updates_enabled
+        ((replica.master_key, replica.exec_coordinates), (replica.key, replica.self_coordinates))
+        for replica in instances
+        if replica.is_last_check_valid
+        and replica.applier_state is ThreadState.STOPPED
+        and replica.log_bin_enabled
+        and replica.log_replica_updates_enabled
     ]
-    found = [place]
-    for known in found:  # grows while it is walked
+    equivalents = [place]
+    for known in equivalents:  # the list grows during the iteration
         for pair in pairs:
             if known in pair:
-                found += [other for other in pair if other not in found]
-    return tuple(found[1:])
+                equivalents += [other for other in pair if other not in equivalents]
+    return tuple(equivalents[1:])

@@ -1,8 +1,8 @@
-"""Finds which servers are linked: what one of them shows can change the place of the others.
+"""Finds linked servers: those for which the state of one can change another's position in the topology.
 
-Linked are a replica and its source, replicas of one source, members of a group, servers with one uuid, and a
-server that was never read with those that list it. `services.model.topology.places` uses nothing else of other
-servers.
+Links exist between a replica and its source, replicas of the same source, members of a group, servers with
+the same UUID, and a never-polled server and the servers that list it. `services.model.topology.places`
+depends on no other relation between servers.
 """
 
 from __future__ import annotations
@@ -18,19 +18,19 @@ __all__ = ["Links"]
 
 L = TypeVar("L")
 _Link = InstanceKey | str
-"""What linked servers have in common: a source, or the uuid of a server or a group."""
+"""The value that linked servers share: a source key, or the UUID of a server or group."""
 
 
 class Links:
-    """``instances`` are those of the caller, as they are at each call. ``put`` each that has changed."""
+    """An index of the links in the caller's live mapping of instances. Call ``put`` when one changes."""
 
     def __init__(self, instances: Mapping[InstanceKey, Instance]) -> None:
         self._instances = instances
         self._links: dict[InstanceKey, tuple[_Link, ...]] = {}
         self._linked: dict[_Link, tuple[InstanceKey, ...]] = {}
         self._listed: dict[InstanceKey, tuple[InstanceKey, ...]] = {}
-        """What each server lists as its replicas."""
-        self._listing: dict[InstanceKey, tuple[InstanceKey, ...]] = {}
+        """The replicas that each server lists."""
+        self._listed_by: dict[InstanceKey, tuple[InstanceKey, ...]] = {}
 
     def put(self, instance: Instance) -> None:
         key, links = instance.key, tuple(_links_of(instance))
@@ -39,36 +39,36 @@ class Links:
             _add(self._linked, links, key)
             self._links[key] = links
         if self._listed.get(key, ()) != instance.replicas:
-            _remove(self._listing, self._listed.get(key, ()), key)
-            _add(self._listing, instance.replicas, key)
+            _remove(self._listed_by, self._listed.get(key, ()), key)
+            _add(self._listed_by, instance.replicas, key)
             self._listed[key] = instance.replicas
 
     def remove(self, key: InstanceKey) -> None:
         _remove(self._linked, self._links.pop(key, ()), key)
-        _remove(self._listing, self._listed.pop(key, ()), key)
+        _remove(self._listed_by, self._listed.pop(key, ()), key)
 
     def replicas_of(self, key: InstanceKey) -> tuple[InstanceKey, ...]:
-        """Servers that have this one as their source, or as the primary of their group."""
+        """Return the servers that have the given server as their source or group primary."""
         return self._linked.get(key, ())
 
     def linked_with(self, key: InstanceKey) -> set[InstanceKey]:
-        """All servers that are linked with a known one, directly or not, and itself."""
-        found, open_ends = {key}, [key]
-        while open_ends:
-            for near in self._near(open_ends.pop()):
-                if near not in found:
-                    found.add(near)
-                    open_ends.append(near)
-        return found
+        """Return a known server and all servers that are directly or indirectly linked to it."""
+        visited, pending = {key}, [key]
+        while pending:
+            for neighbour in self._neighbours(pending.pop()):
+                if neighbour not in visited:
+                    visited.add(neighbour)
+                    pending.append(neighbour)
+        return visited
 
-    def _near(self, key: InstanceKey) -> Iterator[InstanceKey]:
+    def _neighbours(self, key: InstanceKey) -> Iterator[InstanceKey]:
         yield from self._linked.get(key, ())
         for link in self._links[key]:
             if link in self._instances:
                 yield link  # type: ignore[misc] # only keys are known instances
             yield from self._linked[link]
         if is_unread(self._instances[key]):
-            yield from self._listing.get(key, ())
+            yield from self._listed_by.get(key, ())
         for listed in self._listed.get(key, ()):
             known = self._instances.get(listed)
             if known is not None and is_unread(known):
@@ -90,8 +90,8 @@ def _add(index: dict[L, tuple[InstanceKey, ...]], links: tuple[L, ...], key: Ins
 
 def _remove(index: dict[L, tuple[InstanceKey, ...]], links: tuple[L, ...], key: InstanceKey) -> None:
     for link in links:
-        left = tuple(one for one in index.get(link, ()) if one != key)
-        if left:
-            index[link] = left
+        remaining = tuple(other for other in index.get(link, ()) if other != key)
+        if remaining:
+            index[link] = remaining
         else:
             index.pop(link, None)

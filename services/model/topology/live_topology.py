@@ -1,9 +1,8 @@
-"""The topology of servers that change: what did not change is not computed again.
+"""Maintains the topology incrementally, recomputing only the parts that have changed.
 
-Three kinds of changes differ in what they cost. A server that merely works (positions, lag, the time of its
-last poll) is shown anew, alone. If the state of a server changes, the places of all that are linked with it
-are computed again. Time that passes changes servers that were not polled for a while. In each case the result
-is that of `services.model.topology.tree.derive`.
+There are three kinds of change. Routine progress (positions, lag, poll time) updates only the server itself.
+A state change recomputes the placement of all linked servers. The passage of time updates servers that have
+not been polled recently. The result always equals that of `services.model.topology.tree.derive`.
 """
 
 from __future__ import annotations
@@ -36,10 +35,10 @@ __all__ = ["LiveTopology"]
 
 
 class LiveTopology:
-    """``known`` are the instances of the caller, as they are at each call: call ``changed`` after a change.
+    """The current topology of the caller's live mapping of instances. Call ``changed`` after each update.
 
-    ``instances`` logs which have changed in the topology, ``clusters`` the names of those whose servers may
-    have other places.
+    ``instances`` logs the keys of changed servers. ``clusters`` logs the names of the clusters whose
+    structure may have changed.
     """
 
     def __init__(self, known: Mapping[InstanceKey, Instance], policy: TreePolicy) -> None:
@@ -49,16 +48,16 @@ class LiveTopology:
         self._policy = policy
         self._identities: dict[str, ClusterIdentity] = {}
         self._identities_of: dict[InstanceKey, frozenset[str]] = {}
-        """By master and deposed masters."""
+        """The cluster ids, indexed by the keys of their current and deposed masters."""
         self._links = Links(known)
         self._linked: dict[InstanceKey, LinkedServers] = {}
         self._aliases = AliasContest()
-        self._ages = Deadlines()
-        self._shown = Topology({}, (), 0.0)
-        self._misplaced: set[InstanceKey] = set()
-        self._moved: set[InstanceKey] = set()
+        self._deadlines = Deadlines()
+        self._snapshot = Topology({}, (), 0.0)
+        self._needs_placement: set[InstanceKey] = set()
+        self._progressed: set[InstanceKey] = set()
 
-    # what changes it
+    # updates
 
     @property
     def policy(self) -> TreePolicy:
@@ -68,19 +67,19 @@ class LiveTopology:
     def policy(self, policy: TreePolicy) -> None:
         if policy != self._policy:
             self._policy = policy
-            self._misplaced.update(self._known)
+            self._needs_placement.update(self._known)
 
     def changed(self, before: Instance | None, after: Instance) -> None:
-        """A known server was ``before``; None if it was not known."""
+        """Record that a server has changed. ``before`` is None for a newly discovered server."""
         if before is None or state_of(before) != state_of(after):
             self._links.put(after)
-            self._misplaced.add(after.key)
+            self._needs_placement.add(after.key)
         else:
-            self._moved.add(after.key)
+            self._progressed.add(after.key)
 
     def removed(self, key: InstanceKey) -> None:
         self._links.remove(key)
-        self._misplaced.add(key)
+        self._needs_placement.add(key)
 
     def set_identities(self, identities: Iterable[ClusterIdentity]) -> None:
         before, self._identities = self._identities, {identity.id: identity for identity in identities}
@@ -92,18 +91,18 @@ class LiveTopology:
         ]
         if not changed:
             return
-        of: defaultdict[InstanceKey, set[str]] = defaultdict(set)
+        ids_by_key: defaultdict[InstanceKey, set[str]] = defaultdict(set)
         for identity in self._identities.values():
-            for key in _named_by(identity):
-                of[key].add(identity.id)
-        self._identities_of = {key: frozenset(ids) for key, ids in of.items()}
-        for key in chain.from_iterable(map(_named_by, changed)):
-            self._misplaced.update({key, *self._links.replicas_of(key)})
+            for key in _master_keys(identity):
+                ids_by_key[key].add(identity.id)
+        self._identities_of = {key: frozenset(ids) for key, ids in ids_by_key.items()}
+        for key in chain.from_iterable(map(_master_keys, changed)):
+            self._needs_placement.update({key, *self._links.replicas_of(key)})
 
-    # what it is
+    # queries
 
     def replicas_of(self, key: InstanceKey) -> tuple[InstanceKey, ...]:
-        """Servers that name this one as their source, or as the primary of their group."""
+        """Return the servers that have the given server as their source or group primary."""
         return self._links.replicas_of(key)
 
     def identities_of(self, key: InstanceKey) -> frozenset[str]:
@@ -112,38 +111,38 @@ class LiveTopology:
 
     @property
     def last(self) -> Topology:
-        """As of the last call of `at`."""
-        return self._shown
+        """Return the topology computed by the last call of `at`."""
+        return self._snapshot
 
     def at(self, now: float) -> Topology:
-        """The topology as of ``now``."""
+        """Apply the pending changes and return the topology as of the given time."""
         try:
-            return self._brought_to(now)
+            return self._update(now)
         except BaseException:
-            self._begin_again()
+            self._reset()
             raise
 
-    def _begin_again(self) -> None:
-        """After an error it is not known what was done: compute everything the next time."""
-        before, self._shown = self._shown, Topology({}, (), 0.0)
-        self._linked, self._aliases, self._ages = {}, AliasContest(), Deadlines()
-        self._misplaced = set(self._known)
+    def _reset(self) -> None:
+        """Discard all derived state after an error, so that the next update recomputes everything."""
+        before, self._snapshot = self._snapshot, Topology({}, (), 0.0)
+        self._linked, self._aliases, self._deadlines = {}, AliasContest(), Deadlines()
+        self._needs_placement = set(self._known)
         self.instances.note(before.instances)
         self.clusters.note(cluster.name for cluster in before.clusters)
 
-    def _brought_to(self, now: float) -> Topology:
-        due = self._ages.take_due(now)
-        if not (self._misplaced or self._moved or due):
-            if now != self._shown.now:
-                self._shown = self._shown.after(TopologyChanges(now=now, instances={}))
-            return self._shown
-        before = self._shown
-        placed = self._place() if self._misplaced else _Placed()
-        moved = {*self._moved, *due, *self._misplaced}
-        self._misplaced, self._moved = set(), set()
+    def _update(self, now: float) -> Topology:
+        due = self._deadlines.take_due(now)
+        if not (self._needs_placement or self._progressed or due):
+            if now != self._snapshot.now:
+                self._snapshot = self._snapshot.after(TopologyChanges(now=now, instances={}))
+            return self._snapshot
+        before = self._snapshot
+        placed = self._recompute_placements() if self._needs_placement else _PlacementChanges()
+        moved = {*self._progressed, *due, *self._needs_placement}
+        self._needs_placement, self._progressed = set(), set()
         changed = {
-            key: self._show(key, linked.places[key], now)
-            for key in moved | placed.keys | self._with_other_errant(moved)
+            key: self._derive_instance(key, linked.places[key], now)
+            for key in moved | placed.keys | self._replicas_with_errant_changes(moved)
             if (linked := self._linked.get(key)) is not None and key in linked.places
         }
         changes = TopologyChanges(
@@ -153,86 +152,90 @@ class LiveTopology:
             clusters=placed.clusters,
             ended=placed.ended,
         )
-        self._shown = before.after(changes)
+        self._snapshot = before.after(changes)
         self.instances.note(chain(changed, changes.gone))
         if placed.names:
             self.clusters.note(placed.names)
-        return self._shown
+        return self._snapshot
 
-    def _show(self, key: InstanceKey, place: Place, now: float) -> Instance:
+    def _derive_instance(self, key: InstanceKey, place: Place, now: float) -> Instance:
         instance = self._known[key]
-        self._ages.set(key, next_change(instance, self._policy, now))
+        self._deadlines.set(key, next_change(instance, self._policy, now))
         return shown(instance, place, self._known, self._policy, now)
 
-    def _with_other_errant(self, sources: Iterable[InstanceKey]) -> set[InstanceKey]:
-        """Replicas whose errant transactions are others now, because the source has other transactions."""
-        found = set()
+    def _replicas_with_errant_changes(self, sources: Iterable[InstanceKey]) -> set[InstanceKey]:
+        """Return the replicas whose errant transactions have changed because their source's GTID set has."""
+        changed = set()
         for source in sources:
             linked = self._linked.get(source)
             if linked is None:
                 continue
             for key in linked.below.get(source, ()):
-                before = self._shown.instances.get(key)
+                before = self._snapshot.instances.get(key)
                 errant = errant_of(self._known[key], linked.places[key], self._known)
                 if before is None or before.gtid_errant != errant:
-                    found.add(key)
-        return found
+                    changed.add(key)
+        return changed
 
-    def _place(self) -> _Placed:
-        """Compute the places again of all that were or are linked with a misplaced server."""
+    def _recompute_placements(self) -> _PlacementChanges:
+        """Recompute the placement of all servers that are or were linked to a server whose state changed."""
         former: dict[int, LinkedServers] = {}
         linked: list[LinkedServers] = []
         done: set[InstanceKey] = set()
-        open_ends = set(self._misplaced)
-        while open_ends:
-            key = open_ends.pop()
+        pending = set(self._needs_placement)
+        while pending:
+            key = pending.pop()
             was_linked = self._linked.get(key)
             if was_linked is not None and id(was_linked) not in former:
                 former[id(was_linked)] = was_linked
-                open_ends |= was_linked.keys
+                pending |= was_linked.keys
             if key in self._known and key not in done:
                 keys = self._links.linked_with(key)
-                linked.append(self._place_linked(keys))
+                linked.append(self._place_linked_servers(keys))
                 done |= keys
-                open_ends |= keys
-        before = {key: place for one in former.values() for key, place in one.places.items()}
-        after = {key: place for one in linked for key, place in one.places.items()}
-        for key in chain.from_iterable(one.keys for one in former.values()):
+                pending |= keys
+        before = {key: place for group in former.values() for key, place in group.places.items()}
+        after = {key: place for group in linked for key, place in group.places.items()}
+        for key in chain.from_iterable(group.keys for group in former.values()):
             del self._linked[key]
-        for one in linked:
-            self._linked.update(dict.fromkeys(one.keys, one))
-        ended = [claim for one in former.values() for claim in one.claims]
-        new = [claim for one in linked for claim in one.claims]
+        for group in linked:
+            self._linked.update(dict.fromkeys(group.keys, group))
+        ended = [claim for group in former.values() for claim in group.claims]
+        new = [claim for group in linked for claim in group.claims]
         clusters = self._aliases.replace(ended, new)
-        return _Placed(
+        return _PlacementChanges(
             keys={key for key, place in after.items() if before.get(key) != place},
             gone=before.keys() - after.keys(),
-            clusters=[one for name, one in clusters.items() if self._shown.cluster_by_name(name) != one],
+            clusters=[
+                cluster
+                for name, cluster in clusters.items()
+                if self._snapshot.cluster_by_name(name) != cluster
+            ],
             ended={claim.cluster.name for claim in ended} - clusters.keys(),
             names={claim.cluster.name for claim in chain(ended, new)} | clusters.keys(),
         )
 
-    def _place_linked(self, keys: Collection[InstanceKey]) -> LinkedServers:
+    def _place_linked_servers(self, keys: Collection[InstanceKey]) -> LinkedServers:
         instances = [self._known[key] for key in keys]
         named = {*keys, *(instance.master_key for instance in instances)}
-        ids = {one for key in named for one in self._identities_of.get(key, ())}
-        return place(instances, [self._identities[one] for one in ids], self._policy)
+        ids = {cluster_id for key in named for cluster_id in self._identities_of.get(key, ())}
+        return place(instances, [self._identities[cluster_id] for cluster_id in ids], self._policy)
 
 
 @dataclass(frozen=True, slots=True)
-class _Placed:
-    """What has changed by computing places again."""
+class _PlacementChanges:
+    """The changes that result from recomputing placements."""
 
     keys: Set[InstanceKey] = frozenset()
-    """Servers that have another place."""
+    """The servers whose placement has changed."""
     gone: Set[InstanceKey] = frozenset()
-    """Servers that are not shown any more: they are not known, or only another name of a known one."""
+    """The servers that have left the topology, because they were forgotten or are duplicate names."""
     clusters: Collection[Cluster] = ()
-    """Those that are new or different."""
+    """The new and changed clusters."""
     ended: Collection[str] = ()
     names: Collection[str] = ()
-    """Of all clusters whose servers were placed, and of others that got or lost an alias by that."""
+    """The names of all recomputed clusters, and of others that gained or lost an alias as a result."""
 
 
-def _named_by(identity: ClusterIdentity) -> Iterable[InstanceKey]:
+def _master_keys(identity: ClusterIdentity) -> Iterable[InstanceKey]:
     return identity.master_key, *identity.deposed

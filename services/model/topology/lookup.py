@@ -1,7 +1,7 @@
-"""Finds the server or cluster that a caller names.
+"""Finds a server or cluster by the name that a caller gives.
 
-To read, a part of a host name is enough if only one known server has it, as scripts rely on. To change or
-discover something, names must be whole: ``db1`` may be ``db1.example.com``, and never ``db10``.
+Read requests accept any part of a host name that matches only one server, because scripts rely on that.
+Changes and discovery require a whole name: ``db1`` can match ``db1.example.com``, but never ``db10``.
 """
 
 from __future__ import annotations
@@ -16,10 +16,7 @@ __all__ = ["cluster_by_alias", "exact_key", "find_cluster", "partial_name_key", 
 
 
 def exact_key(topology: Topology, key: InstanceKey) -> InstanceKey:
-    """The known instance that has this name, as its own or as another one; else the key itself.
-
-    Capital letters do not matter, nor how an IPv6 address is written.
-    """
+    """Return the known key for any name of a server, ignoring case and IPv6 notation, or else ``key``."""
     if key in topology.instances:
         return key
     named = topology.named(key)
@@ -30,39 +27,39 @@ def exact_key(topology: Topology, key: InstanceKey) -> InstanceKey:
 
 
 def short_name_key(topology: Topology, key: InstanceKey) -> InstanceKey:
-    """As `exact_key`, else the one known instance of that port whose host name without domain is this one."""
+    """Resolve a key like `exact_key`, but also accept an unambiguous host name without its domain."""
     exact = exact_key(topology, key)
     if exact in topology.instances or not key.hostname or is_address(key.hostname):
         return exact
     begins = f"{key.hostname.casefold()}."
-    known = (one for one in topology.instances if one.hostname.casefold().startswith(begins))
-    return _only(key, (one for one in known if not is_address(one.hostname)))
+    known = (server for server in topology.instances if server.hostname.casefold().startswith(begins))
+    return _unique_match(key, (server for server in known if not is_address(server.hostname)))
 
 
 def partial_name_key(topology: Topology, key: InstanceKey) -> InstanceKey:
-    """As `short_name_key`, else the one known instance of that port whose host name contains this one.
+    """Resolve a key like `short_name_key`, but also accept an unambiguous part of a host name.
 
-    An address is complete as it is: ``10.0.0.1`` is no part of ``10.0.0.11``.
+    An IP address must match in full: ``10.0.0.1`` does not match ``10.0.0.11``.
     """
     whole = short_name_key(topology, key)
     if whole in topology.instances or not key.hostname or is_address(key.hostname):
         return whole
     part = key.hostname.casefold()
-    return _only(key, (known for known in topology.instances if part in known.hostname.casefold()))
+    return _unique_match(key, (known for known in topology.instances if part in known.hostname.casefold()))
 
 
-def _only(key: InstanceKey, known: Iterable[InstanceKey]) -> InstanceKey:
-    """The one of them that has the port of ``key``; if there are none or several, ``key``."""
-    matches = [one for one in known if one.port == key.port]
+def _unique_match(key: InstanceKey, known: Iterable[InstanceKey]) -> InstanceKey:
+    """Return the only candidate with the same port as ``key``, or ``key`` if there are none or several."""
+    matches = [candidate for candidate in known if candidate.port == key.port]
     return matches[0] if len(matches) == 1 else key
 
 
 def find_cluster(
     topology: Topology, hint: str, default_port: int = 3306, *, exactly: bool = False
 ) -> Cluster | None:
-    """Find a cluster by its name, alias or id, or by a member's ``host[:port]``, exact, then partial.
+    """Find a cluster by its name, alias or id, or by a member's ``host[:port]``. Exact matches come first.
 
-    A cluster keeps its id when its master, and so its name, changes. ``exactly``: only whole names count.
+    Unlike its name, a cluster's id survives a change of master. ``exactly`` disables partial matches.
     """
     cluster = (
         topology.cluster_by_name(hint) or cluster_by_alias(topology, hint) or _cluster_by_id(topology, hint)
@@ -78,15 +75,15 @@ def find_cluster(
 
 
 def cluster_by_alias(topology: Topology, alias: str) -> Cluster | None:
-    return _prefer_whole([cluster for cluster in topology.clusters if alias and cluster.alias == alias])
+    return _prefer_complete([cluster for cluster in topology.clusters if alias and cluster.alias == alias])
 
 
 def _cluster_by_id(topology: Topology, cluster_id: str) -> Cluster | None:
-    return _prefer_whole(
+    return _prefer_complete(
         [cluster for cluster in topology.clusters if cluster_id and cluster.id == cluster_id]
     )
 
 
-def _prefer_whole(clusters: list[Cluster]) -> Cluster | None:
-    """A fragment left by an earlier failover has the same id, and is not meant by it."""
+def _prefer_complete(clusters: list[Cluster]) -> Cluster | None:
+    """Return a complete cluster in preference to a fragment, which shares its id after a failover."""
     return min(clusters, key=lambda cluster: cluster.is_fragment, default=None)

@@ -1,4 +1,4 @@
-"""What is known of a server after one more poll of it. Pure."""
+"""Merges the result of a poll into the known state of a server."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from services.model.records.departure import NO_POSITION
 __all__ = ["LOSSLESS_TIMEOUT_MS", "as_promoted", "has_lossless_settings", "merge", "merge_difference"]
 
 LOSSLESS_TIMEOUT_MS = 2**32 - 1
-"""A semi-sync time-out of at least this many ms (49 days, the maximum that the manual gives) is for ever."""
+"""The semi-sync timeout in ms that counts as infinite. It is the documented maximum, about 49 days."""
 
 _REGISTERED = (
     "also_known_as",
@@ -38,10 +38,10 @@ _REGISTERED = (
 
 
 def as_promoted(successor: Instance, failed: Instance | None) -> Instance:
-    """A server that was promoted and not polled since: its last poll, with what a promotion changes.
+    """Return the expected state of a newly promoted server that has not been polled since its promotion.
 
-    It may die before its next poll, and must not be taken for a replica then. If the failed master ran
-    semi-sync, so does this one (rule 11 in docs/recovery.md).
+    If it fails before its next poll, it must not be mistaken for a replica. It inherits the semi-sync
+    settings of the failed master (rule 11 in docs/recovery.md).
     """
     master = replace(
         successor,
@@ -70,13 +70,13 @@ def as_promoted(successor: Instance, failed: Instance | None) -> Instance:
             semi_sync_master_wait_point=failed.semi_sync_master_wait_point,
             semi_sync_master_wait_no_replica=failed.semi_sync_master_wait_no_replica,
         )
-    return replace(master, semi_sync_unbroken=_lossless_now(master))
+    return replace(master, semi_sync_unbroken=_is_lossless(master))
 
 
 def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) -> Instance:
-    """The server as known after ``seen``. ``now`` and the result's times: seconds of the snapshot's clock.
+    """Return the state of a server after a poll. All times are in seconds on the snapshot's clock.
 
-    A poll that failed leaves the fields of the last good one, and adds its outcome and error.
+    A failed poll records its outcome and error, and keeps the values of the last successful poll.
     """
     known = known or Instance(key=seen.key)
     began = now - seen.age_seconds
@@ -95,13 +95,13 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
             },
         )
     fresh = seen.instance
-    has_lapsed = not _lossless_now(fresh) or known.semi_sync_master_no_tx != fresh.semi_sync_master_no_tx
+    has_lapsed = not _is_lossless(fresh) or known.semi_sync_master_no_tx != fresh.semi_sync_master_no_tx
     return with_fields(
         fresh,
         {
             **{name: getattr(known, name) for name in _REGISTERED},
             **previous_classification(fresh, known, seen.detected_fields),
-            **_times(known, seen.latency_seconds, began, utc),
+            **_timing_fields(known, seen.latency_seconds, began, utc),
             "key": seen.key,
             "last_check_outcome": seen.outcome,
             "last_check_error": seen.error,
@@ -111,16 +111,16 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
             "is_refusing_connections": bool(known.seen_at)
             and fresh.refused_connections > known.refused_connections,
             "binlog_coordinates_stale_seconds": _seconds_without_writes(known, fresh, began),
-            "semi_sync_unbroken": _lossless_now(fresh)
-            and (_new_run(known, fresh) or _unbroken_since(known, fresh)),
+            "semi_sync_unbroken": _is_lossless(fresh)
+            and (_starts_clean_history(known, fresh) or _stayed_lossless(known, fresh)),
             "semi_sync_lapse_end": NO_POSITION if has_lapsed else known.semi_sync_lapse_end,
             "departures": known.departures,
-            **_detachment(known, fresh, began),
+            **_detachment_fields(known, fresh, began),
         },
     )
 
 
-def _detachment(known: Instance, fresh: Instance, began: float) -> dict[str, Any]:
+def _detachment_fields(known: Instance, fresh: Instance, began: float) -> dict[str, Any]:
     if fresh.master_key.names_a_server:
         return {}
     if known.master_key.names_a_server:
@@ -129,9 +129,9 @@ def _detachment(known: Instance, fresh: Instance, began: float) -> dict[str, Any
 
 
 def merge_difference(known: Instance, seen: Difference, *, now: float, utc: str) -> Instance:
-    """As `merge`, for a poll that found the server as it was, or only moved."""
+    """Merge a delta report, from a poll that found no change or only routine progress."""
     began = now - seen.age_seconds
-    if known.last_check_outcome is not CheckOutcome.OK:  # and so it is still
+    if known.last_check_outcome is not CheckOutcome.OK:  # a delta implies that the outcome is unchanged
         return with_fields(known, {"checked_at": max(began, known.checked_at)})
     changes = {FIELD_NAMES[number]: value for number, value in seen.changes}
     at, unacknowledged = known.self_coordinates, known.semi_sync_master_no_tx
@@ -141,18 +141,18 @@ def merge_difference(known: Instance, seen: Difference, *, now: float, utc: str)
         known,
         {
             **changes,
-            **_times(known, seen.latency_seconds, began, utc),
+            **_timing_fields(known, seen.latency_seconds, began, utc),
             "uptime_seconds": seen.uptime_seconds,
             "is_refusing_connections": False,  # otherwise its state would have changed
-            "binlog_coordinates_stale_seconds": 0.0 if writes else _longer_without_writes(known, began),
+            "binlog_coordinates_stale_seconds": 0.0 if writes else _accumulated_idle_seconds(known, began),
             "semi_sync_unbroken": known.semi_sync_unbroken and not has_lapsed,
             "semi_sync_lapse_end": NO_POSITION if has_lapsed else known.semi_sync_lapse_end,
         },
     )
 
 
-def _times(known: Instance, latency_seconds: float, began: float, utc: str) -> dict[str, Any]:
-    """Of a poll that succeeded."""
+def _timing_fields(known: Instance, latency_seconds: float, began: float, utc: str) -> dict[str, Any]:
+    """Return the timing fields after a successful poll."""
     return {
         "checked_at": max(began, known.checked_at),
         "seen_at": max(began, known.seen_at),
@@ -162,18 +162,19 @@ def _times(known: Instance, latency_seconds: float, began: float, utc: str) -> d
 
 
 def _seconds_without_writes(known: Instance, fresh: Instance, began: float) -> float:
-    was_opened = known.read_only and not fresh.read_only  # a replica without writes is not a blocked master
-    if known.seen_at == 0 or was_opened or known.self_coordinates != fresh.self_coordinates:
+    # Idle time as a read-only replica must not make a new master look blocked.
+    became_writable = known.read_only and not fresh.read_only
+    if known.seen_at == 0 or became_writable or known.self_coordinates != fresh.self_coordinates:
         return 0.0
-    return _longer_without_writes(known, began)
+    return _accumulated_idle_seconds(known, began)
 
 
-def _longer_without_writes(known: Instance, began: float) -> float:
+def _accumulated_idle_seconds(known: Instance, began: float) -> float:
     return known.binlog_coordinates_stale_seconds + max(0.0, began - known.seen_at)
 
 
 def has_lossless_settings(master: Instance) -> bool:
-    """Whether it is configured never to confirm a commit that no replica has (rule 3 in docs/recovery.md)."""
+    """Return whether the master is configured to confirm a commit only after a replica has received it."""
     return (
         master.semi_sync_master_enabled
         and master.semi_sync_master_wait_point == "AFTER_SYNC"
@@ -182,17 +183,17 @@ def has_lossless_settings(master: Instance) -> bool:
     )
 
 
-def _lossless_now(instance: Instance) -> bool:
+def _is_lossless(instance: Instance) -> bool:
     return has_lossless_settings(instance) and instance.semi_sync_master_status
 
 
-def _new_run(known: Instance, fresh: Instance) -> bool:
-    """Never seen before, restarted, or just made a master: there is no history to be broken."""
+def _starts_clean_history(known: Instance, fresh: Instance) -> bool:
+    """Return whether the server starts a clean semi-sync history: it is new, restarted or newly writable."""
     if known.seen_at == 0 or fresh.uptime_seconds < known.uptime_seconds:
         return fresh.semi_sync_master_no_tx == 0
     return known.read_only and not fresh.read_only
 
 
-def _unbroken_since(known: Instance, fresh: Instance) -> bool:
-    """The counter of unacknowledged commits shows what happened between two polls."""
+def _stayed_lossless(known: Instance, fresh: Instance) -> bool:
+    """Return whether semi-sync stayed lossless between two polls, judging by the unacknowledged commits."""
     return known.semi_sync_unbroken and known.semi_sync_master_no_tx == fresh.semi_sync_master_no_tx

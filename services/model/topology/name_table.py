@@ -1,15 +1,14 @@
-"""Which names lead to which server: one server reached under several names is one instance.
+"""Maps names to servers, so that a server that is reachable under several names is a single instance.
 
-Two steps, as in orchestrator. A host name is resolved (`HostnameResolveMethod`: as it is, by its canonical
-name, by its address); then the server there reports its own name (`MySQLHostnameResolveMethod`). Unlike in
-orchestrator, that name counts only after a connection has shown that it leads to the same server. Pure: the
-caller looks names up and connects, and enters the results here.
+As in orchestrator, there are two steps. First the host name is resolved (`HostnameResolveMethod`: unchanged,
+to its canonical name, or to its address). Then the server reports its name (`MySQLHostnameResolveMethod`).
+Unlike in orchestrator, that name is accepted only after a connection has shown that it reaches the same
+server. This module does no I/O: the caller performs the lookups and connections, and records the results.
 
-A name that was registered for a host (``register-hostname-unresolve``) is a *claim*: it counts under the same
-condition.
+A name registered with ``register-hostname-unresolve`` is a *claim*, and must be verified in the same way.
 
-Entries stay while they are used: an expired one is looked up again, not forgotten, so that no replica loses
-its source because a name server is down.
+Entries are kept while they are in use. An expired entry is looked up again rather than dropped, so that a DNS
+outage does not separate a replica from its source.
 """
 
 from __future__ import annotations
@@ -26,19 +25,19 @@ from services.model.keys import InstanceKey
 
 __all__ = ["NamePolicy", "NameTable", "ResolvedName", "mentions_host", "own_name", "with_known_names"]
 
-_LOOKED_UP = ("cname", "ip")
+_LOOKUP_METHODS = ("cname", "ip")
 _BY_HOSTNAME = ("default", "hostname", "@@hostname")
 _BY_REPORT = ("report_host", "@@report_host")
-_DOUBTFUL_SECONDS = 60.0
-"""Names of a server that does not answer are checked so often: they may lead to another one by now."""
+_RECHECK_SECONDS = 60.0
+"""The interval for rechecking the names of an unreachable server, which may have moved to another server."""
 _FAILURE_SECONDS = 60.0
-"""A name that does not resolve is used as it is for so long, then it is tried again."""
-_MOST_NAMES = 10_000
+"""The time for which a name that failed to resolve is used unchanged before the lookup is retried."""
+_MAX_PENDING = 10_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NamePolicy:
-    """The settings that matter here."""
+    """The settings for host name resolution."""
 
     method: str = "default"  # none, default, cname, ip
     own_method: str = "none"  # none, default, hostname, @@hostname, report_host, @@report_host
@@ -47,7 +46,7 @@ class NamePolicy:
 
     @property
     def looks_up(self) -> bool:
-        return self.method in _LOOKED_UP
+        return self.method in _LOOKUP_METHODS
 
     def rejects(self, name: str) -> bool:
         return bool(self.reject) and re.search(self.reject, name) is not None
@@ -55,17 +54,17 @@ class NamePolicy:
 
 @dataclass(frozen=True, slots=True)
 class ResolvedName:
-    """What a name resolves to, and when that expires, in seconds of the table's clock."""
+    """The result of a lookup and its expiry time, in seconds on the table's clock."""
 
     name: str
     until: float
 
 
 def own_name(key: InstanceKey, hostname: str, report_host: str, policy: NamePolicy) -> InstanceKey | None:
-    """The name that the server at ``key`` reports; None if that is ``key``, or if it reports none.
+    """Return the key that a server reports for itself, or None if it reports none or the same as ``key``.
 
-    ``hostname`` and ``report_host`` are its variables. A loopback address stays in spite of ``@@hostname``:
-    that is a name of the host, and leads to another address.
+    ``hostname`` and ``report_host`` are the server's variables. A loopback address is never replaced by
+    ``@@hostname``, which resolves to a different address.
     """
     if policy.own_method in _BY_HOSTNAME:
         name = "" if is_loopback(key.hostname) else hostname
@@ -76,13 +75,13 @@ def own_name(key: InstanceKey, hostname: str, report_host: str, policy: NamePoli
     return InstanceKey(name, key.port)
 
 
-_Reverse = tuple[dict[InstanceKey, tuple[InstanceKey, ...]], dict[str, list[str]]]
-"""Endpoints by the instance that they lead to, and host names by what they resolve to."""
+_ReverseIndex = tuple[dict[InstanceKey, tuple[InstanceKey, ...]], dict[str, list[str]]]
+"""The reverse indexes: endpoints by their instance, and host names by their resolved name."""
 
 
 @dataclass(slots=True)
 class NameTable:
-    """Belongs to one event loop. Times are seconds of one monotonic clock, which the caller reads."""
+    """The known names of all servers, for use in one event loop. Callers pass times in monotonic seconds."""
 
     policy: NamePolicy = field(default_factory=NamePolicy)
     _hosts: dict[str, ResolvedName] = field(default_factory=dict)
@@ -90,14 +89,14 @@ class NameTable:
     _until: dict[InstanceKey, float] = field(default_factory=dict)
     _claims: dict[InstanceKey, InstanceKey] = field(default_factory=dict)
     _refuted: set[InstanceKey] = field(default_factory=set)
-    _reverse: _Reverse | None = None
-    """For `names_of`; made when it is called after a change."""
-    _wanted: set[str] = field(default_factory=set)
+    _reverse: _ReverseIndex | None = None
+    """The reverse indexes, which `names_of` rebuilds on demand after a change."""
+    _pending: set[str] = field(default_factory=set)
     _distinct: dict[tuple[InstanceKey, InstanceKey], float] = field(default_factory=dict)
-    """Instances that look like one server and are two, or cannot be compared; when that expires."""
+    """The pairs of similar instances that proved distinct or could not be compared, with expiry times."""
 
     def resolve(self, key: InstanceKey) -> InstanceKey:
-        """The instance to which an endpoint leads, as far as is known."""
+        """Return the instance key for an endpoint, using only cached results."""
         if not key.names_a_server:
             return key
         host = self._hosts.get(key.hostname)
@@ -106,41 +105,41 @@ class NameTable:
         return own if own is not None else self._endpoints.get(key, named)
 
     def host_name(self, host: str) -> str:
-        """What a host name resolves to, as far as is known."""
+        """Return the cached resolution of a host name, or the name itself if there is none."""
         known = self._hosts.get(host)
         return host if known is None else known.name
 
     def restore(self, endpoint: InstanceKey, own: InstanceKey, now: float) -> None:
-        """It was known before a restart: it counts, and is looked up again if names are resolved."""
+        """Restore a mapping from before a restart, and schedule a new lookup if lookups are enabled."""
         self.add_name(endpoint, own, now)
-        if self.policy.looks_up and not is_address(endpoint.hostname) and len(self._wanted) < _MOST_NAMES:
-            self._wanted.add(endpoint.hostname)
+        if self.policy.looks_up and not is_address(endpoint.hostname) and len(self._pending) < _MAX_PENDING:
+            self._pending.add(endpoint.hostname)
 
     def set_claims(self, claims: Mapping[InstanceKey, InstanceKey]) -> None:
-        """The registered names of now: endpoints, each with the instance to which it should lead."""
+        """Replace the registered names, which map each endpoint to the instance that it should reach."""
         if claims != self._claims:
             self._claims = dict(claims)
             self._refuted &= claims.keys()
 
     def is_settled(self, key: InstanceKey) -> bool:
-        """False for a name that has to be looked up first; `names_to_look_up` has it from then on."""
+        """Return whether the name is usable without a lookup. If not, queue it for `names_to_look_up`."""
         if not self.policy.looks_up or not key.names_a_server or not _can_resolve(key.hostname):
             return True
         if key.hostname in self._hosts or key in self._endpoints or is_address(key.hostname):
             return True
-        if len(self._wanted) < _MOST_NAMES:
-            self._wanted.add(key.hostname)
+        if len(self._pending) < _MAX_PENDING:
+            self._pending.add(key.hostname)
         return False
 
     def names_to_look_up(self, now: float) -> frozenset[str]:
-        """New names, and expired ones."""
+        """Return the host names that are new or whose cached result has expired."""
         if not self.policy.looks_up:
             return frozenset()
-        return frozenset(self._wanted) | {host for host, known in self._hosts.items() if known.until <= now}
+        return frozenset(self._pending) | {host for host, known in self._hosts.items() if known.until <= now}
 
     def resolved_name(self, host: str, name: str | None, now: float) -> None:
-        """A look-up of ``host`` has ended; None: it failed, and the earlier result stays."""
-        self._wanted.discard(host)
+        """Record the result of a lookup. If it failed, ``name`` is None and the previous result is kept."""
+        self._pending.discard(host)
         self._reverse = None
         if name is None or self.policy.rejects(name):
             known = self._hosts.get(host)
@@ -148,41 +147,41 @@ class NameTable:
             self._hosts[host] = ResolvedName(kept, now + min(_FAILURE_SECONDS, self.policy.expiry_seconds))
             return
         self._hosts[host] = ResolvedName(name, now + self.policy.expiry_seconds)
-        for endpoint, own in self._endpoints.items():  # entered when the name resolved to something else
+        for endpoint, own in self._endpoints.items():  # expire entries based on a previous resolution
             if endpoint.hostname == host and own.hostname != name:
                 self._until[endpoint] = now
 
     def add_name(self, endpoint: InstanceKey, own: InstanceKey, now: float) -> None:
-        """The server at ``endpoint`` is the one at ``own``: they were compared."""
+        """Record that ``endpoint`` and ``own`` were verified to be the same server."""
         if endpoint == own:
             return
         self._reverse = None
         self._endpoints[endpoint] = own
         self._until[endpoint] = now + self.policy.expiry_seconds
-        for other, target in list(self._endpoints.items()):  # names lead to instances, not to names
+        for other, target in list(self._endpoints.items()):  # avoid chains of names
             if target == endpoint:
                 self._endpoints[other] = own
         self._endpoints.pop(own, None)
 
     def defer_check(self, endpoint: InstanceKey, until: float) -> None:
-        """Keep what is known of this endpoint, which cannot be checked now, for so long."""
+        """Keep the entry of an endpoint that cannot be checked at present until the given time."""
         if endpoint in self._endpoints or endpoint in self._claims:
             self._until[endpoint] = until
 
     def recheck_names_of(self, own: InstanceKey, now: float) -> None:
-        """The server does not answer: its other names may lead to its successor soon."""
+        """Schedule a recheck of an unreachable server's other names, which may soon move to its successor."""
         for endpoint in self.names_of(own):
-            if self._until.get(endpoint, 0.0) > now + _DOUBTFUL_SECONDS:
+            if self._until.get(endpoint, 0.0) > now + _RECHECK_SECONDS:
                 self._until[endpoint] = now
 
-    def mark_distinct(self, one: InstanceKey, other: InstanceKey, until: float) -> None:
-        self._distinct[min(one, other), max(one, other)] = until
+    def mark_distinct(self, first: InstanceKey, second: InstanceKey, until: float) -> None:
+        self._distinct[min(first, second), max(first, second)] = until
 
-    def are_distinct(self, one: InstanceKey, other: InstanceKey, now: float) -> bool:
-        return self._distinct.get((min(one, other), max(one, other)), now) > now
+    def are_distinct(self, first: InstanceKey, second: InstanceKey, now: float) -> bool:
+        return self._distinct.get((min(first, second), max(first, second)), now) > now
 
     def remove_name(self, endpoint: InstanceKey) -> bool:
-        """It leads to another server. False if it was only a claim."""
+        """Remove an endpoint that reaches a different server. Return False if it was only a claim."""
         self._reverse = None
         self._until.pop(endpoint, None)
         if endpoint in self._claims:
@@ -190,29 +189,31 @@ class NameTable:
         return self._endpoints.pop(endpoint, None) is not None
 
     def names_to_check(self, now: float) -> Mapping[InstanceKey, InstanceKey]:
-        """Endpoints for which a connection should show, again or for the first time, where they lead."""
+        """Return the endpoints that are due to be verified by a connection, with their expected instances."""
         open_claims = {
-            one: own
-            for one, own in self._claims.items()
-            if one not in self._endpoints and one not in self._refuted
+            endpoint: own
+            for endpoint, own in self._claims.items()
+            if endpoint not in self._endpoints and endpoint not in self._refuted
         }
         known = {**open_claims, **self._endpoints}
-        return {one: own for one, own in known.items() if self._until.get(one, 0.0) <= now}
+        return {endpoint: own for endpoint, own in known.items() if self._until.get(endpoint, 0.0) <= now}
 
     def names_of(self, own: InstanceKey) -> tuple[InstanceKey, ...]:
-        """The other endpoints that lead to an instance: those that were seen, and those by look-ups."""
+        """Return the other endpoints of an instance, both verified by connection and found by lookup."""
         if self._reverse is None:
-            self._reverse = self._reversed()
+            self._reverse = self._build_reverse_index()
         endpoints, hosts = self._reverse
         others = endpoints.get(own, ())
         if not hosts:
             return others
         named = {
-            InstanceKey(host, one.port) for one in (own, *others) for host in hosts.get(one.hostname, ())
+            InstanceKey(host, endpoint.port)
+            for endpoint in (own, *others)
+            for host in hosts.get(endpoint.hostname, ())
         }
         return tuple(sorted({*others, *named} - {own}))
 
-    def _reversed(self) -> _Reverse:
+    def _build_reverse_index(self) -> _ReverseIndex:
         endpoints: defaultdict[InstanceKey, list[InstanceKey]] = defaultdict(list)
         for endpoint, own in self._endpoints.items():
             endpoints[own].append(endpoint)
@@ -223,7 +224,7 @@ class NameTable:
         return {own: tuple(sorted(names)) for own, names in endpoints.items()}, dict(hosts)
 
     def cache(self, instances: Iterable[InstanceKey], now: float) -> dict[str, ResolvedName]:
-        """All known names and what they resolve to, sorted, for `hostname-resolve-cache`."""
+        """Return all known names and their resolutions, sorted, for `hostname-resolve-cache`."""
         until = now + self.policy.expiry_seconds
         shown = {key.hostname: ResolvedName(key.hostname, until) for key in instances}
         shown |= self._hosts
@@ -238,7 +239,7 @@ class NameTable:
         return not (self._hosts or self._endpoints)
 
     def reset(self) -> None:
-        """Forget all of it; names that are still used are looked up again."""
+        """Clear the table. Names that are still in use will be looked up again."""
         self._hosts.clear()
         self._endpoints.clear()
         self._until.clear()
@@ -248,7 +249,7 @@ class NameTable:
 
 
 def with_known_names(instance: Instance, table: NameTable) -> Instance:
-    """The instance with the known names of all servers in its fields."""
+    """Return the instance with every server address in its fields replaced by the known instance key."""
     resolve = table.resolve
     changes: dict[str, object] = {"also_known_as": table.names_of(instance.key)}
     for name in ("master_key", "replication_group_primary_key"):
@@ -263,7 +264,7 @@ def with_known_names(instance: Instance, table: NameTable) -> Instance:
 
 
 def mentions_host(instance: Instance, hosts: Set[str]) -> bool:
-    """Whether `with_known_names` may change the instance when the names of these hosts have changed."""
+    """Return whether the instance refers to any of the hosts, so that `with_known_names` may change it."""
     keys = chain(
         (instance.key, instance.master_key, instance.replication_group_primary_key),
         instance.replicas,
@@ -274,5 +275,5 @@ def mentions_host(instance: Instance, hosts: Set[str]) -> bool:
 
 
 def _can_resolve(host: str) -> bool:
-    """Lists of names and the marks of detached replicas are no host names."""
+    """Return whether a string is a single host name, rather than a list or a detached source (``//host``)."""
     return bool(host) and "," not in host and not host.startswith("//")

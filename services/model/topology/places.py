@@ -1,8 +1,8 @@
-"""The places of linked servers: trees, clusters, depths, ancestry.
+"""Computes the placement of linked servers: their trees, clusters, depths and ancestry.
 
-What one server shows can change the place of another only if they are linked (`services.model.topology.links`), so
-this is computed for linked servers alone. It does not depend on the time, nor on what moves while a server
-merely works: `shown` adds that.
+A server can affect the placement of another only if they are linked (`services.model.topology.links`), so
+each set of linked servers is computed separately. Placement does not depend on the time or on routine
+progress, such as log positions. `shown` adds the fields that do.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from services.model.topology.duplicate_names import without_duplicates
 
 __all__ = ["LinkedServers", "Place", "TreePolicy", "errant_of", "next_change", "place", "shown", "state_of"]
 
-_DUPLICATE = "duplicate_server_uuid"
-"""A problem that orchestrator does not have: another endpoint answers with the same uuid."""
+_DUPLICATE_UUID = "duplicate_server_uuid"
+"""The problem code for a UUID that another endpoint also reports. orchestrator has no such code."""
 
-_RECENT_POLLS = 5  # "recently checked" means within so many poll intervals
-_RENAMED = ("master_key", "replicas", "also_known_as", "replication_group_primary_key")
+_RECENT_POLLS = 5  # "recently checked" means within this many poll intervals
+_ADDRESS_FIELDS = ("master_key", "replicas", "also_known_as", "replication_group_primary_key")
 
 _state = attrgetter(
     "key", "master_key", "master_uuid", "server_uuid", "server_id", "version", "replicas",
@@ -40,86 +40,86 @@ _state = attrgetter(
 
 
 def state_of(instance: Instance) -> tuple[Any, ...]:
-    """All of an instance that `place` depends on."""
+    """Return the values of an instance that affect its placement."""
     return *_state(instance), is_unread(instance)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TreePolicy:
-    """What the topology takes from the configuration."""
+    """The settings that are used to derive the topology."""
 
     instance_poll_seconds: int = 5
     reasonable_replication_lag_seconds: int = 10
     aliases_by_name: tuple[tuple[str, str], ...] = ()
-    """Regular expressions on a cluster's name, each with its alias."""
+    """Pairs of a cluster name pattern and the alias for matching clusters."""
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """What follows for a server from its links."""
+    """The placement of a server in the topology, derived from its links."""
 
     source: InstanceKey | None
-    """The known server that it takes its transactions from."""
+    """The known server from which this server replicates."""
     ancestors: frozenset[str]
-    """Servers whose transactions it should have."""
+    """The UUIDs of the servers whose transactions this server is expected to have."""
     source_uuid: str
     is_doubled: bool
-    """Another one has the same uuid."""
+    """Whether another server has the same UUID."""
     fields: Mapping[str, Any]
-    """Fields of the instance as they are shown."""
+    """The derived field values to set on the instance."""
 
 
 @dataclass(frozen=True, slots=True)
 class LinkedServers:
-    """Linked servers, or all. One that is another name of another one is in ``keys``, and has no place."""
+    """The placements of a set of servers. A duplicate name appears in ``keys``, but not in ``places``."""
 
     keys: frozenset[InstanceKey]
     places: Mapping[InstanceKey, Place]
     below: Mapping[InstanceKey, tuple[InstanceKey, ...]]
-    """By source."""
+    """The replicas of each source."""
     claims: tuple[ClusterClaim, ...]
-    """Their clusters, each with the alias that it should have."""
+    """The clusters of these servers, each with the alias that it claims."""
 
 
 def place(
     instances: Iterable[Instance], identities: Sequence[ClusterIdentity], policy: TreePolicy
 ) -> LinkedServers:
-    """``identities``: at least those of which the master or a deposed one is named by these instances."""
+    """Compute placements. ``identities`` must cover each current or deposed master that the servers name."""
     polled = {instance.key: instance for instance in sorted(instances, key=lambda instance: instance.key)}
     identities = sorted(identities, key=lambda identity: identity.id)
     known = _with_primaries(polled)
     masters = {key for identity in identities for key in (identity.master_key, *identity.deposed)}
     known = without_duplicates(known, masters)
-    grown = list(trees(known, {identity.master_key for identity in identities}))
-    clusters = [_cluster(head, places, identities, known) for head, places in _heads(grown)]
-    suggested = suggestions(grown, clusters, identities, policy.aliases_by_name)
+    forest = list(trees(known, {identity.master_key for identity in identities}))
+    clusters = [_build_cluster(head, places, identities, known) for head, places in _cluster_roots(forest)]
+    suggested = suggestions(forest, clusters, identities, policy.aliases_by_name)
     cluster_of = {key: cluster for cluster in clusters for key in cluster.instance_keys}
     uuids = Counter(instance.server_uuid for instance in known.values() if instance.server_uuid)
     ancestries: dict[InstanceKey, tuple[str, ...]] = {}
     places: dict[InstanceKey, Place] = {}
     below: defaultdict[InstanceKey, list[InstanceKey]] = defaultdict(list)
-    for one in (one for tree in grown for one in tree):
-        key, cluster = one.key, cluster_of[one.key]
-        ancestry = ancestries[key] = ancestry_of(one, ancestries)
-        if one.source is not None:
-            below[one.source.key].append(key)
+    for node in (node for tree in forest for node in tree):
+        key, cluster = node.key, cluster_of[node.key]
+        ancestry = ancestries[key] = ancestry_of(node, ancestries)
+        if node.source is not None:
+            below[node.source.key].append(key)
         fields = {
             "cluster_name": cluster.name,
             "cluster_id": cluster.id,
-            "replication_depth": one.depth,
-            "is_co_master": one.is_co_master,
+            "replication_depth": node.depth,
+            "is_co_master": node.is_co_master,
             "ancestry_uuid": ",".join(ancestry),
             "suggested_cluster_alias": suggested[key],
         }
-        if one.instance is not polled[key]:
-            fields |= {name: getattr(one.instance, name) for name in _RENAMED}
-        # a co-master's own writes are its job
-        kept = "" if one.is_co_master else one.instance.server_uuid
+        if node.instance is not polled[key]:
+            fields |= {name: getattr(node.instance, name) for name in _ADDRESS_FIELDS}
+        # A co-master's own writes are not errant.
+        kept = "" if node.is_co_master else node.instance.server_uuid
         places[key] = Place(
-            source=one.source.key if one.source is not None else None,
+            source=node.source.key if node.source is not None else None,
             ancestors=frozenset(uuid for uuid in ancestry if uuid != kept),
-            source_uuid=one.source.server_uuid if one.source is not None else "",
-            is_doubled=uuids[one.instance.server_uuid] > 1,
+            source_uuid=node.source.server_uuid if node.source is not None else "",
+            is_doubled=uuids[node.instance.server_uuid] > 1,
             fields=fields,
         )
     return LinkedServers(
@@ -131,7 +131,7 @@ def place(
 
 
 def _with_primaries(known: dict[InstanceKey, Instance]) -> dict[InstanceKey, Instance]:
-    """A member that was expelled from its group reports no primary: it gets the one of the other members."""
+    """Fill in the primary of expelled group members, which report none, from the other members."""
     members = [instance for instance in known.values() if instance.is_group_member]
     primaries = {
         member.replication_group_name: member.key
@@ -149,35 +149,35 @@ def _with_primaries(known: dict[InstanceKey, Instance]) -> dict[InstanceKey, Ins
 
 
 @dataclass(frozen=True, slots=True)
-class _Head:
-    """The top of a cluster: the key it is named after, and the servers that replicate from no known one."""
+class _ClusterRoot:
+    """The root of a cluster: the key that it is named after, and the servers without a known source."""
 
     key: InstanceKey
     tops: tuple[InstanceKey, ...]
 
 
-def _heads(grown: Iterable[list[TreePlace]]) -> Iterator[tuple[_Head, list[TreePlace]]]:
-    """One cluster per tree, but one for all trees whose tops replicate from the same unknown server."""
+def _cluster_roots(forest: Iterable[list[TreePlace]]) -> Iterator[tuple[_ClusterRoot, list[TreePlace]]]:
+    """Yield one cluster per tree, merging the trees whose roots replicate from the same unknown server."""
     orphaned: defaultdict[InstanceKey, list[list[TreePlace]]] = defaultdict(list)
-    for tree in grown:
+    for tree in forest:
         top, master = tree[0], tree[0].instance.master_key
         if top.source is None and master.names_a_server and master != top.key:
             orphaned[master].append(tree)
         else:
-            yield _Head(top.key, (top.key,)), tree
+            yield _ClusterRoot(top.key, (top.key,)), tree
     for master, siblings in orphaned.items():
         tops = tuple(tree[0].key for tree in siblings)
-        head = _Head(master if len(tops) > 1 else tops[0], tops)
+        head = _ClusterRoot(master if len(tops) > 1 else tops[0], tops)
         yield head, [place for tree in siblings for place in tree]
 
 
-def _cluster(
-    head: _Head,
+def _build_cluster(
+    head: _ClusterRoot,
     places: list[TreePlace],
     identities: Sequence[ClusterIdentity],
     known: Mapping[InstanceKey, Instance],
 ) -> Cluster:
-    identity, is_fragment = _identity(head, places, identities)
+    identity, is_fragment = _find_identity(head, places, identities)
     detected = known[head.key].detected_cluster_domain if head.key in known else ""
     return Cluster(
         id=identity.id if identity else "",
@@ -190,13 +190,13 @@ def _cluster(
     )
 
 
-def _identity(
-    head: _Head, places: list[TreePlace], identities: Sequence[ClusterIdentity]
+def _find_identity(
+    head: _ClusterRoot, places: list[TreePlace], identities: Sequence[ClusterIdentity]
 ) -> tuple[ClusterIdentity | None, bool]:
-    """The identity of a cluster, and whether this is a fragment of it.
+    """Return the identity of a cluster, and whether the cluster is only a fragment.
 
-    A master that was made a replica by other means takes its identity along, unless its new source is
-    deposed: then this is a fragment, and stays one until a person decides.
+    A master that was made a replica outside orchestray passes its identity to its new tree. If its new source
+    is a deposed master, the tree is a fragment instead, and remains one until an operator intervenes.
     """
     heads = (head.key, *head.tops)
     for identity in identities:
@@ -212,9 +212,9 @@ def _identity(
 def shown(
     instance: Instance, place: Place, known: Mapping[InstanceKey, Instance], policy: TreePolicy, now: float
 ) -> Instance:
-    """The instance with its last group of fields filled in. ``known`` has its source.
+    """Return the instance with its derived fields filled in. ``known`` must contain its source.
 
-    ``is_last_check_valid`` is about the last finished poll; the analysis notices one that hangs.
+    ``is_last_check_valid`` refers to the last completed poll. The analysis detects a poll that hangs.
     """
     # Whole seconds, as in orchestrator: a check that began 5.9 s ago is within the last 5 s.
     checked_ago = int(now - instance.checked_at) if instance.checked_at else None
@@ -225,7 +225,7 @@ def shown(
         _first_problem(instance, is_valid, is_recent, policy),
         errant and "errant_gtid",
         _group_problem(instance),
-        _DUPLICATE if place.is_doubled else "",
+        _DUPLICATE_UUID if place.is_doubled else "",
     )
     return with_fields(
         instance,
@@ -241,18 +241,18 @@ def shown(
 
 
 def errant_of(instance: Instance, place: Place, known: Mapping[InstanceKey, Instance]) -> str:
-    """Its errant transactions. ``known`` has its source."""
+    """Return the errant transactions of an instance. ``known`` must contain its source."""
     if place.source is None:
         return ""
     executed = known[place.source].executed_gtid_set
     errant = errant_transactions(instance.executed_gtid_set, executed, place.ancestors, place.source_uuid)
-    if errant and instance.has_several_sources:  # the others may have come from any of its sources
+    if errant and instance.has_several_sources:  # other UUIDs may have come from any of its sources
         return str(GtidSet.parse(errant).only([instance.server_uuid]))
     return errant
 
 
 def next_change(instance: Instance, policy: TreePolicy, now: float) -> float | None:
-    """When it will be `shown` otherwise, if it is not polled until then."""
+    """Return the time at which the derived fields of an instance will next change if it is not polled."""
     if not instance.checked_at:
         return None
     limits = (policy.instance_poll_seconds + 1, _RECENT_POLLS * policy.instance_poll_seconds + 1)
@@ -260,7 +260,7 @@ def next_change(instance: Instance, policy: TreePolicy, now: float) -> float | N
 
 
 def _first_problem(instance: Instance, is_valid: bool, is_recent: bool, policy: TreePolicy) -> str:
-    """The API's name of it; "" if there is none."""
+    """Return the API code of the first check or replication problem, or "" if there is none."""
     if not is_valid:
         return "last_check_invalid"
     if not is_recent:

@@ -1,10 +1,10 @@
-"""A cluster as text, as ``-c topology``, ``-tabulated`` and ``-tags`` print it.
+"""Renders a cluster as text for ``-c topology``, ``topology-tabulated`` and ``topology-tags``.
 
-Each server is one line: a marker that says how it replicates, its name, and six tokens. Widths are
-counted in bytes, as people's scripts expect them: a ``‡`` shifts its row by two.
+Each server has one line, with a replication marker, its name and six tokens. Widths are counted in bytes,
+as existing scripts expect, so a ``‡`` shifts its row by two columns.
 
-One thing differs on purpose. Where a cluster has several tops, or rings beside a top, orchestrator
-shows the last top only; here every server of the cluster is shown, exactly once.
+There is one deliberate difference from orchestrator. If a cluster has several roots, or rings as well as a
+root, orchestrator shows only the last root. This module shows every server exactly once.
 """
 
 from __future__ import annotations
@@ -27,23 +27,23 @@ class RenderPolicy:
 
 
 def topology_text(instances: Iterable[Instance], policy: RenderPolicy) -> str:
-    """Lines of ``name [token,token]``, padded so that all first ``[`` stand in one column."""
+    """Render one ``name [token,token]`` line per server, with the opening brackets aligned."""
     return "\n".join(line for line, _ in _lines(instances, policy))
 
 
 def topology_tags(
     instances: Iterable[Instance], policy: RenderPolicy, tags: Mapping[InstanceKey, Iterable[tuple[str, str]]]
 ) -> str:
-    """The same with ``[tag,name=value]`` behind each line. ``tags``: name and value, "" for none."""
-    return "\n".join(f"{line} [{_tags(tags.get(key, ()))}]" for line, key in _lines(instances, policy))
+    """Render the topology with ``[tag,name=value]`` after each line. An empty tag value is omitted."""
+    return "\n".join(f"{line} [{_format_tags(tags.get(key, ()))}]" for line, key in _lines(instances, policy))
 
 
-def _tags(tags: Iterable[tuple[str, str]]) -> str:
+def _format_tags(tags: Iterable[tuple[str, str]]) -> str:
     return ",".join(f"{name}={value}" if value else name for name, value in sorted(tags))
 
 
 def _lines(instances: Iterable[Instance], policy: RenderPolicy) -> list[tuple[str, InstanceKey]]:
-    named = list(_named(instances))
+    named = list(_labelled_instances(instances))
     lines = [
         f"{name} [{','.join(token for token in tokens(instance, policy) if token)}]"
         for name, instance in named
@@ -57,14 +57,14 @@ def _lines(instances: Iterable[Instance], policy: RenderPolicy) -> list[tuple[st
 
 
 def topology_tabulated(instances: Iterable[Instance], policy: RenderPolicy) -> str:
-    """Lines of seven cells (name and tokens) with ``|`` between them, each padded to its column."""
-    rows = [(name, *tokens(instance, policy)) for name, instance in _named(instances)]
+    """Render the topology as a table of seven padded columns (name and tokens), separated by ``|``."""
+    rows = [(name, *tokens(instance, policy)) for name, instance in _labelled_instances(instances)]
     widths = [max(map(_width, column)) for column in zip(*rows, strict=True)]
-    return "\n".join("|".join(_cells(row, widths)) for row in rows)
+    return "\n".join("|".join(_pad_cells(row, widths)) for row in rows)
 
 
 def tokens(instance: Instance, policy: RenderPolicy) -> tuple[str, str, str, str, str, str]:
-    """Lag, status, version, ``ro`` or ``rw``, binary log format, extras (may be empty)."""
+    """Return the lag, status, version, ``ro`` or ``rw``, binary log format, and extras (possibly empty)."""
     return (
         _lag(instance),
         _status(instance, policy),
@@ -92,7 +92,7 @@ def _status(instance: Instance, policy: RenderPolicy) -> str:
         return "unchecked"
     if instance.is_replica and not instance.replication_running:
         return "nonreplicating"
-    # With a delay configured what counts is the distance from it, in both directions.
+    # For a delayed replica, measure the deviation from the configured delay in either direction.
     behind_seconds = abs((instance.seconds_behind_master or 0) - instance.sql_delay_seconds)
     if instance.is_replica and behind_seconds > policy.reasonable_maintenance_replication_lag_seconds:
         return "lag"
@@ -115,9 +115,9 @@ def _extras(instance: Instance) -> str:
     return ",".join(text for text, applies in extras if applies)
 
 
-def _named(instances: Iterable[Instance]) -> Iterator[tuple[str, Instance]]:
-    """Each server behind its prefixed name, in the order of the lines."""
-    for depth, instance in _ordered(instances):
+def _labelled_instances(instances: Iterable[Instance]) -> Iterator[tuple[str, Instance]]:
+    """Yield the label and the instance for each line, in display order."""
+    for depth, instance in _in_display_order(instances):
         alias = f" ({instance.instance_alias})" if instance.instance_alias else ""
         yield f"{_prefix(depth, instance)}{instance.key}{alias}", instance
 
@@ -139,11 +139,11 @@ def _prefix(depth: int, instance: Instance) -> str:
     return f"{'  ' * (depth - 1)}{marker} "
 
 
-def _ordered(instances: Iterable[Instance]) -> Iterator[tuple[int, Instance]]:
-    """Depth and server, depth first, siblings by name: the tops, then the rings that have no top.
+def _in_display_order(instances: Iterable[Instance]) -> Iterator[tuple[int, Instance]]:
+    """Yield each server with its depth, depth first and with siblings sorted by name. Rings come last.
 
-    Of a ring of two, each co-master is a branch of its own at depth 1. A ring of more has no member
-    that is known to be above the others: it is opened at the first by name.
+    In a ring of two, each co-master starts its own branch at depth 1. A larger ring has no natural root, so
+    it starts at the member whose name sorts first.
     """
     by_key = {instance.key: instance for instance in sorted(instances, key=lambda instance: instance.key)}
     listed = {key: instance.key for instance in by_key.values() for key in instance.replicas}
@@ -164,16 +164,16 @@ def _ordered(instances: Iterable[Instance]) -> Iterator[tuple[int, Instance]]:
     for depth, candidates in starts:
         for candidate in candidates:
             if candidate.key not in shown:
-                yield from _branch(depth, candidate, children, shown)
+                yield from _walk_branch(depth, candidate, children, shown)
 
 
-def _branch(
+def _walk_branch(
     depth: int,
     top: Instance,
     children: Mapping[InstanceKey, Sequence[Instance]],
     shown: set[InstanceKey],
 ) -> Iterator[tuple[int, Instance]]:
-    """A server and what is below it. A stack, not recursion: a chain may be longer than Python allows."""
+    """Yield a server and its descendants. Use a stack, because a chain may exceed the recursion limit."""
     stack = [(depth, top)]
     while stack:
         depth, instance = stack.pop()
@@ -186,7 +186,7 @@ def _branch(
 
 
 def _parent(instance: Instance, known: Mapping[InstanceKey, Instance]) -> InstanceKey | None:
-    """The server above it, if that is known: the primary for a group's secondary, else its master."""
+    """Return the known parent of a server: the primary for a group secondary, and otherwise its source."""
     if _is_group_secondary(instance):
         parent = instance.replication_group_primary_key
     elif _is_group_primary(instance) and not instance.is_replica:
@@ -204,7 +204,7 @@ def _is_group_primary(instance: Instance) -> bool:
     return instance.is_group_member and instance.replication_group_member_role == "PRIMARY"
 
 
-def _cells(row: Sequence[str], widths: Sequence[int]) -> Iterator[str]:
+def _pad_cells(row: Sequence[str], widths: Sequence[int]) -> Iterator[str]:
     for column, (cell, width) in enumerate(zip(row, widths, strict=True)):
         padding = " " * (width - _width(cell))
         yield padding + cell if column == _LAG_COLUMN else cell + padding

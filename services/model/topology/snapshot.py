@@ -1,4 +1,4 @@
-"""The topology at one moment, and what differs between two moments. Values only."""
+"""Immutable topology snapshots, and the changes between two snapshots."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from services.model.keys import InstanceKey
 
 __all__ = ["Topology", "TopologyChanges"]
 
-# As the keys themselves are sorted, but without a call for each comparison.
+# These sort in the same order as InstanceKey, but avoid a Python call for each comparison.
 _by_name = attrgetter("hostname", "port")
 _by_master = attrgetter("master_key.hostname", "master_key.port")
 
@@ -24,24 +24,24 @@ _Keys = dict[InstanceKey, tuple[InstanceKey, ...]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopologyChanges:
-    """What is different at ``now``. Servers and clusters that are not named stay as they were."""
+    """The changes to a topology as of ``now``. Servers and clusters that are not listed are unchanged."""
 
     now: float
     instances: Mapping[InstanceKey, Instance]
-    """New ones, and those that changed."""
+    """The new and changed instances."""
     gone: Collection[InstanceKey] = ()
     clusters: Collection[Cluster] = ()
-    """New ones, and those that changed."""
+    """The new and changed clusters."""
     ended: Collection[str] = ()
-    """Names of clusters."""
+    """The names of the removed clusters."""
 
 
 @dataclass(frozen=True, slots=True)
 class Topology:
-    """All that is known at one moment: instances with their places, sorted by key; clusters, by master.
+    """A snapshot of all instances, sorted by key, and all clusters, sorted by master.
 
-    ``now`` is in seconds of the same clock as the instances' ``checked_at``. In one that is not
-    ``is_live`` (read from a file) how and when servers were checked is unknown.
+    ``now`` is in seconds, on the same clock as ``Instance.checked_at``. ``is_live`` is false for a snapshot
+    that was read from a file, in which the outcomes and times of checks are unknown.
     """
 
     instances: Mapping[InstanceKey, Instance]
@@ -59,38 +59,38 @@ class Topology:
         return Topology, (self.instances, self.clusters, self.now, self.is_live)
 
     def named(self, key: InstanceKey) -> InstanceKey:
-        """The instance that is known under this name too; else the key itself."""
-        found = self._index.names.get(key, ())
-        return found[0] if len(found) == 1 else key  # of two servers in two networks it names neither
+        """Return the key of the instance that has the given alternative name, or else the given key."""
+        matches = self._index.names.get(key, ())
+        return matches[0] if len(matches) == 1 else key  # a name used in two networks is ambiguous
 
     def cluster_of(self, key: InstanceKey) -> Cluster | None:
-        """The cluster that an instance is in; None if the instance is not known."""
+        """Return the cluster of an instance, or None if the instance is unknown."""
         return self._index.cluster_of.get(key)
 
     def cluster_by_name(self, name: str) -> Cluster | None:
         return self._index.clusters.get(name)
 
     def replicas_of(self, key: InstanceKey) -> tuple[Instance, ...]:
-        """The known instances whose source is ``key``, whatever their state, sorted by key."""
+        """Return the known replicas of a server, in any state, sorted by key."""
         if not key.names_a_server:
             return ()
         return tuple(map(self.instances.__getitem__, self._index.replicas.get(key, ())))
 
     def side_replicas_of(self, key: InstanceKey) -> tuple[Instance, ...]:
-        """Multi-source replicas shown below another source, with the fields of their channel to ``key``."""
+        """Return the multi-source replicas listed under another source, showing their channel to ``key``."""
         return tuple(
-            with_fields(one, channel_fields(channel))
-            for one in map(self.instances.__getitem__, sorted(self._index.multi_source))
-            for channel in one.source_channels
-            if channel.master_key == key != one.master_key
+            with_fields(replica, channel_fields(channel))
+            for replica in map(self.instances.__getitem__, sorted(self._index.multi_source))
+            for channel in replica.source_channels
+            if channel.master_key == key != replica.master_key
         )
 
     def instances_of(self, cluster: Cluster) -> tuple[Instance, ...]:
-        """The instances of a cluster, sorted by key."""
+        """Return the instances of a cluster, sorted by key."""
         return tuple(map(self.instances.__getitem__, cluster.instance_keys))
 
     def after(self, changes: TopologyChanges) -> Topology:
-        """The topology with these changes. What did not change is shared, and costs next to nothing."""
+        """Return a new snapshot with the changes applied. Unchanged data is shared rather than copied."""
         instances = self.instances
         if changes.instances or changes.gone:
             instances = {**instances, **changes.instances}
@@ -110,25 +110,25 @@ class Topology:
 
 @dataclass(frozen=True, slots=True)
 class _Index:
-    """Dictionaries for the look-ups of a `Topology`; snapshots share those that did not change."""
+    """The lookup tables of a `Topology`. Snapshots share the tables that have not changed."""
 
     clusters: dict[str, Cluster]
     cluster_of: dict[InstanceKey, Cluster]
     replicas: _Keys
-    """By source."""
+    """The replicas of each source."""
     names: _Keys
-    """By other name: the instances that have it."""
+    """The instances that have each alternative name."""
     multi_source: set[InstanceKey]
 
     def add(self, instances: Iterable[Instance], clusters: Iterable[Cluster]) -> None:
-        """Complete an index that no snapshot has yet."""
+        """Add instances and clusters to an index that no snapshot uses yet."""
         for instance in instances:
             if instance.master_key.hostname:
-                _put(self.replicas, instance.master_key, instance.key)
+                _add_to_index(self.replicas, instance.master_key, instance.key)
             if len(instance.channels) > 1:
                 self.multi_source.add(instance.key)
             for name in instance.also_known_as:
-                _put(self.names, name, instance.key)
+                _add_to_index(self.names, name, instance.key)
         for cluster in clusters:
             self.clusters[cluster.name] = cluster
             self.cluster_of.update(dict.fromkeys(cluster.instance_keys, cluster))
@@ -152,13 +152,13 @@ class _Index:
             dict(self.names),
             set(self.multi_source),
         )
-        for key in (*(one.key for one in linked if one.key in known), *changes.gone):
+        for key in (*(instance.key for instance in linked if instance.key in known), *changes.gone):
             before = known[key]
             index.multi_source.discard(key)
             if before.master_key.hostname:
-                _take(index.replicas, before.master_key, key)
+                _remove_from_index(index.replicas, before.master_key, key)
             for name in before.also_known_as:
-                _take(index.names, name, key)
+                _remove_from_index(index.names, name, key)
         for ended in changes.ended:
             del index.clusters[ended]
         for key in changes.gone:
@@ -167,14 +167,14 @@ class _Index:
         return index
 
 
-def _put(keys: _Keys, under: InstanceKey, key: InstanceKey) -> None:
-    found = keys.get(under)
-    keys[under] = (key,) if found is None else tuple(sorted((*found, key)))
+def _add_to_index(keys: _Keys, index_key: InstanceKey, key: InstanceKey) -> None:
+    existing = keys.get(index_key)
+    keys[index_key] = (key,) if existing is None else tuple(sorted((*existing, key)))
 
 
-def _take(keys: _Keys, under: InstanceKey, key: InstanceKey) -> None:
-    left = tuple(one for one in keys[under] if one != key)
-    if left:
-        keys[under] = left
+def _remove_from_index(keys: _Keys, index_key: InstanceKey, key: InstanceKey) -> None:
+    remaining = tuple(other for other in keys[index_key] if other != key)
+    if remaining:
+        keys[index_key] = remaining
     else:
-        del keys[under]
+        del keys[index_key]

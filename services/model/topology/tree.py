@@ -1,16 +1,16 @@
-"""The topology at one moment, derived from instances as polled and the identities that the store keeps.
+"""Derives a topology snapshot from the polled instances and the stored cluster identities.
 
-``derive`` is pure: instances, identities, settings and the time in; a `Topology` out. It computes everything;
-`services.model.topology.live_topology` computes again only what has changed, with the same result.
+``derive`` is a pure function that computes the whole `Topology`. `services.model.topology.live_topology`
+produces the same result incrementally.
 
-Names, depths, aliases, ancestry and problems are those of orchestrator, except for this:
+Names, depths, aliases, ancestry and problems are the same as in orchestrator, with these exceptions:
 
-* The whole tree is computed at once; in orchestrator a change moves down one level with each poll.
-* In a ring of any length the top is the server that an identity names as master, else a writable one: the
-  one that the ring was named after before, else the smallest key.
-* Several replicas of one unknown master are one cluster, named after that master.
-* A cluster has an identity that it keeps when its master changes. The servers that stay below a deposed
-  master are a *fragment*: a cluster of its own, with the same id.
+* The whole tree is computed at once, whereas orchestrator propagates a change by one level per poll.
+* The root of a ring of any length is the master that an identity names. Otherwise a writable server is
+  preferred, then the server that the ring was named after, then the smallest key.
+* Several replicas of the same unknown master form one cluster, which is named after that master.
+* A cluster keeps its identity when its master changes. Servers that still replicate from a deposed master
+  form a *fragment*, which is a separate cluster with the same id.
 """
 
 from __future__ import annotations
@@ -39,17 +39,17 @@ __all__ = [
 def derive(
     instances: Iterable[Instance], identities: Sequence[ClusterIdentity], policy: TreePolicy, now: float
 ) -> Topology:
-    """Compute the place and the health of each instance, and the clusters.
+    """Compute the clusters, and the placement and health of each instance.
 
-    Of two instances with one key the last counts. A cluster without an identity has the id "": see
-    `roots_without_identity`.
+    If two instances have the same key, the last one is used. A cluster without an identity has the id ""
+    (see `roots_without_identity`).
     """
     known = {instance.key: instance for instance in instances}
     linked = place(known.values(), identities, policy)
-    found = {key: shown(known[key], place, known, policy, now) for key, place in linked.places.items()}
-    return Topology(found, with_aliases(linked.claims), now)
+    derived = {key: shown(known[key], place, known, policy, now) for key, place in linked.places.items()}
+    return Topology(derived, with_aliases(linked.claims), now)
 
 
 def roots_without_identity(topology: Topology) -> tuple[InstanceKey, ...]:
-    """The masters of clusters that need an identity: make one for each and derive again."""
+    """Return the masters of clusters without an identity. The caller creates these and derives again."""
     return tuple(cluster.master_key for cluster in topology.clusters if not cluster.id)
