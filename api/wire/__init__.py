@@ -1,1 +1,1 @@
-"""The JSON of the HTTP API: its types, how each object is written, and how instances are read back."""
+"""Defines the JSON types of the HTTP API, serializes objects to them, and parses instances from them."""

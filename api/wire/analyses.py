@@ -1,4 +1,4 @@
-"""Analyses (``ReplicationAnalysis``) in the JSON of the API: a table of fields, in orchestrator's order."""
+"""Serializes ``ReplicationAnalysis`` objects, using a table of fields in orchestrator's order."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ __all__ = ["ANALYSIS_TYPE", "analysis_to_wire"]
 def analysis_to_wire(
     analysis: ReplicationAnalysis, unix_now: float | None = None, instance: Instance | None = None
 ) -> dict[str, Any]:
-    """``instance`` is the analysed one as it is now. Without the time that of a downtime is unknown."""
+    """Serialize an analysis, with the current binlog coordinates of ``instance`` if it is given.
+
+    Without ``unix_now``, the remaining downtime is unknown and is reported as 0.
+    """
     wire = {
         field.name: field.value(analysis, unix_now) if isinstance(field, AgeField) else field.value(analysis)
         for field in _FIELDS
@@ -110,7 +113,7 @@ _FIELDS: tuple[Field | DerivedField | AgeField, ...] = (
     Field("MaxReplicaGTIDErrant", TEXT, "max_replica_gtid_errant"),
     Field("CommandHint", TEXT, "command_hint"),
     Field("IsReadOnly", FLAG, "is_read_only"),
-    # orchestray's own: the facts that led to the analysis, and why no recovery follows
+    # Added by orchestray: the facts behind the analysis, and why no recovery is started.
     Field("Reasons", TEXTS, "reasons"),
     DerivedField("Severity", lambda a: a.severity.name.lower(), TEXT),
 )

@@ -1,4 +1,4 @@
-"""The audit and the changelog of the analysis in the JSON of the API."""
+"""Serializes audit log entries and the analysis changelog for the API."""
 
 from __future__ import annotations
 
@@ -23,6 +23,6 @@ def audit_to_wire(entry: AuditEntry) -> Audit:
 
 
 def changelog_to_wire(key: InstanceKey, changes: Iterable[tuple[str, str]]) -> Changelog:
-    """``changes``: time and code, oldest first."""
+    """Serialize the changelog of a server from pairs of timestamp and analysis code, oldest first."""
     lines = [f"{COMPUTED_TIME.encode(at)};{code}," for at, code in changes]
     return {"AnalyzedInstanceKey": key_to_wire(key), "Changelog": lines}

@@ -1,6 +1,6 @@
-"""Replication channels and the states of their threads in the JSON of the API.
+"""Serializes replication channels and their thread states for the API.
 
-orchestrator shows one channel of a server only: ``ReplicationChannels`` is orchestray's own field.
+orchestrator reports only one channel per server, so ``ReplicationChannels`` is an orchestray extension.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _STATE_NUMBERS = {
 _STATES = {number: state for state, number in _STATE_NUMBERS.items()}
 
 
-def _decoded_state(value: Any) -> ThreadState:
+def _decode_state(value: Any) -> ThreadState:
     number = WHOLE.decode(value)
     if number not in _STATES:
         raise MismatchError("-1, 0, 1 or 2", value)
@@ -45,14 +45,14 @@ def _decoded_state(value: Any) -> ThreadState:
 
 THREAD_STATE = Codec(
     _STATE_NUMBERS.__getitem__,
-    _decoded_state,
+    _decode_state,
     Literal[-1, 0, 1, 2],
     {state: str(number) for state, number in _STATE_NUMBERS.items()}.__getitem__,
 )
 
 
 def _channel_to_wire(channel: Channel) -> ReplicationChannel:
-    """One channel of a server, with the names that an instance has for its single one."""
+    """Serialize a channel, using the same field names as an instance uses for its only channel."""
     return {
         "ChannelName": channel.name,
         "MasterKey": key_to_wire(channel.master_key),
@@ -73,7 +73,7 @@ def _channel_to_wire(channel: Channel) -> ReplicationChannel:
 
 
 def _channel_text(channel: Channel) -> str:
-    """The JSON of `_channel_to_wire`: it is written anew whenever a replica has moved."""
+    """Format `_channel_to_wire` directly as JSON text, which is rebuilt whenever a replica advances."""
     return (
         f'{{"ChannelName":{TEXT.text(channel.name)}'
         f',"MasterKey":{KEY.text(channel.master_key)}'
@@ -94,7 +94,7 @@ def _channel_text(channel: Channel) -> str:
 
 
 CHANNELS = Codec(
-    lambda channels: [_channel_to_wire(each) for each in channels],
+    lambda channels: [_channel_to_wire(channel) for channel in channels],
     not_decoded,
     list[ReplicationChannel],
     lambda channels: f"[{','.join(map(_channel_text, channels))}]",

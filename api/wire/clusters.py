@@ -1,4 +1,4 @@
-"""Clusters (``ClusterInfo``) in the JSON of the API."""
+"""Serializes clusters as the ``ClusterInfo`` objects of the API."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def cluster_to_wire(cluster: Cluster, settings: Settings) -> ClusterInfo:
         settings.RecoverMasterClusterFilters,
         settings.RecoverIntermediateMasterClusterFilters,
     )
-    # A fragment is never recovered automatically, whatever the filters say.
+    # A cluster fragment is never recovered automatically, even if it matches the filters.
     masters, intermediate_masters = (
         not cluster.is_fragment and cluster_matches(names, cluster.name, cluster.alias) for names in filters
     )
@@ -31,7 +31,6 @@ def cluster_to_wire(cluster: Cluster, settings: Settings) -> ClusterInfo:
 
 
 def cluster_details_to_wire(details: ClusterDetails) -> ClusterInfo:
-    """The cluster of an analysis."""
     return {
         "ClusterName": details.cluster_name,
         "ClusterAlias": details.cluster_alias,

@@ -1,10 +1,9 @@
-"""How single values are written in the JSON of the API, and read back.
+"""Encodes and decodes individual values in the JSON of the API.
 
-A codec writes a value in two ways: as a value for ``json``, and as its JSON text. The texts are for lists of
-a thousand servers with a hundred fields each; a test checks that both are the same.
+A codec can encode a value either as an object for ``json`` or directly as JSON text. The text form is faster
+for lists of a thousand servers with a hundred fields each. A test checks that the two forms agree.
 
-Decoding is strict about types and reports what was expected; the reader of a whole object decides which
-fields may be missing.
+Decoding checks types strictly and reports the expected type. The caller decides which fields are optional.
 """
 
 from __future__ import annotations
@@ -49,11 +48,11 @@ __all__ = [
 
 
 ZERO_TIME = "0001-01-01T00:00:00Z"
-"""Go's zero value: there is no such time."""
+"""The zero value of Go's time type, which means that the time is not set."""
 
 
 class MismatchError(ValueError):
-    """A JSON value of the wrong type. ``path`` is the place inside the value, ``.Port``; "" for all of it."""
+    """A JSON value has the wrong type. ``path`` locates the error (``.Port``), or is "" at the top level."""
 
     def __init__(self, expected: str, value: object, path: str = "") -> None:
         super().__init__(expected, value, path)
@@ -62,20 +61,20 @@ class MismatchError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Codec:
-    """How values of one type are written, as value and as text, and read. ``decode`` raises MismatchError."""
+    """The functions that encode and decode values of one type. ``decode`` raises MismatchError."""
 
     encode: Callable[[Any], Any]
     decode: Callable[[Any], Any]
     type: Any
     """The type of the encoded value."""
     text: Callable[[Any], str]
-    """The JSON text of the encoded value."""
+    """Encodes a value directly as JSON text."""
 
 
 def dumps(value: Any) -> str:
-    """Compact JSON as orchestrator writes it: in the given order, ``<``, ``>`` and ``&`` escaped."""
+    """Return compact JSON like orchestrator's, with keys unsorted and ``<``, ``>`` and ``&`` escaped."""
     text = json.dumps(value, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
-    return text.translate(_ESCAPES)  # none of these occurs outside of strings
+    return text.translate(_ESCAPES)  # these characters can only occur inside strings
 
 
 _ESCAPES = {ord(char): f"\\u{ord(char):04x}" for char in "<>&\u2028\u2029"}
@@ -86,38 +85,38 @@ def _long_text_json(text: str) -> str:
 
 
 _text_json = lru_cache(maxsize=16_384)(_long_text_json)
-"""For short texts that many servers share."""
+"""A cached encoder for short strings that many servers share."""
 
 
 def key_to_wire(key: InstanceKey) -> json_types.Key:
     return {"Hostname": key.hostname, "Port": key.port}
 
 
-def _text(value: Any) -> str:
+def _decode_str(value: Any) -> str:
     if not isinstance(value, str):
-        raise MismatchError("a text", value)
+        raise MismatchError("a string", value)
     return value
 
 
-def _whole(value: Any) -> int:
+def _decode_int(value: Any) -> int:
     if not isinstance(value, int) or isinstance(value, bool):
-        raise MismatchError("a whole number", value)
+        raise MismatchError("an integer", value)
     return value
 
 
-def _number(value: Any) -> float:
+def _decode_float(value: Any) -> float:
     if not isinstance(value, (int, float)) or isinstance(value, bool):
         raise MismatchError("a number", value)
     return float(value)
 
 
-def _flag(value: Any) -> bool:
+def _decode_bool(value: Any) -> bool:
     if not isinstance(value, bool):
         raise MismatchError("true or false", value)
     return value
 
 
-def _member(value: Mapping[str, Any], name: str, read: Callable[[Any], Any], default: Any) -> Any:
+def _get_member(value: Mapping[str, Any], name: str, read: Callable[[Any], Any], default: Any) -> Any:
     inner = value.get(name)
     try:
         return default if inner is None else read(inner)
@@ -125,58 +124,60 @@ def _member(value: Mapping[str, Any], name: str, read: Callable[[Any], Any], def
         raise MismatchError(error.expected, error.value, f".{name}{error.path}") from None
 
 
-def _object(value: Any, form: str) -> Mapping[str, Any]:
+def _require_object(value: Any, form: str) -> Mapping[str, Any]:
     if not isinstance(value, dict):
         raise MismatchError(form, value)
     return value
 
 
-def _key(value: Any) -> InstanceKey:
-    members = _object(value, 'an object {"Hostname":…,"Port":…}')
-    port = _member(members, "Port", _whole, 0)
+def _decode_key(value: Any) -> InstanceKey:
+    members = _require_object(value, 'an object {"Hostname":…,"Port":…}')
+    port = _get_member(members, "Port", _decode_int, 0)
     if not 0 <= port <= 65535:
-        raise MismatchError("a port within 0..65535", port, ".Port")
-    return InstanceKey(_member(members, "Hostname", _text, ""), port)
+        raise MismatchError("a port between 0 and 65535", port, ".Port")
+    return InstanceKey(_get_member(members, "Hostname", _decode_str, ""), port)
 
 
-def _keys(value: Any) -> tuple[InstanceKey, ...]:
+def _decode_keys(value: Any) -> tuple[InstanceKey, ...]:
     if not isinstance(value, list):
         raise MismatchError("a list", value)
-    found = []
+    keys = []
     for index, item in enumerate(value):
         try:
-            found.append(_key(item))
+            keys.append(_decode_key(item))
         except MismatchError as error:
             raise MismatchError(error.expected, error.value, f"[{index}]{error.path}") from None
-    return tuple(sorted(found))
+    return tuple(sorted(keys))
 
 
-def _coordinates(is_relay: bool) -> Codec:
+def _coordinates_codec(is_relay: bool) -> Codec:
     log_type = int(is_relay)
 
     def read(value: Any) -> BinlogCoordinates:
-        members = _object(value, 'an object {"LogFile":…,"LogPos":…,"Type":…}')
-        log_file = _member(members, "LogFile", _text, "")
-        # Absent coordinates are equal, whichever log they would be of.
-        return BinlogCoordinates(log_file, _member(members, "LogPos", _whole, 0), is_relay and log_file != "")
+        members = _require_object(value, 'an object {"LogFile":…,"LogPos":…,"Type":…}')
+        log_file = _get_member(members, "LogFile", _decode_str, "")
+        # Empty coordinates must compare equal, whether they refer to a binary log or a relay log.
+        return BinlogCoordinates(
+            log_file, _get_member(members, "LogPos", _decode_int, 0), is_relay and log_file != ""
+        )
 
-    def write(place: BinlogCoordinates) -> dict[str, Any]:
-        return {"LogFile": place.log_file, "LogPos": place.log_pos, "Type": log_type}
+    def write(coords: BinlogCoordinates) -> dict[str, Any]:
+        return {"LogFile": coords.log_file, "LogPos": coords.log_pos, "Type": log_type}
 
-    def text(place: BinlogCoordinates) -> str:
-        return f'{{"LogFile":{_text_json(place.log_file)},"LogPos":{place.log_pos},"Type":{log_type}}}'
+    def text(coords: BinlogCoordinates) -> str:
+        return f'{{"LogFile":{_text_json(coords.log_file)},"LogPos":{coords.log_pos},"Type":{log_type}}}'
 
     return Codec(write, read, json_types.BinlogCoordinates, text)
 
 
-def _nullable(member: str, zero: Any, read_member: Callable[[Any], Any], kind: Any) -> Codec:
-    """``{"Int64":5,"Valid":true}``; read also from the bare value."""
+def _nullable_codec(member: str, zero: Any, read_member: Callable[[Any], Any], kind: Any) -> Codec:
+    """Build a codec for a nullable value such as ``{"Int64":5,"Valid":true}``. It also reads bare values."""
 
     def read(value: Any) -> Any:
         if not isinstance(value, dict):
             return read_member(value)
-        inner = _member(value, member, read_member, zero)
-        return inner if _member(value, "Valid", _flag, False) else None
+        inner = _get_member(value, member, read_member, zero)
+        return inner if _get_member(value, "Valid", _decode_bool, False) else None
 
     def write(value: Any) -> dict[str, Any]:
         return {member: zero if value is None else value, "Valid": value is not None}
@@ -184,57 +185,57 @@ def _nullable(member: str, zero: Any, read_member: Callable[[Any], Any], kind: A
     return Codec(write, read, kind, lru_cache(maxsize=1024)(lambda value: dumps(write(value))))
 
 
-def _same(value: Any) -> Any:
+def _identity(value: Any) -> Any:
     return value
 
 
 def not_decoded(_value: object) -> object:
-    """For `Codec.decode` of what is only written."""
+    """Raise AssertionError. Codecs for output-only fields use this function as their ``decode``."""
     raise AssertionError("there is no decoder for this field")
 
 
-_STORED_TIME = re.compile(r"(\d{4}-\d\d-\d\d)T(\d\d:\d\d:\d\d)Z")
-_SHOWN_TIME = re.compile(r"(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d)")
+_ISO_TIME = re.compile(r"(\d{4}-\d\d-\d\d)T(\d\d:\d\d:\d\d)Z")
+_MYSQL_TIME = re.compile(r"(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d)")
 
 
-def _as_computed(time: str) -> str:
-    return _STORED_TIME.sub(r"\1 \2", time)
+def _to_mysql_time(time: str) -> str:
+    return _ISO_TIME.sub(r"\1 \2", time)
 
 
-def _as_stored(value: Any) -> str:
-    return _SHOWN_TIME.sub(r"\1T\2Z", _text(value))
+def _to_iso_time(value: Any) -> str:
+    return _MYSQL_TIME.sub(r"\1T\2Z", _decode_str(value))
 
 
 def _key_json(key: InstanceKey) -> str:
     return f'{{"Hostname":{_text_json(key.hostname)},"Port":{key.port}}}'
 
 
-TEXT = Codec(_same, _text, str, _text_json)
-LONG_TEXT = Codec(_same, _text, str, _long_text_json)
-COMPUTED_TIME = Codec(_as_computed, _as_stored, str, lambda time: _text_json(_as_computed(time)))
-"""A time that orchestrator's backend computes, such as the end of a downtime: without ``T`` and ``Z``."""
-STORED_TIME = Codec(_same, _as_stored, str, _long_text_json)
-"""A time that it reads as stored; with a MySQL backend without ``T`` and ``Z`` too
-(``api.replies.times_of_mysql``)."""
-WHOLE = Codec(_same, _whole, int, str)
-NUMBER = Codec(_same, _number, float, repr)
-FLAG = Codec(_same, _flag, bool, {True: "true", False: "false"}.__getitem__)
+TEXT = Codec(_identity, _decode_str, str, _text_json)
+LONG_TEXT = Codec(_identity, _decode_str, str, _long_text_json)
+COMPUTED_TIME = Codec(_to_mysql_time, _to_iso_time, str, lambda time: _text_json(_to_mysql_time(time)))
+"""A timestamp that orchestrator's backend computes, such as a downtime's end. It has no ``T`` or ``Z``."""
+STORED_TIME = Codec(_identity, _to_iso_time, str, _long_text_json)
+"""A timestamp that orchestrator returns as stored. With a MySQL backend, it also has no ``T`` or ``Z`` (see
+``api.replies.times_of_mysql``)."""
+WHOLE = Codec(_identity, _decode_int, int, str)
+NUMBER = Codec(_identity, _decode_float, float, repr)
+FLAG = Codec(_identity, _decode_bool, bool, {True: "true", False: "false"}.__getitem__)
 QUOTED = Codec(
     quote,
-    lambda value: unquote(_text(value)),
+    lambda value: unquote(_decode_str(value)),
     str,
     lambda text: _long_text_json(quote(text)) if text else '""',
 )
 TEXTS = Codec(list, not_decoded, list[str], lru_cache(maxsize=1024)(lambda texts: dumps(list(texts))))
-NOTHING = Codec(_same, not_decoded, json_types.Nothing, dumps)
-KEY = Codec(key_to_wire, _key, json_types.Key, _key_json)
+NOTHING = Codec(_identity, not_decoded, json_types.Nothing, dumps)
+KEY = Codec(key_to_wire, _decode_key, json_types.Key, _key_json)
 KEYS = Codec(
     lambda keys: [key_to_wire(key) for key in sorted(keys)],
-    _keys,
+    _decode_keys,
     list[json_types.Key],
     lambda keys: f"[{','.join(map(_key_json, sorted(keys)))}]",
 )
-COORDINATES = _coordinates(is_relay=False)
-RELAY_COORDINATES = _coordinates(is_relay=True)
-NULLABLE_WHOLE = _nullable("Int64", 0, _whole, json_types.NullInt64)
-NULLABLE_FLAG = _nullable("Bool", False, _flag, json_types.NullBool)
+COORDINATES = _coordinates_codec(is_relay=False)
+RELAY_COORDINATES = _coordinates_codec(is_relay=True)
+NULLABLE_WHOLE = _nullable_codec("Int64", 0, _decode_int, json_types.NullInt64)
+NULLABLE_FLAG = _nullable_codec("Bool", False, _decode_bool, json_types.NullBool)

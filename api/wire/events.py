@@ -1,4 +1,4 @@
-"""Events in the JSON of the API."""
+"""Serializes events for the API."""
 
 from __future__ import annotations
 

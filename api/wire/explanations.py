@@ -1,4 +1,4 @@
-"""What a recovery decided and did, in the JSON of the API; orchestrator has nothing like it."""
+"""Serializes the decisions and steps of a recovery for the API. orchestrator has no equivalent."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ __all__ = ["RecoveryExplanation", "explanation_to_wire"]
 
 
 class RecordedServer(TypedDict):
-    """A server as it was when the recovery decided."""
+    """The state of a server at the time of the recovery's decision."""
 
     InstanceKey: Key
     State: Literal["failed", "reachable", "left out"]
@@ -32,21 +32,20 @@ class RecordedServer(TypedDict):
     Retrieved: str
     PromotionRule: str
     Reason: str
-    """Why it was left out."""
 
 
 class RecoveryDecision(TypedDict):
     SuccessorKey: Key
-    """Port 0: no replica was to be promoted."""
+    """The replica chosen for promotion. The port is 0 if none was chosen."""
     Refusal: str
     AtLeastTransactionsLost: int
-    """Which the failed master was last seen to have, and no replica that could be reached."""
+    """The number of transactions that were last seen on the failed master but on no reachable replica."""
     Candidates: list[CandidateRank]
     LostReplicas: list[LostReplica]
     Notes: list[str]
     Servers: list[RecordedServer]
     ReplayDiffers: str
-    """How this program decides on the same servers now; empty: in the same way, step by step."""
+    """How the running version would decide differently on the same input. Empty if every step matches."""
 
 
 class ExecutedStep(TypedDict):
@@ -61,25 +60,25 @@ class ExecutedStep(TypedDict):
 
 
 class RecoveryExplanation(TypedDict):
-    """What a recovery decided, on what, and how each step went."""
+    """The decisions of a recovery, the server states behind them, and the result of each step."""
 
     UID: str
     ClusterName: str
     ClusterAlias: str
     ClusterId: str
-    """Leads to the cluster whatever its master is now."""
+    """Identifies the cluster even after its master has changed."""
     Analysis: str
     FailedKey: Key
     SuccessorKey: Key
     StartTimestamp: str
     EndTimestamp: str
-    """Empty while it runs."""
+    """Empty while the recovery is running."""
     IsSuccessful: bool
     Errors: list[str]
     RecordedBy: str
-    """Version of the program; empty: there is no record, only messages."""
+    """The orchestray version that wrote the record. Empty if only messages were stored."""
     Decisions: list[RecoveryDecision]
-    """More than one if a candidate could not be prepared. The last one counts."""
+    """There are several decisions if a candidate could not be prepared. The last decision is final."""
     Steps: list[ExecutedStep]
     Messages: list[str]
     Timeline: RecoveryTimeline
@@ -102,14 +101,14 @@ def explanation_to_wire(
         "IsSuccessful": recovery.is_successful,
         "Errors": [error for error in recovery.all_errors if error],
         "RecordedBy": explained.version,
-        "Decisions": list(map(_decision, explained.decisions)),
-        "Steps": list(map(_step, explained.steps)),
+        "Decisions": list(map(_decision_to_wire, explained.decisions)),
+        "Steps": list(map(_step_to_wire, explained.steps)),
         "Messages": [message.message for message in messages],
         "Timeline": named(timeline),
     }
 
 
-def _decision(recorded: RecordedDecision) -> RecoveryDecision:
+def _decision_to_wire(recorded: RecordedDecision) -> RecoveryDecision:
     frozen = recorded.frozen
     return {
         "SuccessorKey": key_to_wire(recorded.candidate),
@@ -118,20 +117,20 @@ def _decision(recorded: RecordedDecision) -> RecoveryDecision:
         "Candidates": ranking_to_wire(recorded.ranking),
         "LostReplicas": lost_to_wire(recorded.lost),
         "Notes": list(recorded.notes),
-        "Servers": list(_servers(frozen)),
+        "Servers": list(_servers_to_wire(frozen)),
         "ReplayDiffers": replay(recorded)[1],
     }
 
 
-def _servers(frozen: Frozen) -> Iterator[RecordedServer]:
-    yield _server(frozen.failed, "failed")
-    for one in frozen.reachable:
-        yield _server(one, "reachable")
-    for one in frozen.unreachable:
-        yield _server(one, "left out", frozen.why.get(one.key, ""))
+def _servers_to_wire(frozen: Frozen) -> Iterator[RecordedServer]:
+    yield _server_to_wire(frozen.failed, "failed")
+    for server in frozen.reachable:
+        yield _server_to_wire(server, "reachable")
+    for server in frozen.unreachable:
+        yield _server_to_wire(server, "left out", frozen.why.get(server.key, ""))
 
 
-def _server(
+def _server_to_wire(
     instance: Instance, state: Literal["failed", "reachable", "left out"], reason: str = ""
 ) -> RecordedServer:
     retrieved = instance.retrieved_gtid_set or instance.gtid_io_pos or str(instance.read_coordinates)
@@ -145,7 +144,7 @@ def _server(
     }
 
 
-def _step(run: StepRun) -> ExecutedStep:
+def _step_to_wire(run: StepRun) -> ExecutedStep:
     return {
         "Number": run.step.number,
         "Stage": run.step.stage,

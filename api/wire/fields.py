@@ -1,4 +1,4 @@
-"""The fields of an object of the API, for tables in orchestrator's order."""
+"""Field types for the tables that list the fields of an API object in orchestrator's order."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ __all__ = ["AgeField", "Constant", "DerivedField", "Field"]
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """A field that holds ``attribute`` of the source."""
+    """A field whose value is an attribute of the source object."""
 
     name: str
     codec: Codec
     attribute: str
     is_historic: bool = False
-    """The older of two names of one value."""
+    """True if this is the legacy name of a value that also has a newer name."""
 
     def value(self, source: object) -> Any:
         return self.codec.encode(getattr(source, self.attribute))
@@ -30,7 +30,7 @@ class Field:
 
 @dataclass(frozen=True, slots=True)
 class DerivedField:
-    """A field that is computed from the source. It is not read back."""
+    """A field that is computed from the source object and ignored when JSON is parsed."""
 
     name: str
     compute: Callable[[Any], Any]
@@ -45,7 +45,7 @@ class DerivedField:
 
 @dataclass(frozen=True, slots=True)
 class AgeField:
-    """A field that depends on the time too: ``now`` is that of the snapshot, None if there is none."""
+    """A field that also depends on the time. ``now`` is the snapshot time, or None without a snapshot."""
 
     name: str
     compute: Callable[[Any, float | None], Any]
@@ -60,7 +60,7 @@ class AgeField:
 
 @dataclass(frozen=True, slots=True)
 class Constant:
-    """For `DerivedField.compute`: the same value whatever the source."""
+    """A `DerivedField.compute` function that always returns the same value."""
 
     value: Any
 

@@ -1,4 +1,4 @@
-"""Texts quoted as Go does it (``%q``): orchestrator replies with errors of servers in this form."""
+"""Quotes strings like Go's ``%q``, the format in which orchestrator returns MySQL error messages."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ __all__ = ["quote", "unquote"]
 
 
 def quote(text: str) -> str:
-    """The text as an ASCII literal of Go; "" stays ""."""
-    return f'"{"".join(map(_escaped, text))}"' if text else ""
+    """Return the text as an ASCII-only Go string literal. An empty string stays empty."""
+    return f'"{"".join(map(_escape, text))}"' if text else ""
 
 
 def unquote(text: str) -> str:
-    """The reverse of `quote`. What is not a quoted literal is taken as it is."""
+    """Reverse `quote`. Text that is not a quoted literal is returned unchanged."""
     if len(text) < 2 or not (text.startswith('"') and text.endswith('"')):
         return text
-    return _ESCAPE.sub(_unescaped, text[1:-1])
+    return _ESCAPE.sub(_unescape, text[1:-1])
 
 
 _SHORT_ESCAPES = {
@@ -36,7 +36,7 @@ _ESCAPE = re.compile(
 )
 
 
-def _escaped(char: str) -> str:
+def _escape(char: str) -> str:
     code = ord(char)
     if char in _SHORT_ESCAPES:
         return _SHORT_ESCAPES[char]
@@ -51,7 +51,7 @@ def _escaped(char: str) -> str:
     return f"\\u{code:04x}" if code < 0x10000 else f"\\U{code:08x}"
 
 
-def _unescaped(match: re.Match[str]) -> str:
+def _unescape(match: re.Match[str]) -> str:
     short, byte, *wide = match.groups()
     if short:
         return _LONG_ESCAPES[short]

@@ -1,6 +1,6 @@
-"""The JSON of the instances of a snapshot, each written when it is first requested.
+"""Caches the JSON text of the instances in a topology snapshot, serializing each on first use.
 
-Between two snapshots few servers have changed, and most of these only moved: what lasts is not written again.
+Few servers change between snapshots, and most of those only advance, so their stable fields are reused.
 """
 
 from __future__ import annotations
@@ -17,26 +17,26 @@ from services.model.topology.tree import Topology
 
 __all__ = ["InstanceJsonCache"]
 
-_MOVING = MOVING_FIELDS | {
+_VOLATILE = MOVING_FIELDS | {
     "channels", "checked_at", "seen_at", "last_seen_timestamp", "last_discovery_latency_ns",
     "binlog_coordinates_stale_seconds",
 }  # fmt: skip
-"""Only moving fields of the JSON depend on these."""
-_lasting_facts = attrgetter(*(field.name for field in fields(Instance) if field.name not in _MOVING))
+"""The instance attributes that affect only the frequently changing JSON fields."""
+_stable_attributes = attrgetter(*(field.name for field in fields(Instance) if field.name not in _VOLATILE))
 
-_Pieces = dict[InstanceKey, tuple[Instance, Sequence[str], Sequence[str]]]
-"""By key: an instance, and its text as `JsonWriter` gives it in the first two steps."""
+_CachedFragments = dict[InstanceKey, tuple[Instance, Sequence[str], Sequence[str]]]
+"""Maps each key to its instance and the results of the first two `JsonWriter` passes."""
 
 
-class _Texts:
-    def __init__(self, topology: Topology, pieces: _Pieces) -> None:
+class _InstanceTexts:
+    def __init__(self, topology: Topology, pieces: _CachedFragments) -> None:
         self._topology, self._pieces = topology, pieces
 
     def __getitem__(self, key: InstanceKey) -> str:
         instance = self._topology.instances[key]
         written, lasting, moved = self._pieces.get(key, (None, (), ()))
         if written is not instance:
-            if written is None or _lasting_facts(written) != _lasting_facts(instance):
+            if written is None or _stable_attributes(written) != _stable_attributes(instance):
                 lasting = INSTANCE_JSON.lasting(instance)
             moved = INSTANCE_JSON.moved(lasting, instance)
             self._pieces[key] = instance, lasting, moved
@@ -44,18 +44,18 @@ class _Texts:
 
 
 class InstanceJsonCache:
-    """Holds the texts of the newest snapshot only."""
+    """A cache of the JSON text of each instance in the latest snapshot."""
 
     def __init__(self) -> None:
         self._topology: Topology | None = None
-        self._texts: _Texts | None = None
-        self._pieces: _Pieces = {}
+        self._texts: _InstanceTexts | None = None
+        self._pieces: _CachedFragments = {}
 
-    def of(self, topology: Topology) -> _Texts:
-        """The texts by key; KeyError for an instance that is not in the snapshot."""
+    def of(self, topology: Topology) -> _InstanceTexts:
+        """Return the JSON texts by instance key. Looking up a key outside the snapshot raises KeyError."""
         if self._texts is None or topology is not self._topology:
             if len(self._pieces) > len(topology.instances):
                 for key in self._pieces.keys() - topology.instances.keys():
                     del self._pieces[key]
-            self._topology, self._texts = topology, _Texts(topology, self._pieces)
+            self._topology, self._texts = topology, _InstanceTexts(topology, self._pieces)
         return self._texts

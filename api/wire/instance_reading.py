@@ -1,6 +1,6 @@
-"""Instances back from the JSON of the API, such as a saved reply of ``/api/all-instances``.
+"""Parses instances from the JSON of the API, such as a saved response of ``/api/all-instances``.
 
-A field that is missing or null has its default, and a historic name counts where the modern one is missing. A
+A missing or null field gets its default value. A legacy field name is used if the current name is missing. A
 value of the wrong type is an error.
 """
 
@@ -19,11 +19,11 @@ from services.model.instance import Instance, ThreadState
 
 __all__ = ["WireError", "instance_from_wire"]
 
-_VALUE_SHOWN = 60  # characters of an offending value in a message
+_MAX_VALUE_CHARS = 60  # maximum length of an invalid value in an error message
 
 
 class WireError(ValueError):
-    """A JSON value is not an instance; the message has its place in the list, the field and the value."""
+    """A JSON value is not a valid instance. The message gives the list index, the field and the value."""
 
 
 _FIELDS = tuple(
@@ -31,74 +31,74 @@ _FIELDS = tuple(
         (field for field in INSTANCE_FIELDS if isinstance(field, Field)), key=lambda field: field.is_historic
     )
 )
-"""Modern names before the historic ones."""
+"""The fields to parse, with current names sorted before legacy names."""
 
 
 @dataclass(frozen=True, slots=True)
-class _ThreadNames:
+class _ThreadFields:
     running: str
     historic_running: str
     state: str
 
 
-_RECEIVER = _ThreadNames("ReplicationIOThreadRuning", "Slave_IO_Running", "ReplicationIOThreadState")
-_APPLIER = _ThreadNames("ReplicationSQLThreadRuning", "Slave_SQL_Running", "ReplicationSQLThreadState")
+_RECEIVER = _ThreadFields("ReplicationIOThreadRuning", "Slave_IO_Running", "ReplicationIOThreadState")
+_APPLIER = _ThreadFields("ReplicationSQLThreadRuning", "Slave_SQL_Running", "ReplicationSQLThreadState")
 _THREADS = (("receiver_state", _RECEIVER), ("applier_state", _APPLIER))
 
 
 def instance_from_wire(value: object, index: int | None = None) -> Instance:
-    """Read one instance; ``index`` is its place in a list, for messages. Raises WireError.
+    """Parse one instance, or raise WireError. ``index`` is its position in a list, for error messages.
 
-    The JSON does not hold the error numbers of threads, the retrieved GTID set and how the last check ended:
-    the result has none.
+    The JSON does not include thread error numbers, the retrieved GTID set or the outcome of the last check,
+    so the result lacks them.
     """
-    which = "instance" if index is None else f"instance {index}"
+    label = "instance" if index is None else f"instance {index}"
     if not isinstance(value, dict):
-        raise WireError(f"{which}: expected an object, found {_shown(value)}")
-    key = _read("Key", KEY, value.get("Key"), which) if value.get("Key") is not None else None
+        raise WireError(f"{label}: expected an object, found {_excerpt(value)}")
+    key = _decode_field("Key", KEY, value.get("Key"), label) if value.get("Key") is not None else None
     if key is None or not key.names_a_server:
-        raise WireError(f"{which}: Key: expected a hostname and a port, found {_shown(value.get('Key'))}")
-    which = f"{which} ({key})"
-    found: dict[str, Any] = {}
+        raise WireError(f"{label}: Key: expected a hostname and a port, found {_excerpt(value.get('Key'))}")
+    label = f"{label} ({key})"
+    attributes: dict[str, Any] = {}
     for field in _FIELDS:
         member = value.get(field.name)
-        if member is not None and field.attribute not in found:
-            found[field.attribute] = _read(field.name, field.codec, member, which)
-    found.setdefault("last_check_partial_success", found.get("is_last_check_valid", False))
-    found.setdefault("replication_lag_seconds", found.get("seconds_behind_master"))
-    is_replica = "master_key" in found and found["master_key"].names_a_server
+        if member is not None and field.attribute not in attributes:
+            attributes[field.attribute] = _decode_field(field.name, field.codec, member, label)
+    attributes.setdefault("last_check_partial_success", attributes.get("is_last_check_valid", False))
+    attributes.setdefault("replication_lag_seconds", attributes.get("seconds_behind_master"))
+    is_replica = "master_key" in attributes and attributes["master_key"].names_a_server
     for attribute, names in _THREADS:
-        found[attribute] = _thread_state(value, names, is_replica, which)
-    return Instance(**found)
+        attributes[attribute] = _thread_state(value, names, is_replica, label)
+    return Instance(**attributes)
 
 
-def _read(name: str, codec: Codec, value: object, which: str) -> Any:
+def _decode_field(name: str, codec: Codec, value: object, label: str) -> Any:
     try:
         return codec.decode(value)
     except MismatchError as error:
         raise WireError(
-            f"{which}: {name}{error.path}: expected {error.expected}, found {_shown(error.value)}"
+            f"{label}: {name}{error.path}: expected {error.expected}, found {_excerpt(error.value)}"
         ) from None
 
 
-def _shown(value: object) -> str:
+def _excerpt(value: object) -> str:
     text = json.dumps(value, ensure_ascii=False, default=repr)
-    return text if len(text) <= _VALUE_SHOWN else text[:_VALUE_SHOWN] + "…"
+    return text if len(text) <= _MAX_VALUE_CHARS else text[:_MAX_VALUE_CHARS] + "…"
 
 
-def _thread_state(raw: Mapping[str, Any], names: _ThreadNames, is_replica: bool, which: str) -> ThreadState:
-    """The state of a thread, from its flag, its number, or both.
+def _thread_state(raw: Mapping[str, Any], names: _ThreadFields, is_replica: bool, label: str) -> ThreadState:
+    """Determine the state of a replication thread from its running flag, its state number, or both.
 
-    Where they contradict each other the flag decides, as orchestrator uses only that.
+    If the two disagree, the flag wins, because orchestrator uses only the flag.
     """
     is_running: bool | None = None
     for name in (names.running, names.historic_running):
         if is_running is None and raw.get(name) is not None:
-            is_running = _read(name, FLAG, raw[name], which)
+            is_running = _decode_field(name, FLAG, raw[name], label)
     number = raw.get(names.state)
     state = ThreadState.STOPPED if is_replica else ThreadState.NO_THREAD
     if number is not None:
-        state = _read(names.state, THREAD_STATE, number, which)
+        state = _decode_field(names.state, THREAD_STATE, number, label)
     if is_running is None:
         return state
     if is_running:

@@ -1,12 +1,12 @@
-"""Instances in the JSON of the API.
+"""Serializes instances for the API.
 
-The fields are a table, in orchestrator's order and with its names, misspelled ones too. orchestray adds five
-at the end: ``LastCheckPartialSuccess`` and ``BinlogCoordinatesStaleSeconds``, which the analysis of a saved
-reply needs; ``LastCheckOutcome`` and ``LastCheckError``, how the last check ended; and
+A table lists the fields in orchestrator's order and with its names, including the misspelled ones. orchestray
+appends five fields: ``LastCheckPartialSuccess`` and ``BinlogCoordinatesStaleSeconds``, which are needed to
+analyze a saved response; ``LastCheckOutcome`` and ``LastCheckError``, the result of the last check; and
 ``ReplicationChannels``, for servers with more than one channel.
 
-The same table gives the JSON as text (``instance_text``), which long lists are made of, and the type that
-``/api/openapi.json`` describes. ``api.wire.instance_reading`` reads instances back.
+The same table generates the JSON text used in long lists (``instance_text``) and the type published in
+``/api/openapi.json``. ``api.wire.instance_reading`` parses instances.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ __all__ = ["INSTANCE_FIELDS", "INSTANCE_JSON", "INSTANCE_TYPE", "instance_text",
 
 
 def instance_to_wire(instance: Instance, now: float | None = None) -> dict[str, Any]:
-    """``now`` is the time of the snapshot that has the instance; without it ages are unknown."""
+    """Serialize an instance. ``now`` is the snapshot time; without it, elapsed times are unknown."""
     return {
         field.name: field.value(instance, now) if isinstance(field, AgeField) else field.value(instance)
         for field in INSTANCE_FIELDS
@@ -52,24 +52,24 @@ def instance_to_wire(instance: Instance, now: float | None = None) -> dict[str, 
 
 
 def instance_text(instance: Instance, now: float | None = None) -> str:
-    """The JSON of `instance_to_wire`, in a seventh of the time."""
+    """Return the JSON text of an instance, seven times faster than through `instance_to_wire`."""
     moved = INSTANCE_JSON.moved(INSTANCE_JSON.lasting(instance), instance)
     return INSTANCE_JSON.joined(moved, instance, now)
 
 
-def _receives(instance: Instance) -> bool:
+def _io_thread_running(instance: Instance) -> bool:
     return instance.receiver_state is ThreadState.RUNNING
 
 
-def _applies(instance: Instance) -> bool:
+def _sql_thread_running(instance: Instance) -> bool:
     return instance.applier_state is ThreadState.RUNNING
 
 
-def _seconds_unseen(instance: Instance, now: float | None) -> int | None:
+def _seconds_since_last_seen(instance: Instance, now: float | None) -> int | None:
     return max(0, int(now - instance.seen_at)) if instance.seen_at and now is not None else None
 
 
-def _downtime_ns(instance: Instance, now: float | None) -> int:
+def _elapsed_downtime_ns(instance: Instance, now: float | None) -> int:
     began = instance.downtimed_at
     return max(0, int((now - began) * 1e9)) if began is not None and now is not None else 0
 
@@ -96,10 +96,10 @@ INSTANCE_FIELDS: tuple[Field | DerivedField | AgeField, ...] = (
     Field("MasterUUID", TEXT, "master_uuid"),
     Field("AncestryUUID", LONG_TEXT, "ancestry_uuid"),
     DerivedField("IsDetachedMaster", lambda i: i.master_key.is_detached, FLAG),
-    DerivedField("Slave_SQL_Running", _applies, FLAG),
-    DerivedField("ReplicationSQLThreadRuning", _applies, FLAG),
-    DerivedField("Slave_IO_Running", _receives, FLAG),
-    DerivedField("ReplicationIOThreadRuning", _receives, FLAG),
+    DerivedField("Slave_SQL_Running", _sql_thread_running, FLAG),
+    DerivedField("ReplicationSQLThreadRuning", _sql_thread_running, FLAG),
+    DerivedField("Slave_IO_Running", _io_thread_running, FLAG),
+    DerivedField("ReplicationIOThreadRuning", _io_thread_running, FLAG),
     DerivedField("ReplicationSQLThreadState", lambda i: i.applier_state, THREAD_STATE),
     DerivedField("ReplicationIOThreadState", lambda i: i.receiver_state, THREAD_STATE),
     Field("HasReplicationFilters", FLAG, "has_replication_filters"),
@@ -147,15 +147,15 @@ INSTANCE_FIELDS: tuple[Field | DerivedField | AgeField, ...] = (
     Field("IsLastCheckValid", FLAG, "is_last_check_valid"),
     Field("IsUpToDate", FLAG, "is_up_to_date"),
     Field("IsRecentlyChecked", FLAG, "is_recently_checked"),
-    AgeField("SecondsSinceLastSeen", _seconds_unseen, NULLABLE_WHOLE),
-    DerivedField("CountMySQLSnapshots", Constant(0), WHOLE),  # host agents report these
+    AgeField("SecondsSinceLastSeen", _seconds_since_last_seen, NULLABLE_WHOLE),
+    DerivedField("CountMySQLSnapshots", Constant(0), WHOLE),  # only host agents report snapshots
     Field("IsCandidate", FLAG, "is_candidate"),
     Field("PromotionRule", _PROMOTION_RULE, "promotion_rule"),
     Field("IsDowntimed", FLAG, "is_downtimed"),
     Field("DowntimeReason", LONG_TEXT, "downtime_reason"),
     Field("DowntimeOwner", TEXT, "downtime_owner"),
     Field("DowntimeEndTimestamp", COMPUTED_TIME, "downtime_end_timestamp"),
-    AgeField("ElapsedDowntime", _downtime_ns, WHOLE),
+    AgeField("ElapsedDowntime", _elapsed_downtime_ns, WHOLE),
     Field("UnresolvedHostname", TEXT, "unresolved_hostname"),
     Field("AllowTLS", FLAG, "allow_tls"),
     DerivedField("ReplicationSSLCAFile", lambda i: i.replication_tls.ca_file, TEXT),
@@ -199,7 +199,7 @@ INSTANCE_JSON = JsonWriter(
         "BinlogCoordinatesStaleSeconds", "ReplicationChannels",
     ),
 )  # fmt: skip
-"""Moving fields are those that change while a server merely works."""
+"""The JSON writer for instances. The ``moving`` fields change continually during normal operation."""
 
 INSTANCE_TYPE = TypedDict(  # type: ignore[misc]
     "Instance", {field.name: field.codec.type for field in INSTANCE_FIELDS}

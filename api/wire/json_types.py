@@ -1,8 +1,7 @@
-"""The objects of the API as types: the type checker compares what is written with them, and
-``/api/openapi.json`` describes them.
+"""The types of the API's JSON objects, used by the type checker and published in ``/api/openapi.json``.
 
-Names and spelling are orchestrator's. ``api.wire.instances`` and ``api.wire.analyses`` make their types from
-their tables.
+Field names follow orchestrator's spelling. ``api.wire.instances`` and ``api.wire.analyses`` generate their
+own types from their field tables.
 """
 
 from __future__ import annotations
@@ -76,11 +75,11 @@ class NullBool(TypedDict):
 
 
 class Nothing(TypedDict):
-    """Always ``{}``."""
+    """An object that is always empty."""
 
 
 class ReplicationChannel(TypedDict):
-    """orchestray's own."""
+    """A replication channel of a server. This type is an orchestray extension."""
 
     ChannelName: str
     MasterKey: Key
@@ -110,11 +109,11 @@ class ClusterInfo(TypedDict):
 
 
 Analysis = dict[str, Any]
-"""``ReplicationAnalysis``: see the table in ``api.wire.analyses``."""
+"""A ``ReplicationAnalysis`` object. Its fields are listed in ``api.wire.analyses``."""
 
 
 class TopologyRecovery(TypedDict):
-    """A recovery, or a detection, which has no successor and no end."""
+    """A recovery or a failure detection. A detection has no successor and no end time."""
 
     Id: int
     UID: str
@@ -196,7 +195,7 @@ class Resolved(TypedDict):
 
 
 class Changelog(TypedDict):
-    """Each line is ``time;code,``, oldest first."""
+    """The analysis history of a server. Each entry has the format ``time;code,``, oldest first."""
 
     AnalyzedInstanceKey: Key
     Changelog: list[str]
@@ -279,7 +278,7 @@ class Event(TypedDict):
     Recovery: str
 
 
-# measurements
+# Metrics
 
 
 class DiscoveryMetric(TypedDict):
@@ -345,7 +344,7 @@ class AggregatedQueueMetrics(TypedDict):
 
 
 class BackendMetric(TypedDict):
-    """Latencies in nanoseconds."""
+    """The latencies of one backend query, in nanoseconds."""
 
     Timestamp: str
     WaitLatency: int
@@ -366,7 +365,7 @@ class AggregatedBackendMetrics(TypedDict):
 
 
 class WriteMetric(TypedDict):
-    """Latencies in nanoseconds."""
+    """The latencies of one flush of the instance write buffer, in nanoseconds."""
 
     Timestamp: str
     Instances: int

@@ -1,4 +1,4 @@
-"""The status of a node (``HealthStatus``) in the JSON of the API."""
+"""Serializes the status of a node as the ``HealthStatus`` object of the API."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ __all__ = ["status_to_wire"]
 
 
 def status_to_wire(status: NodeStatus, configuration_warnings: Sequence[str]) -> HealthStatus:
-    """``Warnings`` is orchestray's own: problems for operators that do not make the node unhealthy."""
+    """Serialize a node's status. orchestray adds ``Warnings`` for problems that do not affect health."""
     raft = status.raft
     return {
         "Healthy": status.healthy,

@@ -1,4 +1,4 @@
-"""Plans and progress of operations in the JSON of the API; orchestrator has nothing like them."""
+"""Serializes the plans and progress of operations for the API. orchestrator has no equivalent."""
 
 from __future__ import annotations
 
@@ -19,49 +19,49 @@ __all__ = ["Operation", "Plan", "PlanStep", "operation_to_wire", "plan_step_to_w
 class PlanStep(TypedDict):
     Number: int
     Stage: int
-    """Steps of one stage are done side by side."""
+    """Steps in the same stage run in parallel."""
     Kind: str
     InstanceKey: Key
     SourceKey: Key
     Description: str
     Undo: str
     IsRequired: bool
-    """False: if it fails the others are done nevertheless."""
+    """If false, the remaining steps run even if this step fails."""
 
 
 class Plan(TypedDict):
     Id: str
-    """The change is refused if it is requested with this ``plan`` and the plan would be another one now."""
+    """A request that passes this ID as ``plan`` is refused if the plan has changed in the meantime."""
     Title: str
     Verb: str
     IsDestructive: bool
-    """It can lose writes, or data."""
+    """True if the operation can lose writes or data."""
     Cost: str
     Undo: str
-    """What becomes of it if a step fails."""
+    """Describes what happens if a step fails."""
     Command: str
-    """The same with the client."""
+    """The equivalent command for the command-line client."""
     Name: str
     InstanceKey: Key
     SuccessorKey: Key
     Steps: list[PlanStep]
     Checks: list[str]
-    """What was found to hold when this was planned."""
+    """The preconditions that were verified during planning."""
     Notes: list[str]
 
 
 class OperationStep(TypedDict):
     Number: int
     Stage: int
-    """Steps of one stage are done side by side."""
+    """Steps in the same stage run in parallel."""
     InstanceKey: Key
     State: Literal["waiting", "running", "done", "failed"]
     Message: str
-    """What it does, or why it failed."""
+    """The description of the step, or the reason why it failed."""
 
 
 class Operation(TypedDict):
-    """A requested operation, running or ended."""
+    """A requested operation that is running or has finished."""
 
     UID: str
     Name: str
@@ -72,7 +72,7 @@ class Operation(TypedDict):
     RequestedBy: str
     StartTimestamp: str
     EndTimestamp: str
-    """Empty while it runs."""
+    """Empty while the operation is running."""
     State: Literal["running", "done", "failed"]
     Errors: list[str]
     ProcessingNodeHostname: str

@@ -1,4 +1,4 @@
-"""Recoveries, their steps, and detected failures in the JSON of the API."""
+"""Serializes recoveries, recovery steps and failure detections for the API."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from services.model.records.recoveries import (
 __all__ = ["blocked_to_wire", "detection_to_wire", "recovery_to_wire", "step_to_wire"]
 
 
-def _keys(keys: Iterable[InstanceKey]) -> list[json_types.Key]:
+def _keys_to_wire(keys: Iterable[InstanceKey]) -> list[json_types.Key]:
     return [key_to_wire(key) for key in sorted(keys)]
 
 
@@ -37,9 +37,9 @@ def recovery_to_wire(recovery: Recovery) -> json_types.TopologyRecovery:
         "SuccessorBinlogCoordinates": None,
         "IsActive": recovery.is_active,
         "IsSuccessful": recovery.is_successful,
-        "LostReplicas": _keys(recovery.lost_replicas),
-        "ParticipatingInstanceKeys": _keys(recovery.participating_instance_keys),
-        "AllErrors": list(recovery.all_errors) or [""],  # orchestrator splits an empty text: one empty error
+        "LostReplicas": _keys_to_wire(recovery.lost_replicas),
+        "ParticipatingInstanceKeys": _keys_to_wire(recovery.participating_instance_keys),
+        "AllErrors": list(recovery.all_errors) or [""],  # orchestrator returns [""] if there are no errors
         "RecoveryStartTimestamp": recovery.recovery_start_timestamp,
         "RecoveryEndTimestamp": COMPUTED_TIME.encode(recovery.recovery_end_timestamp),
         "ProcessingNodeHostname": recovery.processing_node_hostname,
@@ -56,7 +56,7 @@ def recovery_to_wire(recovery: Recovery) -> json_types.TopologyRecovery:
 
 
 def detection_to_wire(detection: FailureDetection) -> json_types.TopologyRecovery:
-    """A detection in the shape of a recovery; only what a detection has is filled in."""
+    """Serialize a failure detection as a recovery, leaving the fields that do not apply empty."""
     start = detection.recovery_start_timestamp
     return {
         "Id": detection.id,
@@ -105,12 +105,12 @@ def blocked_to_wire(attempt: BlockedRecovery) -> json_types.BlockedTopologyRecov
 
 
 def _entry_to_wire(entry: AnalysisEntry) -> json_types.Analysis:
-    """A ``ReplicationAnalysis`` with only those fields filled in that the audit keeps."""
+    """Build a ``ReplicationAnalysis`` object that contains only the fields stored in the audit log."""
     details = replace(
-        _BLANK.cluster_details, cluster_name=entry.cluster_name, cluster_alias=entry.cluster_alias
+        _EMPTY_ANALYSIS.cluster_details, cluster_name=entry.cluster_name, cluster_alias=entry.cluster_alias
     )
     kept = replace(
-        _BLANK,
+        _EMPTY_ANALYSIS,
         analyzed_instance_key=entry.analyzed_instance_key,
         cluster_details=details,
         count_replicas=entry.count_replicas,
@@ -119,7 +119,7 @@ def _entry_to_wire(entry: AnalysisEntry) -> json_types.Analysis:
     return analysis_to_wire(kept) | {"Analysis": entry.analysis, "Severity": ""}
 
 
-_BLANK = ReplicationAnalysis(
+_EMPTY_ANALYSIS = ReplicationAnalysis(
     analyzed_instance_key=NO_KEY,
     analyzed_instance_master_key=NO_KEY,
     cluster_details=ClusterDetails(cluster_name="", cluster_alias="", cluster_domain=""),
@@ -177,4 +177,3 @@ _BLANK = ReplicationAnalysis(
     is_detected=False,
     recovery=RecoveryKind.NONE,
 )
-"""The analysis of a server without any facts."""

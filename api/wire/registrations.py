@@ -1,4 +1,4 @@
-"""Registrations in the JSON of the API: maintenance, promotion rules, host attributes and tags."""
+"""Serializes maintenance entries, promotion rules, host attributes and tags for the API."""
 
 from __future__ import annotations
 
@@ -23,7 +23,6 @@ def maintenance_to_wire(maintenance: Maintenance) -> json_types.Maintenance:
 
 
 def candidate_to_wire(rule: CandidateRule) -> json_types.CandidateDatabaseInstance:
-
     return {
         "Hostname": rule.key.hostname,
         "Port": rule.key.port,
@@ -34,7 +33,7 @@ def candidate_to_wire(rule: CandidateRule) -> json_types.CandidateDatabaseInstan
 
 
 def attribute_to_wire(attribute: HostAttribute) -> json_types.HostAttributes:
-    """Attributes do not expire."""
+    """Serialize a host attribute. ``ExpireTimestamp`` is empty because attributes never expire."""
     return {
         "Hostname": attribute.hostname,
         "AttributeName": attribute.name,
@@ -45,5 +44,4 @@ def attribute_to_wire(attribute: HostAttribute) -> json_types.HostAttributes:
 
 
 def tag_to_wire(tag: InstanceTag) -> str:
-    """``name=value``; ``name=`` for a tag without value."""
     return f"{tag.name}={tag.value}"

@@ -1,4 +1,4 @@
-"""What would happen if a master died now, in the JSON of the API; orchestrator has nothing like it."""
+"""Serializes failover rehearsals, an orchestray extension that predicts the result of a master failure."""
 
 from __future__ import annotations
 
@@ -46,9 +46,9 @@ class ExpectedLoss(TypedDict):
     AtLeastTransactions: int
     Transactions: str
     SeenSecondsAgo: int
-    """When the master was last seen; -1: never."""
+    """Seconds since the master was last seen, or -1 if it has never been seen."""
     IsLossless: bool
-    """Semi-sync keeps every write that was acknowledged to a client."""
+    """True if semi-sync preserves every write that was acknowledged to a client."""
     Message: str
 
 
@@ -69,15 +69,15 @@ class RecoveryHindrance(TypedDict):
     Kind: str
     Message: str
     Fix: str
-    """The key, grant or command that removes it."""
+    """The configuration key, grant or command that removes the obstacle."""
     EndsAt: str
-    """When it ends by itself; empty if it does not."""
+    """The time at which the obstacle expires. Empty if it does not expire."""
     SecondsLeft: int
 
 
 class RehearsedStep(PlanStep):
     Text: str
-    """``Description`` in brief."""
+    """A short form of ``Description``."""
     ExpectedMs: int
 
 
@@ -88,10 +88,10 @@ class Improvement(TypedDict):
 
 class SupposedLoss(TypedDict):
     Kind: str
-    """server or data-center."""
+    """Either ``server`` or ``data-center``."""
     Lost: str
     Outcome: str
-    """writes-continue, automatic-failover or needs-human."""
+    """One of ``writes-continue``, ``automatic-failover`` and ``needs-human``."""
     Detail: str
     Fix: str
 
@@ -99,28 +99,28 @@ class SupposedLoss(TypedDict):
 class DurabilityState(TypedDict):
     Policy: str
     Protection: str
-    """unrecorded, pending, protected or suspended."""
+    """One of ``unrecorded``, ``pending``, ``protected`` and ``suspended``."""
     Replicas: list[Key]
-    """Those recorded as able to acknowledge."""
+    """The replicas that are recorded as able to acknowledge transactions."""
     WaitCount: int
 
 
 class Rehearsal(TypedDict):
-    """What would happen if the master died now."""
+    """The detailed prediction of what would happen if the master failed now."""
 
     ClusterName: str
     ClusterAlias: str
     ClusterId: str
     MasterKey: Key
     IsMasterDead: bool
-    """It does not answer already."""
+    """True if the master is already unreachable."""
     Summary: str
     Analysis: str
-    """The code that its death would bring."""
+    """The analysis code that a failure of the master would produce."""
     SuccessorKey: Key
-    """Port 0: no replica would be promoted."""
+    """The replica that would be promoted. The port is 0 if there is none."""
     Refusal: str
-    """Why no replica would be promoted; else empty."""
+    """The reason why no replica would be promoted. Empty if there is a successor."""
     Loss: ExpectedLoss
     HeldBackBy: list[RecoveryHindrance]
     Candidates: list[CandidateRank]
@@ -128,21 +128,20 @@ class Rehearsal(TypedDict):
     Steps: list[RehearsedStep]
     Notes: list[str]
     Successor: Successor
-    """In short, as in the overview."""
+    """The short prediction that the overview also shows."""
     Headline: str
     LossSentence: str
-    """What would be lost; if nobody takes over, why."""
+    """Describes the data that would be lost, or explains why no replica would be promoted."""
     OnRequest: str
-    """What ``recover`` would do: it ignores switches, filters, downtimes and blocks."""
+    """The predicted result of a manual ``recover``, which ignores switches, filters, downtimes and blocks."""
     Better: list[Improvement]
-    """What would make the outcome better."""
     Survival: list[SupposedLoss]
-    """For each reachable server, the master first, and then for each data centre."""
+    """The effect of losing each reachable server (the master first), and then each data center."""
     Durability: DurabilityState
 
 
 class ClusterOutlook(TypedDict):
-    """A cluster in one line: what would happen if its master died now."""
+    """A one-line prediction of what would happen if the cluster's master failed now."""
 
     ClusterName: str
     ClusterAlias: str
@@ -153,12 +152,12 @@ class ClusterOutlook(TypedDict):
     SuccessorKey: Key
     AtLeastTransactionsLost: int
     IsHeldBack: bool
-    """No recovery would begin."""
+    """True if no automatic recovery would start."""
     Summary: str
 
 
 def rehearsal_to_wire(outlook: Outlook, topology: Topology, names: Names) -> Rehearsal:
-    """``topology`` is the one that it was made for."""
+    """Serialize a rehearsal. ``topology`` must be the snapshot that the outlook was computed from."""
     supposed = outlook.supposed
     record = supposed.master.durability if supposed.master is not None else NO_RECORD
     short = succession_of(outlook, topology, names, utc_now())
@@ -171,7 +170,7 @@ def rehearsal_to_wire(outlook: Outlook, topology: Topology, names: Names) -> Reh
         "ClusterAlias": cluster.alias,
         "ClusterId": cluster.id,
         "MasterKey": key_to_wire(cluster.master_key),
-        "IsMasterDead": _is_dead(outlook),
+        "IsMasterDead": _is_master_dead(outlook),
         "Summary": summary(outlook),
         "Analysis": supposed.finding.analysis.value if supposed.finding is not None else "",
         "SuccessorKey": key_to_wire(outlook.successor),
@@ -196,13 +195,13 @@ def rehearsal_to_wire(outlook: Outlook, topology: Topology, names: Names) -> Reh
         "Better": named(tuple(improvements(outlook, short, topology, names))),
         "Survival": [
             {
-                "Kind": one.kind,
-                "Lost": one.lost,
-                "Outcome": one.outcome.value,
-                "Detail": one.detail,
-                "Fix": one.fix,
+                "Kind": scenario.kind,
+                "Lost": scenario.lost,
+                "Outcome": scenario.outcome.value,
+                "Detail": scenario.detail,
+                "Fix": scenario.fix,
             }
-            for one in outlook.survival
+            for scenario in outlook.survival
         ],
         "Durability": {
             "Policy": supposed.durability_policy,
@@ -222,7 +221,7 @@ def cluster_outlook_to_wire(outlook: Outlook) -> ClusterOutlook:
         "ClusterId": cluster.id,
         "MasterKey": key_to_wire(cluster.master_key),
         "CountInstances": len(cluster.instance_keys),
-        "IsMasterDead": _is_dead(outlook),
+        "IsMasterDead": _is_master_dead(outlook),
         "SuccessorKey": key_to_wire(outlook.successor),
         "AtLeastTransactionsLost": rehearsal.loss.at_least if rehearsal is not None else 0,
         "IsHeldBack": bool(outlook.prevented_by),
@@ -231,7 +230,7 @@ def cluster_outlook_to_wire(outlook: Outlook) -> ClusterOutlook:
 
 
 def summary(outlook: Outlook) -> str:
-    """One line: who would take over and what would be lost, or why nobody would."""
+    """Summarize in one line which replica would be promoted and what would be lost, or why none would be."""
     supposed, prevented_by = outlook.supposed, outlook.prevented_by
     rehearsal, has_successor = supposed.rehearsal, outlook.successor.names_a_server
     decided = rehearsal.decided if rehearsal is not None else None
@@ -254,29 +253,29 @@ def loss_to_wire(loss: Loss | None, master: Instance | None) -> ExpectedLoss:
         "Transactions": loss.transactions if loss is not None else "",
         "SeenSecondsAgo": ago,
         "IsLossless": loss is not None and not loss.unprotected,
-        "Message": _in_words(loss, ago),
+        "Message": _describe_loss(loss, ago),
     }
 
 
-def _in_words(loss: Loss | None, ago: int) -> str:
+def _describe_loss(loss: Loss | None, ago: int) -> str:
     if loss is None or not loss.is_known or ago < 0:
-        return "unknown, because it is not known what the master had"
+        return "unknown, because the master's executed transactions are not known"
     if loss.at_least:
         return f"at least {loss.at_least} transactions, seen {ago} s ago"
     if not loss.unprotected:
-        return "nothing that was acknowledged (lossless semi-sync)"
-    return f"nothing that was seen {ago} s ago; newer writes can be lost ({loss.unprotected})"
+        return "no acknowledged transactions (lossless semi-sync)"
+    return f"no transactions as of {ago} s ago; newer writes can be lost ({loss.unprotected})"
 
 
 def ranking_to_wire(ranking: tuple[Ranked, ...]) -> list[CandidateRank]:
     return [
         {
             "Rank": rank,
-            "InstanceKey": key_to_wire(one.key),
-            "MayBePromoted": one.promotable,
-            "Reasons": list(one.reasons),
+            "InstanceKey": key_to_wire(ranked.key),
+            "MayBePromoted": ranked.promotable,
+            "Reasons": list(ranked.reasons),
         }
-        for rank, one in enumerate(ranking, 1)
+        for rank, ranked in enumerate(ranking, 1)
     ]
 
 
@@ -296,6 +295,6 @@ def _hindrance_to_wire(hindrance: Hindrance) -> RecoveryHindrance:
     }
 
 
-def _is_dead(outlook: Outlook) -> bool:
+def _is_master_dead(outlook: Outlook) -> bool:
     master = outlook.supposed.master
     return master is not None and master.last_check_outcome.is_silence

@@ -1,8 +1,7 @@
-"""What callers register, as requests that the acting node carries out: downtimes, maintenance, tags, pools …
+"""Requests that the leader executes to register downtimes, maintenance, tags, pools and similar data.
 
-A request checks its values, turns durations into times and writes to the store, which is the same for all
-nodes. Knows the store and the settings, not the inventory: the caller has resolved names of servers and
-clusters.
+A request validates its values, converts durations to timestamps, and writes to the store that all nodes
+share. It has no access to the inventory, so the caller must resolve server and cluster names first.
 """
 
 from __future__ import annotations

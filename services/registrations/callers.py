@@ -1,4 +1,4 @@
-"""Requests about callers of the API: what they asked for, and the tokens with which they logged in."""
+"""Requests that record the API calls of users and the access tokens that they log in with."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from services.registrations.request import Request, RequestContext
 
 __all__ = ["AuditRequest", "UseToken"]
 
-_CLOCKS_SECONDS = 3600
-"""A used token is remembered for so much longer than it is valid: the clocks of nodes may differ."""
+_CLOCK_SKEW_SECONDS = 3600
+"""How long a used token is remembered after it expires, to allow for clock skew between nodes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AuditRequest(Request[None]):
-    """``line`` is method and address of a request for a change."""
+    """Writes an API call that requests a change to the audit log. ``line`` holds its method and URL."""
 
     affects_topology: ClassVar[bool] = False
 
@@ -28,13 +28,13 @@ class AuditRequest(Request[None]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UseToken(Request[bool]):
-    """True the first time."""
+    """Marks an access token as used. The result is True only for the first use."""
 
     affects_topology: ClassVar[bool] = False
 
     token_id: str
 
     async def carry_out(self, context: RequestContext) -> bool:
-        until = shifted(context.now, context.settings.AccessTokenUseExpirySeconds + _CLOCKS_SECONDS)
+        until = shifted(context.now, context.settings.AccessTokenUseExpirySeconds + _CLOCK_SKEW_SECONDS)
         entry = context.entry("access-token", "logged in", by=self.by)
         return context.add_event(entry, if_true=await context.store.tokens.use(self.token_id, until, entry))

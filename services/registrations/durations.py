@@ -1,4 +1,4 @@
-"""Durations as callers write them: ``90s``, ``10m``, ``2h``, ``3d``, ``1w``."""
+"""Parses durations such as ``90s``, ``10m``, ``2h``, ``3d`` and ``1w``."""
 
 from __future__ import annotations
 
@@ -7,22 +7,22 @@ import re
 __all__ = ["InvalidDurationError", "seconds_of"]
 
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
-_WRITTEN = re.compile(r"([0-9]{1,9})([smhdw])")
+_DURATION = re.compile(r"([0-9]{1,9})([smhdw])")
 _LONGEST_SECONDS = 100 * 366 * 86_400
 
 
 class InvalidDurationError(ValueError):
-    """A text is no duration; the message shows the format."""
+    """A string is not a valid duration. The message shows the expected format."""
 
 
 def seconds_of(text: str) -> int:
-    """Raises InvalidDurationError, also for more than a hundred years."""
-    written = _WRITTEN.fullmatch(text.strip())
-    if written is None:
+    """Convert a duration to seconds. Raise InvalidDurationError if it is malformed or exceeds 100 years."""
+    match = _DURATION.fullmatch(text.strip())
+    if match is None:
         raise InvalidDurationError(
-            f"Invalid duration: {text[:40]!r}; write a number and s, m, h, d or w, such as 10m"
+            f"Invalid duration: {text[:40]!r}; use a number followed by s, m, h, d or w, such as 10m"
         )
-    seconds = int(written[1]) * _UNITS[written[2]]
+    seconds = int(match[1]) * _UNITS[match[2]]
     if seconds > _LONGEST_SECONDS:
         raise InvalidDurationError(f"Invalid duration: {text!r} is more than a hundred years")
     return seconds

@@ -1,4 +1,4 @@
-"""The request to add rows of orchestrator's tables."""
+"""The request that imports rows from orchestrator's backend tables."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ __all__ = ["Import"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Import(Request[tuple[dict[str, int], dict[str, int]]]):
-    """By table, how many rows were new, and how many unreadable."""
+    """Imports rows. The result gives the number of new rows and of unreadable rows in each table."""
 
     affects_recoveries: ClassVar[bool] = True
 
@@ -25,6 +25,6 @@ class Import(Request[tuple[dict[str, int], dict[str, int]]]):
         rows, unreadable = converted(self.tables, context.settings, context.now)
         text = json.dumps(rows)
         if len(text) > AGREED_CHARACTERS_MAX:
-            raise RefusedError("nothing was done: too many rows for one request; send them in parts")
+            raise RefusedError("nothing was done: too many rows for one request; send smaller batches")
         added = await context.store.imports.add(text, context.entry("import", "", by=self.by))
         return added, dict(unreadable)

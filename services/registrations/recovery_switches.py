@@ -1,4 +1,4 @@
-"""Requests that switch automatic recoveries off and on, for one cluster or for all."""
+"""Requests that disable and enable automatic recoveries, for one cluster or globally."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ from services.registrations.request import Request, RequestContext, checked_name
 __all__ = ["SwitchRecoveriesOff", "SwitchRecoveriesOn"]
 
 
-def _of(cluster: str) -> str:
+def _scope(cluster: str) -> str:
     return f"of cluster {cluster}" if cluster else "of all clusters"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SwitchRecoveriesOff(Request[None]):
-    """In place of an earlier one. ``seconds`` 0: until they are switched on."""
+    """Disables automatic recoveries, replacing any earlier request. If ``seconds`` is 0, it never expires."""
 
     affects_recoveries: ClassVar[bool] = True
 
     cluster_id: str = ""
-    """Empty: of all clusters."""
+    """Empty if the request applies to all clusters."""
     cluster: str = ""
-    """Its name, for the audit."""
+    """The cluster name to write to the audit log."""
     owner: str = ""
     reason: str = ""
     seconds: int = 0
@@ -38,7 +38,7 @@ class SwitchRecoveriesOff(Request[None]):
             begins_at=context.now,
             ends_at=shifted(context.now, self.seconds) if self.seconds else "",
         )
-        message = f"automatic recoveries {_of(self.cluster)} are switched off{off.details}"
+        message = f"automatic recoveries {_scope(self.cluster)} are switched off{off.details}"
         entry = context.entry("disable-recoveries", message, by=self.by)
         await context.store.registrations.disable_recoveries(off, entry)
         context.events.append(entry)
@@ -46,7 +46,7 @@ class SwitchRecoveriesOff(Request[None]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SwitchRecoveriesOn(Request[bool]):
-    """True if they were off."""
+    """Enables automatic recoveries. The result is True if they were disabled."""
 
     affects_recoveries: ClassVar[bool] = True
 
@@ -54,7 +54,7 @@ class SwitchRecoveriesOn(Request[bool]):
     cluster: str = ""
 
     async def carry_out(self, context: RequestContext) -> bool:
-        message = f"automatic recoveries {_of(self.cluster)} are switched on"
+        message = f"automatic recoveries {_scope(self.cluster)} are switched on"
         entry = context.entry("enable-recoveries", message, by=self.by)
         registrations = context.store.registrations
         return context.add_event(entry, if_true=await registrations.enable_recoveries(self.cluster_id, entry))

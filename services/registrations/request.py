@@ -1,4 +1,4 @@
-"""The base of all requests that change what is registered, and checks of what callers give."""
+"""The base class of all registration requests, and validators for user input."""
 
 from __future__ import annotations
 
@@ -29,27 +29,27 @@ T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
 AGREED_CHARACTERS_MAX = 300_000
-"""Limit of one raft command."""
+"""The maximum size of one raft command, in characters."""
 
 
 class RequestContext:
-    """The store and the settings at the moment of one request."""
+    """The store, settings and current time for the execution of one request."""
 
     def __init__(self, store: Store, settings: Settings) -> None:
         self.store = store
         self.settings = settings
         self.now = utc_now()
         self.events: list[AuditEntry] = []
-        """What was changed, to be shown in the node's event stream."""
+        """The changes to publish in the node's event stream."""
 
     def entry(self, kind: str, message: str, *, key: InstanceKey = NO_KEY, by: str = "") -> AuditEntry:
-        """For the audit; ``by`` is the user who sent the request, if that is known."""
+        """Create an audit entry. ``by`` is the user who sent the request, if known."""
         return AuditEntry(
             at=self.now, type=kind, instance=key, message=f"{message}, by {by}" if by else message
         )
 
     def add_event(self, entry: AuditEntry, *, if_true: T) -> T:
-        """Add an event if there was something to change. Returns ``if_true``."""
+        """Publish the entry as an event if the result ``if_true`` shows a change, and return that result."""
         if if_true:
             self.events.append(entry)
         return if_true
@@ -57,43 +57,43 @@ class RequestContext:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request(ABC, Generic[T_co]):
-    """Something to be registered. Sent twice, it has the effect of once."""
+    """An idempotent request to change the registered data."""
 
     affects_topology: ClassVar[bool] = True
-    """Whether it changes what is shown of instances or clusters, so that snapshots of them are outdated."""
+    """True if the request changes how instances or clusters are reported, which invalidates snapshots."""
 
     affects_recoveries: ClassVar[bool] = False
-    """Whether the Leader has to know of it at once."""
+    """True if the Leader actor must be notified of the change immediately."""
 
     by: str = ""
-    """The user who sent it, as the audit shows it."""
+    """The user who sent the request, as shown in the audit log."""
 
     @abstractmethod
     async def carry_out(self, context: RequestContext) -> T_co:
-        """Raises RefusedError if it makes no sense, or is not allowed; StoreError."""
+        """Execute the request. Raise RefusedError if it is invalid or forbidden, or StoreError on failure."""
 
 
 def checked_name(text: str, what: str) -> str:
-    """An owner, a value, an alias: may be empty."""
-    return _within(text, what, LONGEST_NAME)
+    """Validate the length of an owner, value or alias, which may be empty."""
+    return _check_length(text, what, LONGEST_NAME)
 
 
 def checked_word(text: str, what: str) -> str:
-    """A name of a tag, a pool or an attribute, without the blanks around it."""
-    word = _within(text.strip(), what, LONGEST_WORD)
+    """Validate the name of a tag, pool or attribute, and return it without surrounding whitespace."""
+    word = _check_length(text.strip(), what, LONGEST_WORD)
     if not word:
         raise RefusedError(f"{what} is empty")
     return word
 
 
 def checked_text(text: str, what: str) -> str:
-    return _within(text, what, LONGEST_TEXT)
+    return _check_length(text, what, LONGEST_TEXT)
 
 
 def checked_host(text: str, what: str = "the host name") -> str:
-    host = _within(text, what, LONGEST_NAME)
+    host = _check_length(text, what, LONGEST_NAME)
     if not host or any(character.isspace() for character in host):
-        raise RefusedError(f"{what} is empty, or has blanks in it: {host!r}")
+        raise RefusedError(f"{what} is empty or contains whitespace: {host!r}")
     return host
 
 
@@ -102,7 +102,7 @@ def checked_key(key: InstanceKey) -> InstanceKey:
     return key
 
 
-def _within(text: str, what: str, limit: int) -> str:
+def _check_length(text: str, what: str, limit: int) -> str:
     if len(text) > limit:
-        raise RefusedError(f"{what} has {len(text)} characters: give {limit} at most")
+        raise RefusedError(f"{what} has {len(text)} characters: the maximum is {limit}")
     return text

@@ -1,4 +1,4 @@
-"""Requests about single servers: promotion rule, downtime, maintenance, the name of a host."""
+"""Requests that set a server's promotion rule, downtime, maintenance or virtual hostname."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ __all__ = [
 ]
 
 DEFAULT_SECONDS = 600
-"""Maintenance lasts so long, and a downtime without a duration."""
+"""The duration of maintenance, and the default duration of a downtime."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegisterCandidate(Request[None]):
-    """``rule``: prefer, neutral, prefer_not or must_not; for CandidateInstanceExpireMinutes."""
+    """Sets a promotion rule (prefer, neutral, prefer_not or must_not) for CandidateInstanceExpireMinutes."""
 
     key: InstanceKey
     rule: str
@@ -53,7 +53,7 @@ class RegisterCandidate(Request[None]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BeginDowntime(Request[None]):
-    """In place of one that lasts. ``seconds`` 0: as long as maintenance."""
+    """Starts a downtime, replacing any active one. If ``seconds`` is 0, it lasts DEFAULT_SECONDS."""
 
     key: InstanceKey
     owner: str
@@ -75,7 +75,7 @@ class BeginDowntime(Request[None]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EndDowntime(Request[bool]):
-    """True if there was one."""
+    """Ends a server's downtime. The result is True if the server was downtimed."""
 
     key: InstanceKey
 
@@ -88,7 +88,7 @@ class EndDowntime(Request[bool]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BeginMaintenance(Request[int]):
-    """Its number; 0 if the server is in maintenance already."""
+    """Starts maintenance. The result is the maintenance ID, or 0 if the server is already in maintenance."""
 
     key: InstanceKey
     owner: str
@@ -110,7 +110,7 @@ class BeginMaintenance(Request[int]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EndMaintenance(Request[bool]):
-    """True if there was one."""
+    """Ends a server's maintenance. The result is True if the server was in maintenance."""
 
     key: InstanceKey
 
@@ -120,13 +120,13 @@ class EndMaintenance(Request[bool]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EndMaintenanceNumbered(Request[bool]):
-    """True if there was one."""
+    """Ends the maintenance with the given ID. The result is True if it was active."""
 
     number: int
 
     async def carry_out(self, context: RequestContext) -> bool:
-        lasting = await context.store.registrations.maintenances(context.now)
-        key = next((one.key for one in lasting if one.id == self.number), None)
+        active = await context.store.registrations.maintenances(context.now)
+        key = next((maintenance.key for maintenance in active if maintenance.id == self.number), None)
         return key is not None and await _end_maintenance(context, key, self.by, self.number)
 
 
@@ -134,18 +134,18 @@ async def _end_maintenance(
     context: RequestContext, key: InstanceKey, by: str, number: int | None = None
 ) -> bool:
     entry = context.entry("end-maintenance", "maintenance ended", key=key, by=by)
-    there_was = await context.store.registrations.end_maintenance(key, entry, number=number)
-    return context.add_event(entry, if_true=there_was)
+    was_active = await context.store.registrations.end_maintenance(key, entry, number=number)
+    return context.add_event(entry, if_true=was_active)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegisterUnresolve(Request[None]):
-    """Have replicas use ``hostname`` for the host of ``key``, for ExpiryHostnameResolvesMinutes."""
+    """Makes replicas connect to the server by a virtual hostname, for ExpiryHostnameResolvesMinutes."""
 
     key: InstanceKey
     hostname: str
     warning: str = ""
-    """Why replicas may not be able to use the name."""
+    """The reason why replicas might be unable to use the hostname."""
 
     async def carry_out(self, context: RequestContext) -> None:
         unresolve = HostnameUnresolve(
@@ -162,13 +162,13 @@ class RegisterUnresolve(Request[None]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeregisterUnresolve(Request[bool]):
-    """True if there was one."""
+    """Removes a server's virtual hostname. The result is True if one was registered."""
 
     key: InstanceKey
 
     async def carry_out(self, context: RequestContext) -> bool:
         host = self.key.hostname
-        message = f"{host} goes by its own name"
+        message = f"removed the virtual hostname of {host}"
         entry = context.entry("deregister-hostname-unresolve", message, key=self.key, by=self.by)
         return context.add_event(
             entry, if_true=await context.store.registrations.deregister_unresolve(host, entry)

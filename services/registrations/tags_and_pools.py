@@ -1,4 +1,4 @@
-"""Requests about tags, pools, aliases of clusters and attributes of hosts."""
+"""Requests that change tags, pools, cluster aliases and host attributes."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class PutTag(Request[None]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemoveTag(Request[tuple[InstanceKey, ...]]):
-    """From one server, or with NO_KEY from all. Returns those that had it."""
+    """Removes a tag from one server, or from all with NO_KEY. The result lists the servers that had it."""
 
     affects_topology = False
 
@@ -54,9 +54,9 @@ class RemoveTag(Request[tuple[InstanceKey, ...]]):
 
     async def carry_out(self, context: RequestContext) -> tuple[InstanceKey, ...]:
         if self.term.negated:
-            raise RefusedError(f"untag: ~{self.term.name} is no tag that could be removed")
+            raise RefusedError(f"untag: cannot remove the negated tag ~{self.term.name}")
         if self.key == NO_KEY and self.term.value is None:
-            raise RefusedError(f"untag: give an instance, or a value: {self.term.name}=value")
+            raise RefusedError(f"untag: specify an instance or a tag value: {self.term.name}=value")
         value = "" if self.term.value is None else f"={self.term.value}"
         entry = context.entry("delete-instance-tag", f"{self.term.name}{value}", by=self.by)
         removed = await context.store.tags.remove(self.term, key=self.key, audit=entry)
@@ -68,7 +68,7 @@ class RemoveTag(Request[tuple[InstanceKey, ...]]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SubmitPool(Request[None]):
-    """The whole content of a pool, for InstancePoolExpiryMinutes."""
+    """Replaces all members of a pool. The membership expires after InstancePoolExpiryMinutes."""
 
     affects_topology = False
 
@@ -88,7 +88,7 @@ class SubmitPool(Request[None]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetClusterAlias(Request[None]):
-    """The cluster keeps it when its master changes. An empty one lets its servers suggest an alias again."""
+    """Sets a cluster alias that survives master changes. An empty alias restores the suggested one."""
 
     cluster_id: str
     cluster_name: str
@@ -96,17 +96,15 @@ class SetClusterAlias(Request[None]):
 
     async def carry_out(self, context: RequestContext) -> None:
         alias = checked_name(self.alias.strip(), "the alias")
-        message = f"cluster {self.cluster_name}: {alias or 'the alias that its servers suggest'}"
+        message = f"cluster {self.cluster_name}: {alias or 'reset to the alias suggested by its servers'}"
         entry = context.entry("set-cluster-alias", message, by=self.by)
         if not await context.store.clusters.set_alias(self.cluster_id, alias, entry):
-            raise RefusedError(f"cluster {self.cluster_name} has no identity yet: ask again in some seconds")
+            raise RefusedError(f"cluster {self.cluster_name} has no ID yet: try again in a few seconds")
         context.events.append(entry)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PutAttribute(Request[None]):
-    """A named value of a host."""
-
     affects_topology = False
 
     hostname: str

@@ -1,4 +1,4 @@
-"""Snapshots of topologies as text in the audit, on request and at intervals."""
+"""Writes text snapshots of cluster topologies to the audit log, on request and periodically."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ __all__ = ["RegularSnapshots", "SnapshotCluster", "snapshots_of"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SnapshotCluster(Request[None]):
-    """Write a cluster's tree to the audit, under its master's name."""
+    """Writes a cluster's topology tree to the audit log, under the name of its master."""
 
     affects_topology = False
 
@@ -28,7 +28,7 @@ class SnapshotCluster(Request[None]):
     async def carry_out(self, context: RequestContext) -> None:
         if len(self.text) > AGREED_CHARACTERS_MAX:
             raise RefusedError(
-                f"the tree of {self.key} has {len(self.text)} characters: {AGREED_CHARACTERS_MAX} can be kept"
+                f"the tree of {self.key} has {len(self.text)} characters (maximum: {AGREED_CHARACTERS_MAX})"
             )
         await context.store.audit.add(
             context.entry("snapshot-topologies", f"\n{self.text}", key=checked_key(self.key), by=self.by)
@@ -36,7 +36,6 @@ class SnapshotCluster(Request[None]):
 
 
 def snapshots_of(topology: Topology, settings: Settings, *, by: str = "") -> tuple[SnapshotCluster, ...]:
-    """One for each cluster of the topology."""
     policy = render_policy(settings)
     return tuple(
         SnapshotCluster(
@@ -47,7 +46,7 @@ def snapshots_of(topology: Topology, settings: Settings, *, by: str = "") -> tup
 
 
 class RegularSnapshots:
-    """Every SnapshotTopologiesIntervalHours, counted from ``now``, seconds of one monotonic clock."""
+    """Takes snapshots every SnapshotTopologiesIntervalHours, counted from the monotonic time ``now``."""
 
     def __init__(self, now: float) -> None:
         self._last_at = now
@@ -59,7 +58,7 @@ class RegularSnapshots:
         now: float,
         register: Callable[[SnapshotCluster], Awaitable[None]],
     ) -> None:
-        """One that fails is not repeated before the next interval. Raises what ``register`` raises."""
+        """Take snapshots if due. Errors from ``register`` propagate, with no retry until the next period."""
         hours = settings.SnapshotTopologiesIntervalHours
         if not hours or now - self._last_at < 3600.0 * hours:
             return

@@ -1,1 +1,1 @@
-"""The JSON that the web page reads, a type for each view. `services.views` makes the states and sentences."""
+"""The JSON types for each view of the web page. `services.views` computes the states and display texts."""

@@ -1,4 +1,4 @@
-"""Clusters in the overview, each with its state and with what would happen if its master died now."""
+"""JSON types for the cluster overview: each cluster's state and the predicted outcome of a failover."""
 
 from __future__ import annotations
 
@@ -11,38 +11,38 @@ from api.wire.json_types import Key
 __all__ = ["ClusterState", "Overview", "Protection", "Standing", "Successor", "Tone"]
 
 Tone = Literal["down", "warn", "run", "done", "pause", "left", "ok"]
-"""Colour and shape of a state. ``left``: an old master that was left behind."""
+"""Selects the color and icon of a state. ``left`` marks an old master that has not rejoined its cluster."""
 
 
 class Protection(TypedDict):
-    """What keeps a write that a client was told is committed."""
+    """The mechanism that protects committed transactions from being lost."""
 
     Kind: Literal["lossless", "semi-sync", "async", "group", "unknown"]
     Word: str
     Detail: str
     Sentence: str
-    """The settings in force."""
+    """A description of the settings in effect."""
 
 
 class Successor(TypedDict):
-    """What would happen if the master died now."""
+    """The predicted outcome if the master failed now."""
 
     Outcome: Literal["safe", "loss", "none"]
     InstanceKey: Key
-    """Port 0: nobody."""
+    """The replica that would be promoted. The port is 0 if there is none."""
     Name: str
     Seconds: float | None
-    """Without writes; null: not known, or nobody takes over."""
+    """The expected write outage. Null if it is unknown or no replica would be promoted."""
     Loss: str
     Reason: str
-    """Why nobody takes over."""
+    """The reason why no replica would be promoted."""
 
 
 class ClusterState(TypedDict):
     ClusterName: str
     ClusterAlias: str
     ClusterId: str
-    """Stays the same when the master changes."""
+    """An identifier that stays the same when the master changes."""
     State: Literal[
         "No master",
         "Recovering",
@@ -58,60 +58,60 @@ class ClusterState(TypedDict):
     ]
     Tone: Tone
     Rank: int
-    """0 is the worst. From 6 on the cluster is fine."""
+    """The sort order by severity. 0 is the worst state, and 6 or higher means that the cluster is fine."""
     Sentence: str
-    """What is wrong; empty if nothing is."""
+    """A description of the problem. Empty if there is none."""
     MasterKey: Key
     MasterName: str
     IsMasterReachable: bool
     CountInstances: int
     CountFindings: int
     LagSeconds: int | None
-    """Of the replica that is most behind, and not on purpose; null: not known, or there is no master."""
+    """The highest replica lag, excluding intentional delay. Null if it is unknown or there is no master."""
     LagTrend: list[int | None]
-    """The worst of each of the last 30 minutes, the newest last. Empty: never behind."""
+    """The highest lag in each of the last 30 minutes, oldest first. Empty if there was no lag."""
     Protection: Protection
     Successor: Successor
     CandidateKey: Key
-    """The best replica, even if automatic failover is off or blocked; port 0: none."""
+    """The best replica, even if automatic failover is disabled or blocked. The port is 0 if there is none."""
     CandidateName: str
     IsBlocked: bool
-    """An earlier recovery blocks automatic failover until it is acknowledged."""
+    """True if automatic failover is blocked until an earlier recovery is acknowledged."""
     HeldBackBy: str
-    """Why no automatic recovery would begin now; empty if one would."""
+    """The reason why an automatic recovery would not start now. Empty if it would start."""
     RecoveriesOff: str
-    """Since when and by whom recoveries of this cluster alone are switched off; empty if they are not."""
+    """States when and by whom recoveries were disabled for this particular cluster. Empty otherwise."""
     RecoveryUID: str
-    """Of the recovery that runs, was refused, or is not acknowledged."""
+    """The UID of the recovery that is running, was refused, or has not been acknowledged."""
     Flavor: str
     Versions: list[str]
 
 
 class Standing(TypedDict):
-    """The state of everything in a sentence, and who acts."""
+    """A summary of the state of all clusters, and the identity of the leader."""
 
     Time: str
     Node: str
     ActingNode: str
-    """Empty: no node acts."""
+    """The name of the leader. Empty if there is no leader."""
     Term: int
     IsHealthy: bool
     Error: str
     Warnings: list[str]
     RecoveriesEnabled: bool
     RecoveriesOff: str
-    """Since when and by whom they are switched off, in words."""
+    """States when and by whom recoveries were disabled globally."""
     CountUnacknowledged: int
     Tone: Tone
     Headline: str
     HeadlineClusters: list[str]
-    """Names of the clusters whose aliases the headline has, in its order."""
+    """The names of the clusters whose aliases appear in the headline, in the same order."""
     Detail: str
     Title: str
-    """Of the browser's tab."""
+    """The title of the browser tab."""
 
 
 class Overview(TypedDict):
     Standing: Standing
     Clusters: list[ClusterState]
-    """The worst first, then by alias."""
+    """The clusters, sorted by severity (worst first) and then by alias."""

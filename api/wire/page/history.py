@@ -1,4 +1,4 @@
-"""What happened: the general audit and recoveries, each entry as a sentence."""
+"""JSON types for the history view, which describes each audit entry and recovery in one sentence."""
 
 from __future__ import annotations
 
@@ -16,19 +16,18 @@ class HistoryEntry(TypedDict):
     At: str
     Kind: Literal["recovery", "finding", "change", "node"]
     Type: str
-    """As in ``audit``: ``begin-downtime``."""
+    """The audit entry type, such as ``begin-downtime``."""
     ClusterName: str
-    """The present cluster of the server; empty if that is in none."""
+    """The cluster that the server currently belongs to. Empty if there is none."""
     ClusterAlias: str
     InstanceKey: Key
-    """Port 0: no server is meant."""
+    """The port is 0 if the entry does not concern a server."""
     RecoveryUID: str
-    """Of a recovery."""
     Sentence: str
 
 
 class History(TypedDict):
     Entries: list[HistoryEntry]
-    """The newest first."""
+    """The entries, newest first."""
     Before: str
-    """Pass it as ``before`` for the next page; empty: there is none."""
+    """The value to pass as ``before`` to get the next page. Empty on the last page."""

@@ -1,4 +1,4 @@
-"""Values of `services.views` in the JSON of the page: each field under its name, in PascalCase."""
+"""Converts the dataclasses of `services.views` to JSON objects for the web page."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ __all__ = ["named"]
 
 
 @lru_cache(maxsize=1024)
-def _pascal(name: str) -> str:
+def _pascal_case(name: str) -> str:
     return "".join(part.capitalize() for part in name.split("_")).replace("Uid", "UID")
 
 
 def named(value: Any) -> Any:
-    """``no_writes_ms`` becomes ``NoWritesMs``."""
+    """Convert a value to JSON recursively, with PascalCase keys: ``no_writes_ms`` becomes ``NoWritesMs``."""
     if isinstance(value, InstanceKey):
         return key_to_wire(value)
     if is_dataclass(value) and not isinstance(value, type):
-        return {_pascal(field.name): named(getattr(value, field.name)) for field in fields(value)}
+        return {_pascal_case(field.name): named(getattr(value, field.name)) for field in fields(value)}
     if isinstance(value, Sequence) and not isinstance(value, str):
-        return [named(one) for one in value]
+        return [named(item) for item in value]
     return value

@@ -1,4 +1,4 @@
-"""The nodes of the setup: which acts, how well each polls the servers, and which acted before."""
+"""JSON types for the nodes view: the current and previous leaders, and each node's polling statistics."""
 
 from __future__ import annotations
 
@@ -10,8 +10,6 @@ __all__ = ["NodeState", "Nodes", "PollMinute", "Term"]
 
 
 class PollMinute(TypedDict):
-    """The polls of one minute."""
-
     At: str
     Polls: int
     Failed: int
@@ -23,14 +21,14 @@ class NodeState(TypedDict):
     Name: str
     Host: str
     Version: str
-    """Empty: not known here."""
+    """Empty if the responding node does not know the version."""
     IsThis: bool
-    """The node that replies."""
+    """True for the node that served this response."""
     Acts: bool
     Tone: Tone
     Sentence: str
     Minutes: list[PollMinute] | None
-    """Of the last hour, the newest last; null: not known here, ask that node."""
+    """Statistics for the last hour, oldest first. Null if they must be requested from that node itself."""
 
 
 class Term(TypedDict):
@@ -44,7 +42,7 @@ class Nodes(TypedDict):
     Tone: Tone
     Sentence: str
     Detail: str
-    """What happens if a node is lost."""
+    """Describes what would happen if a node failed."""
     Setup: str
     ActingNode: str
     Term: int
@@ -52,4 +50,4 @@ class Nodes(TypedDict):
     CountInstances: int
     Nodes: list[NodeState]
     Terms: list[Term]
-    """Of the last 7 days, the newest last, as far as this node knows."""
+    """The leadership terms of the last 7 days that this node knows of, oldest first."""

@@ -1,4 +1,4 @@
-"""Who looks at the page, what they may do, and how the page shows things."""
+"""The JSON type for a web session: the user, the user's permissions, and the display settings."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ __all__ = ["Session"]
 
 class Session(TypedDict):
     User: str
-    """Empty if the method of authentication has no users."""
+    """Empty if the authentication method does not identify users."""
     MayChange: bool
     NoRecoveryReason: str
-    """Why changes are refused to this user."""
+    """The reason why this user is not allowed to make changes."""
     Node: str
     Version: str
     URLPrefix: str
-    """``/prefix``, or empty."""
+    """The URL prefix with its leading slash, or an empty string."""
     Time: str
-    """UTC, of the node."""
+    """The current time on the node, in UTC."""
     ReasonableLagSeconds: int
     IsAuditKept: bool
-    """False: AuditToBackendDB is off, and the audit is empty."""
+    """False if AuditToBackendDB is disabled, in which case the audit log is empty."""
     Message: str
-    """WebMessage: a text for everybody."""
+    """The WebMessage setting, which is shown to all users."""

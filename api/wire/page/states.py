@@ -1,4 +1,4 @@
-"""Clusters and servers with their states, in the JSON of the page."""
+"""Serializes the states of clusters and servers for the web page."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def standing_to_wire(node: Node, overview: Overview) -> Standing:
         ClusterHealth(line.cluster.name, line.cluster.alias, line.state.health) for line in overview.lines
     ]
     headline = headline_of(states)
-    off = next((one for one in overview.holding.off if not one.cluster_id), None)
+    off = next((switch for switch in overview.holding.off if not switch.cluster_id), None)
     return {
         "Time": utc_now(),
         "Node": me,
@@ -77,14 +77,14 @@ def off_in_words(off: RecoveriesOff | None) -> str:
     return f"switched off{since}{off.details}"
 
 
-def succession_to_wire(found: Succession) -> Successor:
+def succession_to_wire(succession: Succession) -> Successor:
     wire = {
-        "Outcome": found.outcome,
-        "InstanceKey": key_to_wire(found.key),
-        "Name": found.name,
-        "Seconds": found.seconds,
-        "Loss": found.loss,
-        "Reason": found.reason,
+        "Outcome": succession.outcome,
+        "InstanceKey": key_to_wire(succession.key),
+        "Name": succession.name,
+        "Seconds": succession.seconds,
+        "Loss": succession.loss,
+        "Reason": succession.reason,
     }
     return cast(Successor, wire)
 
@@ -104,7 +104,7 @@ def cluster_state_to_wire(line: ClusterLine) -> ClusterState:
         "MasterName": line.about.name(cluster.master_key),
         "IsMasterReachable": master is not None and master.last_check_outcome.is_answer,
         "CountInstances": len(line.servers),
-        "CountFindings": sum(one.tone in ("warn", "down") for one in line.statuses.values()),
+        "CountFindings": sum(status.tone in ("warn", "down") for status in line.statuses.values()),
         "LagSeconds": line.lag_seconds,
         "LagTrend": line.lag_trend,
         "Protection": {
@@ -121,140 +121,141 @@ def cluster_state_to_wire(line: ClusterLine) -> ClusterState:
         "RecoveriesOff": off_in_words(line.recoveries_off),
         "RecoveryUID": state.recovery_uid,
         "Flavor": master.flavor if master is not None else "",
-        "Versions": sorted({one.version for one in line.servers if one.seen_at}),
+        "Versions": sorted({server.version for server in line.servers if server.seen_at}),
     }
     return cast(ClusterState, wire)
 
 
 @dataclass(frozen=True, slots=True)
 class Registered:
-    """What people registered about servers, as the page lists it."""
+    """The tags and pools registered for each server, formatted for the web page."""
 
     tags: Mapping[InstanceKey, Sequence[str]]
     pools: Mapping[InstanceKey, Sequence[str]]
 
     @classmethod
     def of(cls, tags: Iterable[InstanceTag], pools: Iterable[PoolMember]) -> Registered:
-        found_tags, found_pools = (
+        tags_by_server, pools_by_server = (
             defaultdict[InstanceKey, list[str]](list),
             defaultdict[InstanceKey, list[str]](list),
         )
         for tag in tags:
-            found_tags[tag.key].append(f"{tag.name}={tag.value}" if tag.value else tag.name)
+            tags_by_server[tag.key].append(f"{tag.name}={tag.value}" if tag.value else tag.name)
         for member in pools:
-            found_pools[member.key].append(member.pool)
-        return cls(found_tags, found_pools)
+            pools_by_server[member.key].append(member.pool)
+        return cls(tags_by_server, pools_by_server)
 
 
 def server_states_to_wire(line: ClusterLine, node: Node, registered: Registered) -> list[ServerState]:
     counts: defaultdict[InstanceKey, int] = defaultdict(int)
-    for one in line.servers:
-        counts[one.master_key] += 1
-    places = _places(line)
+    for server in line.servers:
+        counts[server.master_key] += 1
+    places = _promotion_positions(line)
     return [
-        _server(one, line, node, registered, (counts[one.key], places.get(one.key, "")))
-        for one in line.servers
+        _server_to_wire(server, line, node, registered, (counts[server.key], places.get(server.key, "")))
+        for server in line.servers
     ]
 
 
-def _places(line: ClusterLine) -> dict[InstanceKey, str]:
-    """Of each replica of the master: its place in the line, or why it would not be promoted."""
+def _promotion_positions(line: ClusterLine) -> dict[InstanceKey, str]:
+    """Describe each replica's position in the promotion order, or why it would not be promoted."""
     rehearsal = line.outlook.supposed.rehearsal
     ranking: Sequence[Ranked] = rehearsal.decided.ranking if rehearsal is not None else ()
-    places, place = {line.cluster.master_key: "The one that died"}, 0
-    for one in ranking:
-        if one.promotable:
+    places, place = {line.cluster.master_key: "The failed master"}, 0
+    for ranked in ranking:
+        if ranked.promotable:
             place += 1
-            places[one.key] = f"No. {place} in line" if place > 1 else "The next master"
+            places[ranked.key] = f"No. {place} in line" if place > 1 else "The next master"
         else:
-            places[one.key] = f"Not promoted: {one.reasons[0]}" if one.reasons else "Not promoted"
+            places[ranked.key] = f"Not promoted: {ranked.reasons[0]}" if ranked.reasons else "Not promoted"
     return places
 
 
-def _server(
-    one: Instance, line: ClusterLine, node: Node, registered: Registered, more: tuple[int, str]
+def _server_to_wire(
+    server: Instance, line: ClusterLine, node: Node, registered: Registered, more: tuple[int, str]
 ) -> ServerState:
-    status, about = line.statuses[one.key], line.about
+    status, about = line.statuses[server.key], line.about
     count_replicas, place = more
-    is_known = one.last_check_outcome is CheckOutcome.OK
-    errors = (one.last_sql_error, one.last_io_error, "" if is_known else one.last_check_error)
-    is_master, errant = one.key == line.cluster.master_key, errant_or_extra(one, line.master)
+    is_known = server.last_check_outcome is CheckOutcome.OK
+    errors = (server.last_sql_error, server.last_io_error, "" if is_known else server.last_check_error)
+    is_master, errant = server.key == line.cluster.master_key, errant_or_extra(server, line.master)
     wire: dict[str, Any] = {
-        "InstanceKey": key_to_wire(one.key),
-        "Name": about.name(one.key),
-        "Role": _role(one, line, count_replicas),
-        "SourceKey": key_to_wire(one.master_key if one.master_key.names_a_server else NO_KEY),
-        "Depth": one.replication_depth,
+        "InstanceKey": key_to_wire(server.key),
+        "Name": about.name(server.key),
+        "Role": _role(server, line, count_replicas),
+        "SourceKey": key_to_wire(server.master_key if server.master_key.names_a_server else NO_KEY),
+        "Depth": server.replication_depth,
         "CountReplicas": count_replicas,
         "Tone": status.tone,
         "Brief": status.brief,
         "Sentence": status.sentence,
-        "IsReachable": one.last_check_outcome.is_answer,
-        "Link": link_of(one, one, about),
-        "Receiver": _THREADS[one.receiver_state] if is_known else "unknown",
-        "Applier": _THREADS[one.applier_state] if is_known else "unknown",
-        "LagSeconds": lag_of(one) if is_known else None,
-        "LagTrend": node.past.trend((one.key,), line.made_at),
-        "DelaySeconds": one.sql_delay_seconds,
-        "QueuedTransactions": queued_transactions(one) if is_known else None,
+        "IsReachable": server.last_check_outcome.is_answer,
+        "Link": link_of(server, server, about),
+        "Receiver": _THREADS[server.receiver_state] if is_known else "unknown",
+        "Applier": _THREADS[server.applier_state] if is_known else "unknown",
+        "LagSeconds": lag_of(server) if is_known else None,
+        "LagTrend": node.past.trend((server.key,), line.made_at),
+        "DelaySeconds": server.sql_delay_seconds,
+        "QueuedTransactions": queued_transactions(server) if is_known else None,
         "Error": next(filter(None, errors), ""),
-        "IsReadOnly": one.read_only,
-        "Version": one.version,
-        "Flavor": one.flavor,
-        "DataCenter": one.data_center,
-        "Region": one.region,
-        "Environment": one.physical_environment,
-        "HasBinlog": one.log_bin_enabled,
-        "BinlogFormat": one.binlog_format,
-        "IsSemiSync": one.semi_sync_master_status if is_master else one.semi_sync_replica_status,
-        "GtidMode": one.gtid_mode or ("ON" if one.using_mariadb_gtid or one.gtid_binlog_state else ""),
+        "IsReadOnly": server.read_only,
+        "Version": server.version,
+        "Flavor": server.flavor,
+        "DataCenter": server.data_center,
+        "Region": server.region,
+        "Environment": server.physical_environment,
+        "HasBinlog": server.log_bin_enabled,
+        "BinlogFormat": server.binlog_format,
+        "IsSemiSync": server.semi_sync_master_status if is_master else server.semi_sync_replica_status,
+        "GtidMode": server.gtid_mode
+        or ("ON" if server.using_mariadb_gtid or server.gtid_binlog_state else ""),
         "ErrantGtidSet": errant,
-        "CountErrant": _count(errant, mariadb=one.is_mariadb),
-        "PromotionRule": one.promotion_rule,
+        "CountErrant": _count_transactions(errant, mariadb=server.is_mariadb),
+        "PromotionRule": server.promotion_rule,
         "IfMasterDied": place or "Not in line: it does not replicate from the master",
         "Downtime": None,
-        "Maintenance": one.maintenance,
-        "Tags": registered.tags.get(one.key, []),
-        "Pools": registered.pools.get(one.key, []),
-        "Channels": [_channel(one, each, line) for each in one.source_channels]
-        if one.has_several_sources
+        "Maintenance": server.maintenance,
+        "Tags": registered.tags.get(server.key, []),
+        "Pools": registered.pools.get(server.key, []),
+        "Channels": [_channel_to_wire(server, channel, line) for channel in server.source_channels]
+        if server.has_several_sources
         else [],
         "Group": None,
         "Moving": {
-            "ExecutedGtidSet": one.executed,
-            "BinlogCoordinates": str(one.self_coordinates) if one.log_bin_enabled else "",
-            "UptimeSeconds": one.uptime_seconds,
-            "LastSeen": one.last_seen_timestamp,
+            "ExecutedGtidSet": server.executed,
+            "BinlogCoordinates": str(server.self_coordinates) if server.log_bin_enabled else "",
+            "UptimeSeconds": server.uptime_seconds,
+            "LastSeen": server.last_seen_timestamp,
         },
     }
-    if one.is_downtimed:
+    if server.is_downtimed:
         wire["Downtime"] = {
-            "Owner": one.downtime_owner,
-            "Reason": one.downtime_reason,
-            "EndsAt": one.downtime_end_timestamp,
+            "Owner": server.downtime_owner,
+            "Reason": server.downtime_reason,
+            "EndsAt": server.downtime_end_timestamp,
         }
-    if one.replication_group_name:
+    if server.replication_group_name:
         wire["Group"] = {
-            "Name": one.replication_group_name,
-            "Role": one.replication_group_member_role,
-            "State": one.replication_group_member_state,
-            "IsSinglePrimary": one.replication_group_is_single_primary,
+            "Name": server.replication_group_name,
+            "Role": server.replication_group_member_role,
+            "State": server.replication_group_member_state,
+            "IsSinglePrimary": server.replication_group_is_single_primary,
         }
     return cast(ServerState, wire)
 
 
-def _role(one: Instance, line: ClusterLine, count_replicas: int) -> str:
+def _role(server: Instance, line: ClusterLine, count_replicas: int) -> str:
     roles = (
-        (one.key in line.old_masters, "old master"),
-        (one.is_group_member, "group member"),
-        (one.is_co_master, "co-master"),
-        (one.key == line.cluster.master_key, "master"),
+        (server.key in line.old_masters, "old master"),
+        (server.is_group_member, "group member"),
+        (server.is_co_master, "co-master"),
+        (server.key == line.cluster.master_key, "master"),
         (count_replicas > 0, "intermediate master"),
     )
     return next((role for holds, role in roles if holds), "replica")
 
 
-def _channel(server: Instance, channel: Channel, line: ClusterLine) -> ChannelState:
+def _channel_to_wire(server: Instance, channel: Channel, line: ClusterLine) -> ChannelState:
     wire = {
         "Name": channel.name,
         "SourceKey": key_to_wire(channel.master_key),
@@ -267,7 +268,7 @@ def _channel(server: Instance, channel: Channel, line: ClusterLine) -> ChannelSt
     return cast(ChannelState, wire)
 
 
-def _count(gtids: str, *, mariadb: bool) -> int:
+def _count_transactions(gtids: str, *, mariadb: bool) -> int:
     try:
         return parse_gtids(gtids, mariadb=mariadb).count if gtids else 0
     except GtidSyntaxError:

@@ -1,4 +1,4 @@
-"""The events of ``v2/stream``, each with the type of its data."""
+"""The payload types of the events that ``v2/stream`` sends."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ __all__ = ["ClustersChanged", "ServersChanged"]
 
 
 class ClustersChanged(TypedDict):
-    """``clusters``."""
+    """The payload of the ``clusters`` event."""
 
     IsComplete: bool
-    """These are all clusters: the first event of each connection. Else those that changed."""
+    """True in the first event of a connection, which lists all clusters. Later events list only changes."""
     Clusters: list[ClusterState]
     Gone: list[str]
-    """Names."""
+    """The names of the clusters that were removed."""
 
 
 class ServersChanged(TypedDict):
-    """``servers``: of the cluster that the stream was opened for."""
+    """The payload of the ``servers`` event, for the cluster that the stream was opened for."""
 
     ClusterName: str
     IsComplete: bool
     Servers: list[ServerState]
     Gone: list[str]
-    """``host:port``."""
+    """The servers that were removed, as ``host:port``."""

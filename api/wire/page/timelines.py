@@ -1,4 +1,4 @@
-"""A recovery as the page shows it: what was seen, each step in time, hooks, the trees before and after."""
+"""JSON types for a recovery's timeline: its evidence, steps and hooks, and the topology before and after."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ __all__ = [
 class TimelineStep(TypedDict):
     Phase: Literal["See", "Freeze", "Rank", "Prepare", "Close", "Open", "Re-point", "Verify", "Undo", "Tell"]
     InstanceKey: Key
-    """Port 0: none."""
+    """The port is 0 if the step does not concern a server."""
     Name: str
     Text: str
     State: Literal["next", "now", "past", "failed"]
     BeginMs: int | None
-    """Since the begin of the recovery; null: not yet."""
+    """Milliseconds since the recovery started. Null if the step has not started yet."""
     EndMs: int | None
     Error: str
 
@@ -44,7 +44,7 @@ class PlacedServer(TypedDict):
     Name: str
     SourceKey: Key
     Note: str
-    """``master``, ``failed``, ``lost``, ``deposed``, or empty."""
+    """One of ``master``, ``failed``, ``lost`` and ``deposed``, or an empty string."""
 
 
 class Acknowledgement(TypedDict):
@@ -54,53 +54,53 @@ class Acknowledgement(TypedDict):
 
 
 class WayOut(TypedDict):
-    """What a person can do where nobody was promoted."""
+    """An action that an operator can take when no replica was promoted."""
 
     Text: str
     Detail: str
     ForceKey: Key
-    """The server to force; port 0: this way needs no command."""
+    """The server to promote by force. The port is 0 if this action needs no command."""
 
 
 class RecoveryTimeline(TypedDict):
     State: Literal["running", "done", "refused"]
-    """``refused``: nobody was promoted."""
+    """``refused`` means that no replica was promoted."""
     Tone: Tone
     Sentence: str
     Reason: str
-    """Why nobody was promoted."""
+    """The reason why no replica was promoted."""
     IsPlanned: bool
-    """Somebody requested it while the master worked."""
+    """True if the change was requested while the master was still working."""
     Node: str
     Term: int
     FailedName: str
     SuccessorName: str
     FailedAt: str
-    """The last good contact with the failed master; of other changes, their start."""
+    """The time of the last successful contact with the failed master. For other changes, the start time."""
     NoWritesMs: int | None
-    """From then until the new master could commit; of a takeover, its pause. Null: unknown, or ongoing."""
+    """The time from ``FailedAt`` until the new master could commit, or the write pause of a takeover.
+    Null if the outage is ongoing or its length is unknown."""
     Lost: str
-    """``None``, ``At least 17 transactions``, ``Unknown`` or ``No promotion``; may end in `` (forced)``."""
+    """The data loss: ``None``, ``At least 17 transactions``, ``Unknown`` or ``No promotion``. The text may end
+    in `` (forced)``."""
     IsLossless: bool
-    """It is proven that no acknowledged write was lost."""
+    """True if it is proven that no acknowledged write was lost."""
     IsForced: bool
     IsOver: bool
-    """False while it runs, and while a refused failover leaves the cluster without a master."""
+    """False while the recovery is running, or while a refused failover leaves the cluster with no master."""
     Steps: list[TimelineStep]
     Evidence: list[Evidence]
     Hooks: list[HookRun]
     Before: list[PlacedServer]
     After: list[PlacedServer]
-    """While it runs: as planned. Empty if nobody was promoted."""
+    """The resulting topology, or the planned one during the recovery. Empty if no replica was promoted."""
     Acknowledgement: Acknowledgement | None
     BlockedUntil: str
-    """Its cluster is not recovered again before, unless somebody acknowledges it."""
+    """Further recoveries of the cluster are blocked until this time, unless this one is acknowledged."""
     WaysOut: list[WayOut]
 
 
 class RecoveryLine(TypedDict):
-    """A recovery in a list."""
-
     UID: str
     StartedAt: str
     ClusterName: str
@@ -119,6 +119,5 @@ class RecoveryLine(TypedDict):
 
 class Recoveries(TypedDict):
     Recoveries: list[RecoveryLine]
-    """The newest first."""
+    """The recoveries, newest first."""
     IsLast: bool
-    """There is no further page."""

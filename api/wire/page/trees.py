@@ -1,4 +1,4 @@
-"""A cluster as the page draws it: every server with its state, its source and its settings."""
+"""JSON types for the topology view, which shows each server's state, source and settings."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ __all__ = [
 Link = Literal[
     "none", "semi-sync", "replicates", "lags", "delayed", "stopped", "cannot connect", "held", "group"
 ]
-"""How a server is linked to its source. ``held``: by a recovery that runs."""
+"""The state of a server's link to its source. ``held`` means that a running recovery has paused it."""
 Thread = Literal["running", "stopped", "connecting", "none", "unknown"]
 
 
@@ -28,18 +28,14 @@ class DowntimeState(TypedDict):
 
 
 class GroupState(TypedDict):
-    """A member of Group Replication."""
-
     Name: str
     Role: str
-    """PRIMARY or SECONDARY."""
     State: str
-    """ONLINE, RECOVERING …"""
     IsSinglePrimary: bool
 
 
 class ChannelState(TypedDict):
-    """One of the channels of a server with several sources."""
+    """A replication channel of a multi-source replica."""
 
     Name: str
     SourceKey: Key
@@ -51,7 +47,7 @@ class ChannelState(TypedDict):
 
 
 class Moving(TypedDict):
-    """What changes with each transaction. The stream does not report a change of these alone."""
+    """Values that change with every transaction. The stream sends no event if only these values change."""
 
     ExecutedGtidSet: str
     BinlogCoordinates: str
@@ -62,15 +58,15 @@ class Moving(TypedDict):
 class ServerState(TypedDict):
     InstanceKey: Key
     Name: str
-    """Short: without its port if that is the usual one, and without RemoveTextFromHostnameDisplay."""
+    """The display name, which omits the usual port and the text in RemoveTextFromHostnameDisplay."""
     Role: Literal["master", "co-master", "intermediate master", "replica", "group member", "old master"]
     SourceKey: Key
-    """Port 0: none."""
+    """The port is 0 if the server has no source."""
     Depth: int
     CountReplicas: int
     Tone: Tone
     Brief: str
-    """A few words for its card; empty if nothing is to be said."""
+    """A short status for the server's card. Empty if there is nothing to report."""
     Sentence: str
     IsReachable: bool
     Link: Link
@@ -78,12 +74,12 @@ class ServerState(TypedDict):
     Applier: Thread
     LagSeconds: int | None
     LagTrend: list[int | None]
-    """As in the overview."""
+    """The lag history, in the same format as in the overview."""
     DelaySeconds: int
     QueuedTransactions: int | None
-    """Received and not executed yet; null: not known."""
+    """The number of transactions received but not yet applied. Null if unknown."""
     Error: str
-    """Of replication or of the last attempt to read the server, as that reported it."""
+    """The original text of the replication error, or of the error from the last check."""
     IsReadOnly: bool
     Version: str
     Flavor: str
@@ -93,21 +89,21 @@ class ServerState(TypedDict):
     HasBinlog: bool
     BinlogFormat: str
     IsSemiSync: bool
-    """It acknowledges transactions to its source; of a master: it waits for acknowledgements."""
+    """True if a replica acknowledges transactions, or if a master waits for acknowledgements."""
     GtidMode: str
     ErrantGtidSet: str
     CountErrant: int
     PromotionRule: str
     IfMasterDied: str
-    """Its place in the line, or why it would not be promoted."""
+    """The server's position in the promotion order, or the reason why it would not be promoted."""
     Downtime: DowntimeState | None
     Maintenance: str
-    """Owner and reason."""
+    """The owner of the maintenance and the reason for it."""
     Tags: list[str]
-    """``name=value``, or the name alone."""
+    """Each tag has the form ``name=value``, or just ``name`` if it has no value."""
     Pools: list[str]
     Channels: list[ChannelState]
-    """Empty unless it has several sources. The first is that of ``SourceKey``."""
+    """Empty unless the server has several sources. The first channel replicates from ``SourceKey``."""
     Group: GroupState | None
     Moving: Moving
 
@@ -115,20 +111,20 @@ class ServerState(TypedDict):
 class Tree(TypedDict):
     Cluster: ClusterState
     Servers: list[ServerState]
-    """By name; old masters that were left behind are among them."""
+    """The servers sorted by name, including old masters that have not rejoined the cluster."""
 
 
 class Target(TypedDict):
     InstanceKey: Key
     Act: Literal["move", "take over", "no"]
-    """``take over``: it is the master, and the server can take its place."""
+    """``take over`` means that the target is the master and that the server can replace it."""
     Reason: str
-    """Why not."""
+    """The reason why the move is not possible."""
 
 
 class Targets(TypedDict):
-    """Where a server, or with ``replicas=true`` its replicas, can be moved to."""
+    """The possible new sources for a server or, with ``replicas=true``, for its replicas."""
 
     InstanceKey: Key
     Targets: list[Target]
-    """All other servers of the cluster, the possible ones first."""
+    """All other servers in the cluster, with the valid targets first."""

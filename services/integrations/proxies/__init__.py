@@ -1,5 +1,5 @@
-"""Proxies that lead clients to the servers: ProxySQL is told who writes, HAProxy asks.
+"""Integrates with proxies: updates the writer in ProxySQL and responds to HAProxy's agent checks.
 
-``hostgroups`` and ``haproxy`` decide, and are pure. Nothing here changes a MySQL server, and no failure here
-stops a recovery.
+The decision logic, in ``hostgroups`` and ``haproxy``, does no I/O. This package never changes a MySQL server,
+and its failures never stop a recovery.
 """

@@ -1,10 +1,10 @@
-"""What ProxySQL's hostgroups should hold for a cluster: rows of ``mysql_servers`` in, rows out.
+"""Computes the desired ``mysql_servers`` rows of a cluster's ProxySQL hostgroups from the current rows.
 
-A row that orchestray takes out of service gets a mark in its comment. So the proxy itself remembers what has
-to be put back, whichever node acts next, and a row that a person took out of service stays so.
+When orchestray takes a row out of service, it adds a marker to the row's comment. Any later leader can then
+tell from the proxy which rows to restore, and rows that an administrator disabled stay disabled.
 
 ProxySQL's own monitor (``mysql_replication_hostgroups``) ignores a server that is OFFLINE_SOFT in all its
-rows, and changes nothing where the rows agree with ``read_only``. So both can work on the same hostgroups.
+rows, and leaves rows alone that agree with ``read_only``. Both can therefore manage the same hostgroups.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ __all__ = [
 
 ONLINE, OFFLINE_SOFT, OFFLINE_HARD, SHUNNED = "ONLINE", "OFFLINE_SOFT", "OFFLINE_HARD", "SHUNNED"
 _STAND_IN = "[reader by orchestray until a replica is back]"
-_MARK = re.compile(r" ?\[held by orchestray(?:, weight ([0-9]{1,9}))?\]$")
+_HOLD_MARKER = re.compile(r" ?\[held by orchestray(?:, weight ([0-9]{1,9}))?\]$")
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,12 +39,12 @@ class Hostgroups:
     writer: int
     reader: int | None = None
     is_monitored: bool = False
-    """The pair is in ``mysql_replication_hostgroups``."""
+    """True if the pair is listed in ``mysql_replication_hostgroups``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerRow:
-    """``key`` is the server as the proxy names it; ``others`` are the columns that are only carried over."""
+    """A ``mysql_servers`` row. ``key`` is the address in the proxy; ``others`` holds pass-through columns."""
 
     hostgroup: int
     key: InstanceKey
@@ -56,13 +56,13 @@ class ServerRow:
 
 Rows = Sequence[ServerRow]
 Names = Mapping[InstanceKey, InstanceKey]
-"""The known server for each name that the proxy uses."""
+"""Maps each address that the proxy uses to the key of the known server."""
 
 
 def as_configured(runtime: Rows, memory: Rows) -> list[ServerRow]:
-    """The runtime, with the statuses that only the memory shows to be an administrator's.
+    """Return the runtime rows, with the statuses that an administrator set according to the memory table.
 
-    The proxy also shuns servers by itself, and keeps deleted rows as OFFLINE_HARD for a while.
+    The runtime alone is ambiguous: ProxySQL also shuns servers, and briefly shows deleted rows OFFLINE_HARD.
     """
     rows = {
         (row.hostgroup, row.key): replace(row, status=ONLINE) if row.status.startswith(SHUNNED) else row
@@ -76,121 +76,124 @@ def as_configured(runtime: Rows, memory: Rows) -> list[ServerRow]:
 def owner_of(
     rows: Rows, groups: Hostgroups, names: Names, claims: Sequence[PublishedMaster]
 ) -> PublishedMaster | str:
-    """Of the clusters whose settings name these hostgroups, the one whose servers are there; else why none.
+    """Return the master of the cluster whose servers are in these hostgroups, or an error message.
 
-    Settings for all clusters name one hostgroup, and its clients must never reach another cluster.
+    Global settings may give all clusters the same hostgroup, but its clients must never switch clusters.
     """
     rows = [row for row in rows if row.status != OFFLINE_HARD] or rows
-    deciding = _in(rows, groups.writer) or _in(rows, groups.reader)
+    deciding = _rows_in(rows, groups.writer) or _rows_in(rows, groups.reader)
     if not deciding:
         return f"hostgroup {groups.writer} is empty: add the master of its cluster to mysql_servers"
     servers = {names.get(row.key) for row in deciding}
-    owner = next((one for one in claims if all(server in one.names for server in servers)), None)
+    owner = next((master for master in claims if all(server in master.names for server in servers)), None)
     listed = ", ".join(str(row.key) for row in deciding[:5])
     return owner or (
-        f"hostgroup {deciding[0].hostgroup} has {listed}, and no cluster that is configured for it does: "
-        "correct mysql_servers, or ClusterSettings"
+        f"hostgroup {deciding[0].hostgroup} contains {listed}, but no cluster configured for that hostgroup "
+        "does: correct mysql_servers or ClusterSettings"
     )
 
 
 def held(
     rows: Rows, groups: Hostgroups, names: Names, master: InstanceKey, *, by_weight: bool = False
 ) -> list[ServerRow]:
-    """No writer gets new work: transactions that have begun go on, all others wait in the proxy."""
+    """Return the rows with all writers paused. Open transactions continue, and new ones wait in the proxy."""
     if not groups.is_monitored:
-        return [_held(row, by_weight=by_weight) if row.hostgroup == groups.writer else row for row in rows]
-    return [_held(row) if _is_of(row, groups, names, master) else row for row in rows]
+        return [_hold(row, by_weight=by_weight) if row.hostgroup == groups.writer else row for row in rows]
+    return [_hold(row) if _belongs_to(row, groups, names, master) else row for row in rows]
 
 
 def released(rows: Rows, groups: Hostgroups, names: Names, master: InstanceKey) -> list[ServerRow]:
-    """Undoes `held`."""
+    """Return the rows with the paused writers back in service."""
     return [
-        _released(row) if row.hostgroup == groups.writer or _is_of(row, groups, names, master) else row
+        _release(row) if row.hostgroup == groups.writer or _belongs_to(row, groups, names, master) else row
         for row in rows
     ]
 
 
-def _is_of(row: ServerRow, groups: Hostgroups, names: Names, server: InstanceKey) -> bool:
+def _belongs_to(row: ServerRow, groups: Hostgroups, names: Names, server: InstanceKey) -> bool:
     return row.hostgroup in (groups.writer, groups.reader) and names.get(row.key) == server
 
 
 def led_to(rows: Rows, groups: Hostgroups, names: Names, master: PublishedMaster) -> list[ServerRow]:
-    """The master is the only writer. Former writers are readers, in service once they replicate."""
-    writers = [_released(row) for row in _in(rows, groups.writer)]
-    formers = [row for row in writers if row.status == ONLINE and names.get(row.key) != master.key]
-    kept = [row for row in writers if row not in formers]
-    readers = _in(rows, groups.reader)
+    """Return the rows with the master as the only writer. Old writers serve reads once they replicate."""
+    writers = [_release(row) for row in _rows_in(rows, groups.writer)]
+    old_writers = [row for row in writers if row.status == ONLINE and names.get(row.key) != master.key]
+    kept = [row for row in writers if row not in old_writers]
+    readers = _rows_in(rows, groups.reader)
     if all(names.get(row.key) != master.key for row in kept):
         own = next((row for row in rows if names.get(row.key) == master.key), None)
-        kept.append(_writer(groups, master.key, own, model=(*formers, *writers, own, *readers)))
+        kept.append(_writer_row(groups, master.key, own, model=(*old_writers, *writers, own, *readers)))
     return [
         *(row for row in rows if row.hostgroup not in (groups.writer, groups.reader)),
         *kept,
-        *(_readers(readers, formers, groups, names, master) if groups.reader is not None else ()),
+        *(_reader_rows(readers, old_writers, groups, names, master) if groups.reader is not None else ()),
     ]
 
 
-def _readers(
-    before: Rows, formers: Rows, groups: Hostgroups, names: Names, master: PublishedMaster
+def _reader_rows(
+    before: Rows, old_writers: Rows, groups: Hostgroups, names: Names, master: PublishedMaster
 ) -> list[ServerRow]:
-    """A new master stays a reader only if the old one was, or while there is no other."""
+    """Build the reader rows. A new master stays a reader only if the old one was, or if there is no other."""
     assert groups.reader is not None
     readers = {row.key: row for row in before}
-    was_reader = any(row.key in readers and _is_reader(readers[row.key]) for row in formers)
-    for former in formers:
-        readers[former.key] = _held(readers.get(former.key) or replace(former, hostgroup=groups.reader))
-    # The monitor would make a writable replica a second writer again.
+    was_reader = any(row.key in readers and _is_reader(readers[row.key]) for row in old_writers)
+    for writer in old_writers:
+        readers[writer.key] = _hold(readers.get(writer.key) or replace(writer, hostgroup=groups.reader))
+    # ProxySQL's monitor would turn a writable replica back into a second writer.
     serving = {
         master.key,
         *(master.replicating - master.writable if groups.is_monitored else master.replicating),
     }
-    rows = [_released(row) if names.get(row.key) in serving else row for row in readers.values()]
+    rows = [_release(row) if names.get(row.key) in serving else row for row in readers.values()]
     leaving = [
         row
         for row in rows
         if names.get(row.key) == master.key
         and row.status == ONLINE
-        and (row.comment.endswith(_STAND_IN) or (formers and not was_reader))
+        and (row.comment.endswith(_STAND_IN) or (old_writers and not was_reader))
     ]
     staying = [row for row in rows if row not in leaving]
     if any(row.status == ONLINE and names.get(row.key) in serving for row in staying):
         return staying
     return [
         *staying,
-        *(replace(row, comment=f"{_plain(row.comment)} {_STAND_IN}".strip()) for row in leaving),
+        *(replace(row, comment=f"{_strip_marker(row.comment)} {_STAND_IN}".strip()) for row in leaving),
     ]
 
 
 def _is_reader(row: ServerRow) -> bool:
-    row = _released(row)
+    row = _release(row)
     return row.status == ONLINE and not row.comment.endswith(_STAND_IN)
 
 
-def _plain(comment: str) -> str:
+def _strip_marker(comment: str) -> str:
     return comment.removesuffix(_STAND_IN).rstrip()
 
 
-def _writer(
+def _writer_row(
     groups: Hostgroups, key: InstanceKey, own: ServerRow | None, *, model: Sequence[ServerRow | None]
 ) -> ServerRow:
-    """Limits and TLS as the first of ``model`` has them; the name by which the proxy knows the server."""
-    like = next(row for row in model if row is not None)
-    of_server = {name: value for name, value in (own or like).others.items() if name == "gtid_port"}
+    """Build the writer row for a new master.
+
+    Limits and TLS settings come from the first ``model`` row. An address that the proxy already uses is kept.
+    """
+    template = next(row for row in model if row is not None)
+    server_columns = {name: value for name, value in (own or template).others.items() if name == "gtid_port"}
     return ServerRow(
         hostgroup=groups.writer,
         key=own.key if own else key,
-        weight=like.weight or 1,
-        comment=_plain(_released(own).comment) if own else "",
-        others={**like.others, **of_server},
+        weight=template.weight or 1,
+        comment=_strip_marker(_release(own).comment) if own else "",
+        others={**template.others, **server_columns},
     )
 
 
-def _in(rows: Rows, hostgroup: int | None) -> list[ServerRow]:
+def _rows_in(rows: Rows, hostgroup: int | None) -> list[ServerRow]:
     return [row for row in rows if row.hostgroup == hostgroup]
 
 
-def _held(row: ServerRow, *, by_weight: bool = False) -> ServerRow:
-    row = _released(row)
+def _hold(row: ServerRow, *, by_weight: bool = False) -> ServerRow:
+    row = _release(row)
     if row.status != ONLINE:
         return row
     comment = f"{row.comment} " if row.comment else ""
@@ -199,8 +202,8 @@ def _held(row: ServerRow, *, by_weight: bool = False) -> ServerRow:
     return replace(row, status=OFFLINE_SOFT, comment=f"{comment}[held by orchestray]")
 
 
-def _released(row: ServerRow) -> ServerRow:
-    mark = _MARK.search(row.comment)
+def _release(row: ServerRow) -> ServerRow:
+    mark = _HOLD_MARKER.search(row.comment)
     if mark is None:
         return row
     row = replace(row, comment=row.comment[: mark.start()])

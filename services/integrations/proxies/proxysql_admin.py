@@ -1,6 +1,6 @@
-"""The admin interface of one ProxySQL: MySQL's protocol in front of SQLite, one statement at a time.
+"""A client for ProxySQL's admin interface, which runs one SQLite statement at a time over the MySQL protocol.
 
-Changes are made in ``mysql_servers``, and take effect all at once when that is loaded to the runtime.
+Changes are made in ``mysql_servers`` and take effect atomically when that table is loaded to runtime.
 """
 
 from __future__ import annotations
@@ -20,21 +20,21 @@ __all__ = ["Monitored", "ProxySQLAdmin", "ProxySQLError"]
 
 _CALL_SECONDS = 2.0
 _MONITORS = ("replication", "group_replication", "galera", "aws_aurora")
-_NAMED = ("hostgroup_id", "hostname", "port", "status", "weight", "comment")
+_COLUMNS = ("hostgroup_id", "hostname", "port", "status", "weight", "comment")
 
 
 class ProxySQLError(Exception):
-    """The text says what failed, and follows the proxy's name."""
+    """An admin call failed. The message is worded to follow the name of the proxy."""
 
 
 @dataclass(frozen=True, slots=True)
 class Monitored:
-    """Hostgroups between which ProxySQL moves servers itself."""
+    """The hostgroups that ProxySQL's own monitor manages."""
 
     tables: Mapping[int, str]
-    """Each with the table that says so."""
+    """Maps each monitored hostgroup to the table that configures it."""
     pairs: Mapping[int, Hostgroups]
-    """Those that follow ``read_only``, by their writer."""
+    """The hostgroup pairs that follow ``read_only``, keyed by writer hostgroup."""
 
 
 class _ProxyConnection(Connection):
@@ -42,7 +42,7 @@ class _ProxyConnection(Connection):
 
 
 class ProxySQLAdmin:
-    """Keeps its connection; not for concurrent use. Calls are bounded in time and raise ProxySQLError."""
+    """A persistent admin connection, not for concurrent use. Calls have a timeout and raise ProxySQLError."""
 
     def __init__(self, address: InstanceKey, settings: Callable[[], Settings]) -> None:
         self.name = f"ProxySQL {address}"
@@ -50,10 +50,10 @@ class ProxySQLAdmin:
         self._connection: Connection | None = None
 
     async def servers(self, table: str = "runtime_mysql_servers") -> list[ServerRow]:
-        """What is in force."""
+        """Read the rows of a server table, by default those currently in effect."""
         rows = await self._run(f"SELECT * FROM {table}")
         try:
-            return [_server_of(row) for row in rows]
+            return [_parse_server_row(row) for row in rows]
         except (KeyError, TypeError, ValueError):
             raise ProxySQLError(f"has unknown columns in {table}: is this ProxySQL?") from None
 
@@ -75,8 +75,8 @@ class ProxySQLAdmin:
         return Monitored(tables, pairs)
 
     async def variable(self, name: str) -> str:
-        """Empty if there is no such variable."""
-        sql = f"SELECT variable_value FROM runtime_global_variables WHERE variable_name IN {_quoted(name)}"
+        """Return the runtime value of a global variable, or "" if it does not exist."""
+        sql = f"SELECT variable_value FROM runtime_global_variables WHERE variable_name IN {_sql_list(name)}"
         return next((str(row["variable_value"]) for row in await self._run(sql, may_be_missing=True)), "")
 
     async def cluster_members(self) -> list[InstanceKey]:
@@ -88,8 +88,8 @@ class ProxySQLAdmin:
         return sum(int(row["ConnUsed"]) for row in rows if int(row["hostgroup"]) in hostgroups)
 
     async def prepare(self, rows: Sequence[ServerRow], hostgroups: Collection[int]) -> None:
-        """Have these hostgroups as in ``rows``, whatever an earlier attempt has left; not in force yet."""
-        for statement in _replacing(rows, hostgroups):
+        """Replace the rows of these hostgroups, including leftovers of earlier attempts, without loading."""
+        for statement in _replace_statements(rows, hostgroups):
             await self._run(statement)
 
     async def load(self) -> None:
@@ -104,25 +104,25 @@ class ProxySQLAdmin:
 
     async def _run(self, sql: str, *, may_be_missing: bool = False) -> list[Row]:
         if self._settings().ObserveOnly and not sql.startswith("SELECT"):
-            raise ProxySQLError("is not changed: ObserveOnly is set")
-        is_kept = True
+            raise ProxySQLError("was not updated because ObserveOnly is set")
+        reused = True
         try:
             if self._connection is None or self._connection.closed:
-                is_kept = False
+                reused = False
                 self._connection = await _ProxyConnection.open(
                     self._address, self._login(), timeout=_CALL_SECONDS
                 )
             return (await self._connection.query(sql, timeout=_CALL_SECONDS))[0]
         except StatementError as error:
-            if may_be_missing and "no such table" in error.text:  # all of its errors have one number
+            if may_be_missing and "no such table" in error.text:  # all admin errors share one error number
                 return []
-            raise ProxySQLError(f"refused {sql[:40]!r}: {error.text}") from None
+            raise ProxySQLError(f"rejected {sql[:40]!r}: {error.text}") from None
         except MySQLError as error:
-            if isinstance(error, LostError) and is_kept and not error.timed_out and sql.startswith("SELECT"):
-                return await self._run(sql, may_be_missing=may_be_missing)  # it was restarted
-            raise ProxySQLError(_why_not_reached(error)) from None
+            if isinstance(error, LostError) and reused and not error.timed_out and sql.startswith("SELECT"):
+                return await self._run(sql, may_be_missing=may_be_missing)  # the proxy was restarted
+            raise ProxySQLError(_describe_connection_error(error)) from None
         except OSError as error:
-            raise ProxySQLError(f"is not reached: {error} (ProxySQLAdminSSLCAFile)") from None
+            raise ProxySQLError(f"is unreachable: {error} (ProxySQLAdminSSLCAFile)") from None
 
     def _login(self) -> Login:
         settings = self._settings()
@@ -132,16 +132,16 @@ class ProxySQLAdmin:
         )
 
 
-def _why_not_reached(error: MySQLError) -> str:
+def _describe_connection_error(error: MySQLError) -> str:
     if isinstance(error, ConnectError) and error.outcome in (CheckOutcome.DENIED, CheckOutcome.REJECTED):
         return (
-            f"refuses the login: {error.text}; check ProxySQLAdminUser and ProxySQLAdminPassword "
-            "(the user admin may log in from the proxy's own host only)"
+            f"rejected the login: {error.text}; check ProxySQLAdminUser and ProxySQLAdminPassword "
+            "(the admin user can only log in from the proxy's own host)"
         )
-    return f"is not reached: {error.text}"
+    return f"is unreachable: {error.text}"
 
 
-def _server_of(row: Row) -> ServerRow:
+def _parse_server_row(row: Row) -> ServerRow:
     return ServerRow(
         hostgroup=int(row["hostgroup_id"]),
         key=InstanceKey(str(row["hostname"]), int(row["port"])),
@@ -149,31 +149,34 @@ def _server_of(row: Row) -> ServerRow:
         weight=int(row["weight"]),
         comment=str(row["comment"] or ""),
         others={
-            name: str(value) for name, value in row.items() if name not in _NAMED and name.isidentifier()
+            name: str(value) for name, value in row.items() if name not in _COLUMNS and name.isidentifier()
         },
     )
 
 
-def _replacing(rows: Sequence[ServerRow], hostgroups: Collection[int]) -> Iterator[str]:
-    """In this order, so that an interruption leaves no hostgroup empty for whoever loads next."""
+def _replace_statements(rows: Sequence[ServerRow], hostgroups: Collection[int]) -> Iterator[str]:
+    """Yield the REPLACE before the DELETE, so that an interruption cannot leave an empty hostgroup."""
     kept = [row for row in rows if row.hostgroup in hostgroups]
     others = tuple(kept[0].others)
-    values = ", ".join(_values(row, others) for row in kept)
-    yield f"REPLACE INTO mysql_servers ({', '.join((*_NAMED, *others))}) VALUES {values}"
+    values = ", ".join(_sql_values(row, others) for row in kept)
+    yield f"REPLACE INTO mysql_servers ({', '.join((*_COLUMNS, *others))}) VALUES {values}"
     # An administrator may have set these statuses since the rows were read.
     yield (
         f"DELETE FROM mysql_servers WHERE hostgroup_id IN ({', '.join(map(str, sorted(hostgroups)))}) "
         "AND UPPER(status) NOT IN ('OFFLINE_HARD', 'SHUNNED') "
         "AND hostgroup_id || ':' || hostname || ':' || port NOT IN "
-        + _quoted(*(f"{row.hostgroup}:{row.key.hostname}:{row.key.port}" for row in kept))
+        + _sql_list(*(f"{row.hostgroup}:{row.key.hostname}:{row.key.port}" for row in kept))
     )
 
 
-def _values(row: ServerRow, others: Sequence[str]) -> str:
+def _sql_values(row: ServerRow, others: Sequence[str]) -> str:
     named = (row.hostgroup, row.key.hostname, row.key.port, row.status, row.weight, row.comment)
-    return _quoted(*named, *(row.others[name] for name in others))
+    return _sql_list(*named, *(row.others[name] for name in others))
 
 
-def _quoted(*values: object) -> str:
-    """SQLite knows no escapes but the doubled quote, and converts texts for columns of numbers."""
+def _sql_list(*values: object) -> str:
+    """Format the values as an SQL list of strings, which SQLite converts for numeric columns.
+
+    SQLite's only escape sequence is the doubled quote.
+    """
     return "('" + "', '".join(str(value).replace("'", "''") for value in values) + "')"

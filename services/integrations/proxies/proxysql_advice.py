@@ -1,4 +1,4 @@
-"""Settings of a ProxySQL with which its clients see errors in a takeover."""
+"""Warns about ProxySQL settings that cause client errors during a takeover."""
 
 from __future__ import annotations
 
@@ -11,29 +11,29 @@ from services.model.keys import InstanceKey
 
 __all__ = ["advice_for"]
 
-_STICKY = "mysql-auto_increment_delay_multiplex"
+_MULTIPLEX_DELAY = "mysql-auto_increment_delay_multiplex"
 
 
 async def advice_for(
     admin: ProxySQLAdmin, named: Collection[InstanceKey], addresses: HostAddresses
 ) -> list[str]:
-    """``named`` are all proxies of the configuration. Raises ProxySQLError."""
-    found = []
-    if (statements := await admin.variable(_STICKY)) not in ("", "0"):
-        found.append(
-            f"has {_STICKY} = {statements}, so clients that insert into AUTO_INCREMENT tables are not held "
-            "in a takeover and get errors: set it to 0, unless they run SELECT LAST_INSERT_ID() outside a "
-            "transaction"
+    """Return a proxy's warnings, or raise ProxySQLError. ``named`` lists all configured proxies."""
+    warnings = []
+    if (statements := await admin.variable(_MULTIPLEX_DELAY)) not in ("", "0"):
+        warnings.append(
+            f"has {_MULTIPLEX_DELAY} = {statements}, so clients that insert into AUTO_INCREMENT tables are "
+            "not held during a takeover and get errors: set it to 0, unless they run SELECT LAST_INSERT_ID() "
+            "outside a transaction"
         )
-    if unnamed := await _unnamed(await admin.cluster_members(), named, addresses):
-        found.append(
+    if unnamed := await _unconfigured_members(await admin.cluster_members(), named, addresses):
+        warnings.append(
             f"is in a ProxySQL Cluster with {', '.join(map(str, unnamed))}, whose clients are not held and "
-            "follow a new master seconds late: name all members in ProxySQLAdminAddress"
+            "reach a new master several seconds late: list all members in ProxySQLAdminAddress"
         )
-    return found
+    return warnings
 
 
-async def _unnamed(
+async def _unconfigured_members(
     members: Collection[InstanceKey], named: Collection[InstanceKey], addresses: HostAddresses
 ) -> list[InstanceKey]:
     if not members:
@@ -43,8 +43,8 @@ async def _unnamed(
     def endpoints(key: InstanceKey) -> set[tuple[str, int]]:
         return {(host, key.port) for host in (key.hostname, *addresses.known(key.hostname))}
 
-    ours, theirs = ({one for key in keys for one in endpoints(key)} for keys in (named, members))
+    ours, theirs = ({endpoint for key in keys for endpoint in endpoints(key)} for keys in (named, members))
     unnamed = sorted(key for key in members if endpoints(key).isdisjoint(ours))
-    # A proxy that is named by a loopback address has another name among the members.
+    # A proxy that is configured by its loopback address appears under another name in the member list.
     local = sum(is_loopback(key.hostname) and endpoints(key).isdisjoint(theirs) for key in named)
     return unnamed if len(unnamed) > local else []

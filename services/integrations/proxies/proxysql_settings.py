@@ -1,4 +1,4 @@
-"""The proxies and hostgroups that settings name."""
+"""Extracts the ProxySQL addresses and hostgroups from the settings."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ def uses_proxysql(settings: Settings) -> bool:
 
 
 def all_proxies(settings: Settings) -> list[InstanceKey]:
-    return _parsed(",".join(_all_addresses(settings)), settings.ProxySQLAdminPort)
+    return _parse_addresses(",".join(_all_addresses(settings)), settings.ProxySQLAdminPort)
 
 
 def proxies_of(settings: Settings) -> list[InstanceKey]:
-    """``settings`` are those of a cluster."""
-    return _parsed(settings.ProxySQLAdminAddress, settings.ProxySQLAdminPort)
+    """Return the admin addresses of the proxies in one cluster's settings."""
+    return _parse_addresses(settings.ProxySQLAdminAddress, settings.ProxySQLAdminPort)
 
 
 def hostgroups_of(settings: Settings) -> tuple[Hostgroups, ...]:
-    """``settings`` are those of a cluster."""
+    """Return the writer and reader hostgroups in one cluster's settings."""
     if settings.ProxySQLHostgroups:
         pairs = (pair.partition("/") for pair in settings.ProxySQLHostgroups)
         return tuple(Hostgroups(int(writer), int(reader) if reader else None) for writer, _, reader in pairs)
@@ -32,9 +32,9 @@ def hostgroups_of(settings: Settings) -> tuple[Hostgroups, ...]:
 
 
 def _all_addresses(settings: Settings) -> tuple[str, ...]:
-    of_clusters = (values.get("ProxySQLAdminAddress", "") for values in settings.ClusterSettings.values())
-    return settings.ProxySQLAdminAddress, *of_clusters
+    per_cluster = (values.get("ProxySQLAdminAddress", "") for values in settings.ClusterSettings.values())
+    return settings.ProxySQLAdminAddress, *per_cluster
 
 
-def _parsed(addresses: str, port: int) -> list[InstanceKey]:
-    return sorted({InstanceKey.parse(one, port) for one in addresses.replace(",", " ").split()})
+def _parse_addresses(addresses: str, port: int) -> list[InstanceKey]:
+    return sorted({InstanceKey.parse(address, port) for address in addresses.replace(",", " ").split()})

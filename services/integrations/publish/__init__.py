@@ -1,5 +1,5 @@
-"""Telling others: hooks, webhooks, and the masters in key-value stores.
+"""Runs hooks, sends webhooks, and publishes the current masters to key-value stores.
 
-``hook_context``, ``shell_text``, ``masters`` and ``webhook_messages`` are pure. When something is told is
-decided elsewhere. Nothing here connects to a MySQL server or to the store.
+``hook_context``, ``shell_text``, ``masters`` and ``webhook_messages`` do no I/O. Callers decide when to send
+a notification. This package never connects to a MySQL server or to the backend store.
 """

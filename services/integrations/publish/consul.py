@@ -1,4 +1,4 @@
-"""Consul's key-value store, by its HTTP API: the pairs of a cluster in one transaction."""
+"""A client for Consul's key-value HTTP API. The keys of each cluster are written in one transaction."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ __all__ = ["Consul", "OtherDataCenters"]
 
 
 class Consul:
-    """``url`` is ``scheme://host:port``. Belongs to one event loop. Without ``data_center`` its own."""
+    """A Consul client for a single event loop.
+
+    ``url`` has the form ``scheme://host:port``. Without ``data_center``, the agent's own data center is used.
+    """
 
     def __init__(self, url: str, token: str, data_center: str = "", tls: StoreTls = NO_TLS_FILES) -> None:
         self._tls = tls
@@ -43,12 +46,13 @@ class Consul:
         )
 
     async def read(self, prefix: str) -> Mapping[str, str]:
-        found = await self._call("GET", f"kv/{quote(prefix)}", missing=[], params={"recurse": "true"})
+        entries = await self._call("GET", f"kv/{quote(prefix)}", missing=[], params={"recurse": "true"})
         with contextlib.suppress(TypeError, KeyError, ValueError):
             return {
-                one["Key"]: base64.b64decode(one["Value"] or "").decode(errors="replace") for one in found
+                entry["Key"]: base64.b64decode(entry["Value"] or "").decode(errors="replace")
+                for entry in entries
             }
-        raise KeyValueError("sent no list of keys: is this Consul?")
+        raise KeyValueError("did not return a list of keys: is this Consul?")
 
     async def write(self, pairs: Mapping[str, str]) -> None:
         sets = [
@@ -58,7 +62,7 @@ class Consul:
         await self._call("PUT", "txn", json=sets)
 
     async def data_centers(self) -> tuple[str, ...]:
-        """With its own: to find out which that is would need rights on the agent."""
+        """List all data centers. The local one is included, as identifying it requires agent privileges."""
         return tuple(map(str, await self._call("GET", "catalog/datacenters")))
 
     async def close(self) -> None:
@@ -67,9 +71,9 @@ class Consul:
 
 
 class OtherDataCenters:
-    """The key-value stores of all data centres that a Consul knows, if there are several."""
+    """Writes to the key-value stores of all data centers that Consul knows, if there is more than one."""
 
-    name = "Consul of other data centres"
+    name = "Consul in other data centers"
 
     def __init__(self, url: str, token: str, tls: StoreTls = NO_TLS_FILES) -> None:
         self._own = Consul(url, token, tls=tls)
@@ -78,22 +82,22 @@ class OtherDataCenters:
         self._written: dict[str, str] = {}
 
     async def read(self, prefix: str) -> Mapping[str, str]:
-        """What all of them have. One that cannot be read has nothing, and is written."""
-        await self._look_up()
+        """Return the pairs that all data centers share. An unreadable one counts as empty, forcing writes."""
+        await self._refresh_data_centers()
         if not self._others:  # nothing to distribute
             return dict(self._written)
-        found: list[Mapping[str, str]] = []
+        contents: list[Mapping[str, str]] = []
         for other in self._others.values():
             try:
-                found.append(await other.read(prefix))
+                contents.append(await other.read(prefix))
             except KeyValueError:
-                found.append({})
-        first, *more = found
-        return {key: value for key, value in first.items() if all(one.get(key) == value for one in more)}
+                contents.append({})
+        first, *more = contents
+        return {key: value for key, value in first.items() if all(pairs.get(key) == value for pairs in more)}
 
     async def write(self, pairs: Mapping[str, str]) -> None:
         if not self._others:
-            await self._look_up()
+            await self._refresh_data_centers()
         self._written.update(pairs)
         failures = []
         for name, other in self._others.items():
@@ -104,7 +108,7 @@ class OtherDataCenters:
         if failures:
             raise KeyValueError("; ".join(failures))
 
-    async def _look_up(self) -> None:
+    async def _refresh_data_centers(self) -> None:
         names = await self._own.data_centers()
         names = names if len(names) > 1 else ()
         self._others = {
@@ -112,5 +116,5 @@ class OtherDataCenters:
         }
 
     async def close(self) -> None:
-        for one in (self._own, *self._others.values()):
-            await one.close()
+        for client in (self._own, *self._others.values()):
+            await client.close()

@@ -1,7 +1,7 @@
-"""The master of each cluster as the Leader knows it, for everything that leads clients there.
+"""Tracks the Leader's view of each cluster's master for the integrations that route clients to it.
 
-Topology's report is as old as a poll, and on a node that has just begun to act it may be from before a
-failover. So it only says where to look: ``confirm`` decides, just before a master is published.
+The Topology actor's report is only as recent as its last poll, and on a new leader it may predate a failover.
+The report is therefore only a hint, which ``confirm`` verifies just before a master is published.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from services.model.keys import InstanceKey
 __all__ = ["CurrentMasters", "next_change"]
 
 _OUTDATED_SECONDS = 10.0
-"""For so long after a promotion, a report that names another master is taken for one from before it."""
+"""For this long after a promotion, a report that names a different master is treated as outdated."""
 
 
 async def next_change(changed: asyncio.Event, seconds: float) -> None:
-    """Wait for it, so long at most. Before Python 3.12, ``wait_for`` may swallow a cancellation."""
+    """Wait up to ``seconds`` for the event. Before Python 3.12, ``wait_for`` could swallow a cancellation."""
     timer = asyncio.get_running_loop().call_later(seconds, changed.set)
     try:
         await changed.wait()
@@ -31,13 +31,13 @@ async def next_change(changed: asyncio.Event, seconds: float) -> None:
 
 
 class CurrentMasters:
-    """Belongs to one event loop. ``confirm`` finds out whether clients may write to a server now."""
+    """The master of each cluster, for one event loop. ``confirm`` checks that a server may take writes."""
 
     def __init__(self, confirm: Callable[[InstanceKey], Awaitable[bool]]) -> None:
         self.confirm = confirm
         self._reported: dict[str, PublishedMaster] = {}
         self._promotions: dict[str, tuple[float, InstanceKey]] = {}
-        self._followers: set[asyncio.Event] = set()
+        self._subscribers: set[asyncio.Event] = set()
 
     def get(self, cluster_id: str) -> PublishedMaster | None:
         reported = self._reported.get(cluster_id)
@@ -48,31 +48,31 @@ class CurrentMasters:
         return replace(reported, key=new, is_verified=True) if is_outdated else reported
 
     def by_cluster(self) -> Mapping[str, PublishedMaster]:
-        return {one.cluster_id: one for one in map(self.get, self._reported) if one is not None}
+        return {master.cluster_id: master for master in map(self.get, self._reported) if master is not None}
 
     def reported(self, masters: Iterable[PublishedMaster]) -> None:
-        """What Topology sees now."""
-        self._reported = {one.cluster_id: one for one in masters}
+        """Replace the known masters with the latest report from the Topology actor."""
+        self._reported = {master.cluster_id: master for master in masters}
         for cluster_id, (_, new) in tuple(self._promotions.items()):
             if cluster_id not in self._reported or self._reported[cluster_id].key == new:
                 del self._promotions[cluster_id]
         self.wake()
 
     def promoted(self, cluster_id: str, new: InstanceKey) -> None:
-        """It counts from now on, before Topology has polled it."""
+        """Record a promotion, which takes effect before the Topology actor has polled the new master."""
         self._promotions[cluster_id] = time.monotonic() + _OUTDATED_SECONDS, new
         self.wake()
 
     @contextmanager
     def following(self) -> Iterator[asyncio.Event]:
-        """An event that is set whenever there may be something to publish."""
+        """Yield an event that is set whenever there may be a change to publish."""
         changed = asyncio.Event()
-        self._followers.add(changed)
+        self._subscribers.add(changed)
         try:
             yield changed
         finally:
-            self._followers.discard(changed)
+            self._subscribers.discard(changed)
 
     def wake(self) -> None:
-        for changed in self._followers:
+        for changed in self._subscribers:
             changed.set()

@@ -1,4 +1,4 @@
-"""etcd, by the JSON form of its API (version 3): the pairs of a cluster in one transaction."""
+"""A client for etcd's v3 JSON API. The keys of each cluster are written in one transaction."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ from services.integrations.publish.key_values import (
 __all__ = ["Etcd"]
 
 _MEMBER_SECONDS = 1.5
-"""The time limit while another member is left to try."""
-_answered_last: dict[tuple[str, ...], str] = {}
+"""The timeout for a member when there are still other members to try."""
+_last_responsive_url: dict[tuple[str, ...], str] = {}
 
 
-def _encoded(text: str) -> str:
+def _encode(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-def _decoded(text: str) -> str:
+def _decode(text: str) -> str:
     return base64.b64decode(text).decode(errors="replace")
 
 
 class Etcd:
-    """``urls`` are of members; the one that answered last is tried first. Belongs to one event loop."""
+    """An etcd client for one event loop. It first tries the member in ``urls`` that responded last."""
 
     name = "etcd"
 
@@ -50,7 +50,7 @@ class Etcd:
         if self._session is None:
             self._session = aiohttp.ClientSession(connector=http_connector("etcd"))
         failures: list[str] = []
-        for url in sorted(self._urls, key=lambda url: url != _answered_last.get(self._urls)):
+        for url in sorted(self._urls, key=lambda url: url != _last_responsive_url.get(self._urls)):
             is_last = len(failures) == len(self._urls) - 1
             post = partial(
                 call_json,
@@ -69,19 +69,19 @@ class Etcd:
             except KeyValueError as error:
                 failures.append(f"{url} {error}")
             else:
-                _answered_last[self._urls] = url
+                _last_responsive_url[self._urls] = url
                 return reply
         raise KeyValueError("; ".join(failures))
 
     async def read(self, prefix: str) -> Mapping[str, str]:
-        # From NUL to NUL means all keys.
+        # The range from NUL to NUL selects all keys.
         first, end = (prefix, prefix[:-1] + chr(ord(prefix[-1]) + 1)) if prefix else ("\0", "\0")
-        reply = await self._call("kv/range", {"key": _encoded(first), "range_end": _encoded(end)})
-        return {_decoded(one["key"]): _decoded(one.get("value", "")) for one in reply.get("kvs", ())}
+        reply = await self._call("kv/range", {"key": _encode(first), "range_end": _encode(end)})
+        return {_decode(pair["key"]): _decode(pair.get("value", "")) for pair in reply.get("kvs", ())}
 
     async def write(self, pairs: Mapping[str, str]) -> None:
         puts = [
-            {"requestPut": {"key": _encoded(key), "value": _encoded(value)}} for key, value in pairs.items()
+            {"requestPut": {"key": _encode(key), "value": _encode(value)}} for key, value in pairs.items()
         ]
         await self._call("kv/txn", {"success": puts})
 

@@ -1,11 +1,10 @@
-"""Hooks: the commands in the configuration for an event, run one after another in their order.
+"""Runs hooks, the commands configured for an event, one at a time in the configured order.
 
-For each of them: its placeholders are filled in so that no value is executed as code. Its environment is that
-of the service without secrets, plus the ``ORC_…`` variables. Its time and its output are limited. Its start
-and its end are reported, with exit code, duration and output.
+Placeholders are substituted so that no value is executed as code. Each command inherits the service's
+environment without secrets, plus the ``ORC_*`` variables. Its run time and output are limited. Its start and
+end are reported, with the exit code, duration and output.
 
-A command that ends with ``&`` is not waited for. It has a longer time limit, and its end is reported when it
-comes.
+A command that ends with ``&`` runs in the background, with a longer timeout, and is reported when it exits.
 """
 
 from __future__ import annotations
@@ -28,27 +27,27 @@ from services.model.records.notes import Note, NoteCode
 __all__ = ["HookKind", "HookPolicy", "HookRunner", "Report", "own_limit_seconds"]
 
 Report = Callable[[str], Awaitable[None]]
-"""Takes one line for the audit, also after the event, for commands that were not waited for."""
+"""Writes one line to the audit log. Background commands may call it after the event is over."""
 
 _ASYNCHRONOUS_MAX = 50
 _SHOWN_CHARS = 200
-_MASKED_CHARS = 4
+_MIN_SECRET_CHARS = 4
 _SPARE_SECONDS = 600.0
-"""A command that has a time limit of its own may begin that late, and clean up after it."""
-_NO_SECRETS = frozenset({"HOME", "HOSTNAME", "LANG", "LOGNAME", "PATH", "PWD", "SHELL", "TMPDIR", "USER"})
-"""These are passed on even if their value is also a password."""
+"""Extra time for a command that has its own timeout, to allow for a late start and for cleanup."""
+_SAFE_VARS = frozenset({"HOME", "HOSTNAME", "LANG", "LOGNAME", "PATH", "PWD", "SHELL", "TMPDIR", "USER"})
+"""Environment variables that hooks inherit even if their value happens to equal a password."""
 _log = structlog.get_logger(__name__)
 _SECONDS = {"s": 1.0, "m": 60.0, "h": 3600.0, "d": 86_400.0}
 _PART = re.compile(r"(\d+(?:\.\d+)?)([smhd])")
-_FLAG = re.compile(r"(?<!\S)--?timeout(?:=|\s+)['\"]?((?:\d+(?:\.\d+)?[smh])+)(?![\w.])")
-"""Only with units: elsewhere a bare number may be milliseconds."""
+_TIMEOUT_OPTION = re.compile(r"(?<!\S)--?timeout(?:=|\s+)['\"]?((?:\d+(?:\.\d+)?[smh])+)(?![\w.])")
+"""Matches a ``--timeout`` option only if it has a unit, because a bare number could mean milliseconds."""
 _OPTIONS = r"(?:\s+(?:-[ks]\s*\S+|-\S+))*"
-_PROGRAM = re.compile(rf"(?:^|[\s;&|('\"])timeout{_OPTIONS}\s+(\d+(?:\.\d+)?)([smhd]?)(?=\s)")
-"""That of coreutils; a bare number is seconds."""
+_TIMEOUT_COMMAND = re.compile(rf"(?:^|[\s;&|('\"])timeout{_OPTIONS}\s+(\d+(?:\.\d+)?)([smhd]?)(?=\s)")
+"""Matches the ``timeout`` command of coreutils, for which a bare number means seconds."""
 
 
 class HookKind(str, Enum):
-    """The event. The value is the configuration key with its commands."""
+    """An event that triggers hooks. Each value is the configuration key that lists the commands."""
 
     PRE_GRACEFUL_TAKEOVER = "PreGracefulTakeoverProcesses"
     DETECTION = "OnFailureDetectionProcesses"
@@ -66,32 +65,33 @@ class HookKind(str, Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HookPolicy:
-    """The settings of hooks. ``secrets`` are texts that are never passed to a hook, logged or shown."""
+    """The hook settings. The strings in ``secrets`` are never passed to a hook, logged or displayed."""
 
     commands: Mapping[HookKind, tuple[str, ...]]
     fence_required: bool = True
     fails_recovery: bool = False
-    """A hook after a recovery that fails makes it a failed one."""
+    """If true, a failed post-recovery hook marks the recovery as failed."""
     interpreter: str = "bash"
     seconds: float = 60.0
     pre_failover_seconds: float = 0.0
-    """For PreFailoverProcesses; 0: ``seconds``, or more if the command limits itself to a longer time."""
+    """The timeout for PreFailoverProcesses. If it is 0, ``seconds`` applies, unless the command specifies
+    a longer timeout of its own."""
     asynchronous_seconds: float = 3600.0
     rebuild_seconds: float = 86400.0
     output_bytes: int = 4096
     secrets: frozenset[str] = field(default=frozenset(), repr=False)
 
     def environment(self, variables: Mapping[str, str]) -> dict[str, str]:
-        """The service's variables, without Ray's and without secrets, and those of an event."""
+        """Return the service's environment without Ray's variables and secrets, plus ``variables``."""
         inherited = {
             name: value
             for name, value in os.environ.items()
-            if not name.startswith(("RAY_", "ORC_")) and (value not in self.secrets or name in _NO_SECRETS)
+            if not name.startswith(("RAY_", "ORC_")) and (value not in self.secrets or name in _SAFE_VARS)
         }
         return {**inherited, **variables}
 
     def seconds_for(self, kind: HookKind, command: str) -> float:
-        """How long a command that is waited for may take."""
+        """Return the timeout of a foreground command, in seconds."""
         if kind in (HookKind.PRE_REBUILD, HookKind.REBUILD):
             return self.rebuild_seconds
         if kind is not HookKind.PRE_FAILOVER:
@@ -101,25 +101,24 @@ class HookPolicy:
 
     def masked(self, text: str) -> str:
         for secret in self.secrets:
-            if len(secret) < _MASKED_CHARS:  # it would be in every text
+            if len(secret) < _MIN_SECRET_CHARS:  # such a short secret would match almost any text
                 continue
             text = text.replace(secret, "***")
         return text
 
 
 class HookRunner:
-    """Belongs to one event loop. ``policy`` is called for each event."""
+    """Runs hooks on a single event loop, calling ``policy`` for each event to get the current settings."""
 
     def __init__(
         self, policy: Callable[[], HookPolicy], background: set[asyncio.Task[str]] | None = None
     ) -> None:
-        """Runners that share ``background`` share the limit on commands that are not waited for."""
+        """Create a runner. ``background`` is meant to let runners share the limit on background hooks."""
         self._policy = policy
         self._asynchronous = TaskSet()
 
     def has(self, kind: HookKind) -> bool:
-        """Whether there is a command for this event."""
-        return any(map(_runnable, self._policy().commands.get(kind, ())))
+        return any(map(_is_runnable, self._policy().commands.get(kind, ())))
 
     @property
     def fence_required(self) -> bool:
@@ -138,25 +137,25 @@ class HookRunner:
         to_the_end: bool,
         stop_reason: StopReason = never,
     ) -> tuple[str, ...]:
-        """Run the commands of an event. Returns those that failed, with reasons.
+        """Run the commands of an event, and return a description of each failure.
 
-        The first failure skips the remaining commands, unless ``to_the_end``. ``stop_reason`` can end those
-        that are waited for before their time.
+        The first failure skips the remaining commands unless ``to_the_end`` is set. ``stop_reason`` can
+        terminate a foreground command early.
         """
         event = _Event.of(kind, self._policy(), context, report, stop_reason)
-        commands = [command for command in event.policy.commands.get(kind, ()) if _runnable(command)]
+        commands = [command for command in event.policy.commands.get(kind, ()) if _is_runnable(command)]
         failures: list[str] = []
         for number, command in enumerate(commands, 1):
-            title = _Title(f"{kind.value} {number}", len(commands))
-            failure = await self._run_one(event, title, command.strip())
+            title = _Label(f"{kind.value} {number}", len(commands))
+            failure = await self._run_command(event, title, command.strip())
             if failure:
                 failures.append(f"{title}: {failure}")
                 if not to_the_end:
                     break
         return tuple(failures)
 
-    async def _run_one(self, event: _Event, title: _Title, command: str) -> str:
-        """The reason if it failed; "" if not, or if it is not waited for."""
+    async def _run_command(self, event: _Event, title: _Label, command: str) -> str:
+        """Run a command and return why it failed, or "" if it succeeded or runs in the background."""
         policy, report = event.policy, event.report
         waits = not command.endswith("&")
         command = command.removesuffix("&").rstrip()
@@ -166,24 +165,24 @@ class HookRunner:
         except UnsafeValueError as error:
             await report(f"{title} not run: {error}: {shown}")
             return f"not run: {error}"
-        await report(f"{title} begins{'' if waits else ', not waited for'}: {shown}")
+        await report(f"{title} started{'' if waits else ' in the background'}: {shown}")
         if waits:
             return await event.run(
                 title, text, policy.seconds_for(event.kind, command), stop_reason=event.stop_reason
             )
         if len(self._asynchronous) >= _ASYNCHRONOUS_MAX:
-            await report(f"{title} not run: {_ASYNCHRONOUS_MAX} others that are not waited for still run")
+            await report(f"{title} not run: {_ASYNCHRONOUS_MAX} background hooks are still running")
             return ""
         self._asynchronous.start(event.run(title, text, policy.asynchronous_seconds))
         return ""
 
 
-def _runnable(command: str) -> bool:
+def _is_runnable(command: str) -> bool:
     return bool(command.strip().removesuffix("&").strip())
 
 
 @dataclass(frozen=True, slots=True)
-class _Title:
+class _Label:
     name: str
     commands: int
 
@@ -193,7 +192,7 @@ class _Title:
 
 @dataclass(frozen=True, slots=True)
 class _Event:
-    """What the commands of one event share."""
+    """The state that all commands of one event share."""
 
     kind: HookKind
     policy: HookPolicy
@@ -206,7 +205,7 @@ class _Event:
     def of(
         cls, kind: HookKind, policy: HookPolicy, context: HookContext, report: Report, stop_reason: StopReason
     ) -> _Event:
-        """Those after take-master get arguments, and only two variables, as in orchestrator."""
+        """Create the event. As in orchestrator, take-master hooks get arguments and only two variables."""
         if kind is not HookKind.POST_TAKE_MASTER:
             return cls(kind, policy, context.variables(), (), report, stop_reason)
         servers = {
@@ -215,7 +214,7 @@ class _Event:
         }
         return cls(kind, policy, servers, tuple(servers.values()), report, stop_reason)
 
-    async def run(self, title: _Title, text: str, seconds: float, *, stop_reason: StopReason = never) -> str:
+    async def run(self, title: _Label, text: str, seconds: float, *, stop_reason: StopReason = never) -> str:
         policy = self.policy
         limits = Limits(seconds, policy.output_bytes, stop_reason)
         environment = policy.environment(self.variables)
@@ -238,7 +237,7 @@ class _Event:
 
 
 def own_limit_seconds(command: str) -> float:
-    """The limits in the command, one after another; 0.0 if there is none."""
-    by_flag = (number for found in _FLAG.findall(command) for number in _PART.findall(found))
-    given = (*by_flag, *_PROGRAM.findall(command))
+    """Return the sum of the timeouts that the command line itself specifies, or 0.0 if there are none."""
+    by_flag = (number for duration in _TIMEOUT_OPTION.findall(command) for number in _PART.findall(duration))
+    given = (*by_flag, *_TIMEOUT_COMMAND.findall(command))
     return sum(float(number) * _SECONDS[unit or "s"] for number, unit in given)

@@ -1,4 +1,4 @@
-"""The IP addresses of hosts, remembered: a name service that is slow must not hold up a failover."""
+"""Caches the IP addresses of hosts, so that slow DNS cannot delay a failover."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _THREADS = ThreadPoolExecutor(max_workers=4, thread_name_prefix="addresses")
 
 
 class HostAddresses:
-    """Belongs to one event loop. While a name is not resolved, its last addresses count."""
+    """A DNS cache for a single event loop. If a lookup is pending or fails, the previous addresses apply."""
 
     def __init__(self) -> None:
         self._known: dict[str, tuple[str, ...]] = {}
@@ -28,7 +28,7 @@ class HostAddresses:
         return (host,) if is_address(host) else self._known.get(host, ())
 
     async def look_up(self, *hosts: str, awaits_known: bool = True) -> None:
-        """Bring ``known`` up to date. Without ``awaits_known`` only hosts that are new are waited for."""
+        """Refresh the cached addresses. If ``awaits_known`` is false, wait only for hosts not yet cached."""
         now, awaited = time.monotonic(), set()
         for host in hosts:
             if is_address(host):
@@ -44,6 +44,6 @@ class HostAddresses:
 
     def _resolve(self, host: str) -> None:
         with contextlib.suppress(OSError, UnicodeError):
-            found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-            self._known[host] = tuple(str(one[4][0]) for one in found)
+            records = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+            self._known[host] = tuple(str(record[4][0]) for record in records)
         self._known.setdefault(host, ())

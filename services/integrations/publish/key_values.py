@@ -1,4 +1,4 @@
-"""A key-value store, as the publisher sees it, and what its failures are called."""
+"""The interface, error type and HTTP helper that the key-value store clients share."""
 
 from __future__ import annotations
 
@@ -21,27 +21,28 @@ _BYTES_MAX = 16 * 1024 * 1024
 
 
 class KeyValueError(Exception):
-    """``str(error)`` says what failed, without any secret."""
+    """A call to a key-value store failed. The message contains no secrets."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoreTls:
-    """Paths; empty for the host's own CAs, and for no client certificate. ``keys`` is for errors."""
+    """The paths of a store's TLS files. Empty paths select the system CAs and no client certificate."""
 
     keys: str = ""
+    """The configuration keys to mention in error messages."""
     ca: str = ""
     certificate: str = ""
     private_key: str = ""
 
     def context(self) -> ssl.SSLContext | bool:
-        """For aiohttp. Raises KeyValueError."""
+        """Return the ``ssl`` argument for aiohttp. Raise KeyValueError if a file cannot be loaded."""
         if not self.ca and not self.certificate:
             return True
         try:
             return current_context(self, (self.ca, self.certificate, self.private_key), self._new_context)
         except OSError as error:
             raise KeyValueError(
-                f"cannot use its TLS files: {error.strerror or error} ({self.keys})"
+                f"TLS files cannot be loaded: {error.strerror or error} ({self.keys})"
             ) from None
 
     def _new_context(self) -> ssl.SSLContext:
@@ -55,16 +56,16 @@ NO_TLS_FILES = StoreTls()
 
 
 class KeyValueStore(Protocol):
-    """Calls are bounded in time and raise KeyValueError."""
+    """A client for a key-value store. Every call has a timeout and raises KeyValueError on failure."""
 
     name: str
 
     async def read(self, prefix: str) -> Mapping[str, str]:
-        """All keys that begin with it."""
+        """Return all keys that start with the prefix, with their values."""
         ...
 
     async def write(self, pairs: Mapping[str, str]) -> None:
-        """All of them, or none."""
+        """Write all pairs atomically."""
         ...
 
     async def close(self) -> None: ...
@@ -79,7 +80,7 @@ async def call_json(
     seconds: float = CALL_SECONDS,
     **more: Any,
 ) -> Any:
-    """The parsed reply; ``missing`` for 404. Raises KeyValueError."""
+    """Send a request and return the parsed JSON, or ``missing`` for a 404. Raise KeyValueError on failure."""
     import aiohttp
 
     limit = aiohttp.ClientTimeout(total=seconds)
@@ -91,15 +92,15 @@ async def call_json(
             async for part in response.content.iter_any():
                 body += part
                 if len(body) > _BYTES_MAX:
-                    raise KeyValueError("has more than 16 MiB below KVClusterMasterPrefix: use another one")
+                    raise KeyValueError("has more than 16 MiB under KVClusterMasterPrefix: change the prefix")
             if response.status != 200:
-                said = " ".join(body[:200].decode(errors="replace").split())
-                raise KeyValueError(f"answered {response.status}: {said}")
+                excerpt = " ".join(body[:200].decode(errors="replace").split())
+                raise KeyValueError(f"returned HTTP {response.status}: {excerpt}")
             return json.loads(body)
     except asyncio.TimeoutError:
         raise KeyValueError(f"did not respond within {seconds:g} s") from None
     except aiohttp.ClientConnectorCertificateError as error:
-        text = f"its certificate is not accepted ({error.certificate_error}): name its CA (…SSLCAFile)"
+        text = f"failed certificate verification ({error.certificate_error}): configure its CA (…SSLCAFile)"
         raise KeyValueError(text) from None
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        raise KeyValueError(f"is not reached: {str(error) or type(error).__name__}") from None
+        raise KeyValueError(f"is unreachable: {str(error) or type(error).__name__}") from None

@@ -1,7 +1,7 @@
-"""Keeps the masters in key-value stores: written at once, read back, repaired when found different.
+"""Publishes the masters to key-value stores at once, verifies the writes, and corrects later differences.
 
-Each store is served for itself, so that one that is down delays no other; it is tried again until it has all.
-A master is written only after it was seen to take writes, a moment before.
+Each store has its own task, which retries until the store is up to date, so an outage delays no other store.
+A master is published only immediately after it has been confirmed to accept writes.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _AGAIN_SECONDS = 2.0
 
 
 class MasterPublisher:
-    """Belongs to one event loop. ``open_stores`` makes the stores of the settings in force."""
+    """Publishes masters from one event loop. ``open_stores`` creates clients from the current settings."""
 
     def __init__(
         self,
@@ -33,42 +33,42 @@ class MasterPublisher:
         report: Callable[[str], None],
     ) -> None:
         self._open_stores, self._prefix = open_stores, prefix
-        self._acts, self._report = acts, report
+        self._is_leader, self._report = acts, report
         self._masters = masters
         self._addresses = HostAddresses()
         self._failing: dict[str, str] = {}  # by store
 
     @property
     def problems(self) -> tuple[str, ...]:
-        return tuple(self._failing.values()) if self._acts() else ()
+        return tuple(self._failing.values()) if self._is_leader() else ()
 
     async def run(self) -> None:
-        """For ever."""
-        await asyncio.gather(*map(self._serve, self._open_stores()))
+        """Keep all stores up to date until cancelled."""
+        await asyncio.gather(*map(self._sync_forever, self._open_stores()))
 
-    async def _serve(self, store: KeyValueStore) -> None:
+    async def _sync_forever(self, store: KeyValueStore) -> None:
         try:
             with self._masters.following() as changed:
                 while True:
                     changed.clear()
-                    is_done = not self._acts() or await self._keep(store)
+                    is_done = not self._is_leader() or await self._sync_once(store)
                     await next_change(changed, _CHECK_SECONDS if is_done else _AGAIN_SECONDS)
         finally:
             await store.close()
 
     async def submit(self, masters: Iterable[PublishedMaster]) -> Mapping[str, str]:
-        """Write these masters, whatever the stores have. Returns the pairs.
+        """Write these masters to every store, regardless of its contents, and return the written pairs.
 
-        Raises KeyValueError if a store did not take them; the others have them then.
+        Raise KeyValueError if a store fails. The other stores are still updated.
         """
         stores, wanted, failures = self._open_stores(), dict[str, str](), dict[str, str]()
         try:
             for master in masters:
                 if not master.is_verified or (stores and not await self._masters.confirm(master.key)):
                     continue
-                pairs = await self._pairs(master)
+                pairs = await self._key_value_pairs(master)
                 wanted.update(pairs)
-                for store in (one for one in stores if one.name not in failures):
+                for store in (store for store in stores if store.name not in failures):
                     try:
                         await store.write(pairs)
                     except KeyValueError as error:
@@ -80,45 +80,45 @@ class MasterPublisher:
             raise KeyValueError("; ".join(failures.values()))
         return wanted
 
-    async def _keep(self, store: KeyValueStore) -> bool:
-        """Have this store as it should be. Returns whether it is."""
+    async def _sync_once(self, store: KeyValueStore) -> bool:
+        """Update one store, report any failure, and return whether the store is up to date."""
         try:
-            is_done = await self._write_differing(store)
+            is_done = await self._write_outdated(store)
         except KeyValueError as error:
             failure = str(error)
         except (LookupError, TypeError, ValueError, AttributeError) as error:
-            failure = f"sent what is not understood ({type(error).__name__})"
+            failure = f"sent an unexpected response ({type(error).__name__})"
         else:
             if self._failing.pop(store.name, ""):
-                self._report(f"{store.name} has all masters again")
+                self._report(f"{store.name} is up to date again")
             return is_done
-        text = f"{store.name} {failure}: clients that read masters there may use a dead one"
+        text = f"{store.name} {failure}: clients that look up the master there may get a stale address"
         if self._failing.get(store.name) != text:
             self._failing[store.name] = text
             self._report(text)
         return False
 
-    async def _write_differing(self, store: KeyValueStore) -> bool:
-        """Returns whether all that differed could be written."""
-        # With its slash, because rights are often granted on just that prefix.
+    async def _write_outdated(self, store: KeyValueStore) -> bool:
+        """Write the masters that are missing or outdated, and return whether all of them were written."""
+        # Keep the trailing slash, because access is often granted on exactly that prefix.
         prefix, written, is_done = f"{self._prefix().strip('/')}/".lstrip("/"), dict[str, str](), True
-        found = await store.read(prefix)
-        masters = [one for one in self._masters.by_cluster().values() if one.is_verified]
-        await self._addresses.look_up(*(one.key.hostname for one in masters))
+        stored = await store.read(prefix)
+        masters = [master for master in self._masters.by_cluster().values() if master.is_verified]
+        await self._addresses.look_up(*(master.key.hostname for master in masters))
         for master in masters:
-            pairs = await self._pairs(master)
-            if pairs.items() <= found.items():
+            pairs = await self._key_value_pairs(master)
+            if pairs.items() <= stored.items():
                 continue
-            is_open = await self._masters.confirm(master.key)
-            if is_open and self._acts() and self._masters.get(master.cluster_id) == master:
+            is_writable = await self._masters.confirm(master.key)
+            if is_writable and self._is_leader() and self._masters.get(master.cluster_id) == master:
                 await store.write(pairs)
                 written.update(pairs)
             else:
                 is_done = False
         if written and (lost := written.items() - (await store.read(prefix)).items()):
-            raise KeyValueError(f"returns another value of {min(lost)[0]} than was written")
+            raise KeyValueError(f"did not keep the value written to {min(lost)[0]}")
         return is_done
 
-    async def _pairs(self, master: PublishedMaster) -> Mapping[str, str]:
+    async def _key_value_pairs(self, master: PublishedMaster) -> Mapping[str, str]:
         await self._addresses.look_up(master.key.hostname)
         return pairs_of(master, self._prefix(), self._addresses.known(master.key.hostname))

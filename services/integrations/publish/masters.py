@@ -1,4 +1,4 @@
-"""Which masters are published, and under which keys of a key-value store."""
+"""Selects the masters to publish, and builds their entries for a key-value store."""
 
 from __future__ import annotations
 
@@ -20,31 +20,31 @@ class PublishedMaster:
     alias: str = ""
     key: InstanceKey
     is_verified: bool = True
-    """It answered the last poll and accepts writes."""
+    """True if the master was reachable and writable at the last poll."""
     names: Mapping[InstanceKey, InstanceKey] = field(default_factory=dict)
-    """The servers of its cluster, former masters too, under each name that they have."""
+    """Maps every known name of the cluster's servers, including old masters, to the server's key."""
     replicating: frozenset[InstanceKey] = frozenset()
     writable: frozenset[InstanceKey] = frozenset()
 
     @property
     def name(self) -> str:
-        """The cluster's alias, or its id, which stays the same too."""
+        """Return the cluster's alias, or its ID if it has no alias. Both survive a change of master."""
         return self.cluster_id if self.alias in ("", self.cluster_name) else self.alias
 
 
 def masters_of(topology: Topology, *, with_servers: bool = False) -> tuple[PublishedMaster, ...]:
-    """Of all clusters that have an id. The fields about servers are empty without ``with_servers``."""
+    """Return the master of every cluster that has an ID. ``with_servers`` fills in the per-server fields."""
     names: dict[str, dict[InstanceKey, InstanceKey]] = {}
     for cluster in topology.clusters if with_servers else ():
         known = names.setdefault(cluster.id, {})
         known[cluster.master_key] = cluster.master_key
-        for one in topology.instances_of(cluster):
-            known.update(dict.fromkeys((one.key, *one.also_known_as), one.key))
+        for server in topology.instances_of(cluster):
+            known.update(dict.fromkeys((server.key, *server.also_known_as), server.key))
     whole = (cluster for cluster in topology.clusters if cluster.id and not cluster.is_fragment)
-    return tuple(_master_of(cluster, topology, names.get(cluster.id, {})) for cluster in whole)
+    return tuple(_build_master(cluster, topology, names.get(cluster.id, {})) for cluster in whole)
 
 
-def _master_of(
+def _build_master(
     cluster: Cluster, topology: Topology, names: Mapping[InstanceKey, InstanceKey]
 ) -> PublishedMaster:
     master = topology.instances.get(cluster.master_key)
@@ -57,20 +57,20 @@ def _master_of(
         is_verified=master is not None and master.is_last_check_valid and not master.read_only,
         names=names,
         replicating=frozenset(
-            one.key for one in servers if one.is_last_check_valid and one.replication_running
+            server.key for server in servers if server.is_last_check_valid and server.replication_running
         ),
-        writable=frozenset(one.key for one in servers if not one.read_only),
+        writable=frozenset(server.key for server in servers if not server.read_only),
     )
 
 
 def pairs_of(master: PublishedMaster, prefix: str, addresses: Iterable[str]) -> Mapping[str, str]:
-    """Keys and values as orchestrator writes them. ``addresses`` are those of the host, of either version."""
+    """Return a master's entries in orchestrator's format. ``addresses`` are its IPv4 and IPv6 addresses."""
     top = f"{prefix.strip('/')}/{master.name}".lstrip("/")
-    found = sorted(addresses)
+    ips = sorted(addresses)
     return {
         top: str(master.key),
         f"{top}/hostname": master.key.hostname,
         f"{top}/port": str(master.key.port),
-        f"{top}/ipv4": next((one for one in found if ":" not in one), ""),
-        f"{top}/ipv6": next((one for one in found if ":" in one), ""),
+        f"{top}/ipv4": next((ip for ip in ips if ":" not in ip), ""),
+        f"{top}/ipv6": next((ip for ip in ips if ":" in ip), ""),
     }

@@ -1,8 +1,8 @@
-"""Runs a shell script with a limit on its time and on its output.
+"""Runs a shell script with a timeout and a limit on its output.
 
-The shell gets a session of its own. When its time is up, or it is to end early, its whole process group is
-ended, first with SIGTERM, a moment later with SIGKILL. Processes that it leaves running when it ends by
-itself are not touched. If this process is killed, the shell continues to its own end.
+The shell runs in its own session. On a timeout or an early stop, its whole process group receives SIGTERM,
+followed shortly by SIGKILL. If the shell exits normally, any processes that it started are left running. If
+the orchestray process is killed, the shell runs to completion.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from services.host.timeouts import wait_for
 __all__ = ["Limits", "ScriptResult", "StopReason", "never", "run_shell_text"]
 
 StopReason = Callable[[], str]
-"""Called again and again while a script runs: why it is to end now; "" while it may go on."""
+"""A callback that is polled while a script runs. It returns a reason to stop the script, or "" otherwise."""
 
 _THREADS = ThreadPoolExecutor(max_workers=4, thread_name_prefix="hook-files")
 _WRITE_SECONDS = 10.0
@@ -32,11 +32,11 @@ _KILLED_SECONDS = 5.0
 _CHECK_SECONDS = 0.02
 _STOP_CHECK_SECONDS = 0.2
 _READ_BYTES = 65_536
-_LAST_READS = 64  # at the end, because a process that is still running could fill the pipe forever
+_LAST_READS = 64  # limits the final reads, because a surviving process could fill the pipe forever
 
 
 def never() -> str:
-    """The `StopReason` of what runs until its time is up."""
+    """Return no stop reason, so that the script runs until it exits or times out."""
     return ""
 
 
@@ -55,11 +55,11 @@ class ScriptResult:
     output: str
     seconds: float
     exit_code: int | None = None
-    """None if it was not started, or was killed."""
+    """None if the script did not start or was killed."""
 
 
 class _LimitedOutput:
-    """The beginning and the end of an output, each up to half of the limit."""
+    """A buffer that keeps the start and the end of the output, each up to half of the limit."""
 
     def __init__(self, limit: int) -> None:
         self._half = limit // 2
@@ -76,13 +76,13 @@ class _LimitedOutput:
 
     def text(self) -> str:
         left_out = self._size - len(self._head) - len(self._tail)
-        gap = f"\n… {left_out} bytes left out …\n".encode() if left_out else b""
+        gap = f"\n… {left_out} bytes omitted …\n".encode() if left_out else b""
         text = bytes(self._head + gap + self._tail).decode(errors="replace")
         return text.replace("\0", "").strip()
 
 
-class _Output:
-    """A pipe that is read only while the shell runs, even if other processes have inherited it."""
+class _OutputPipe:
+    """A pipe that is drained only while the shell runs, even if other processes have inherited it."""
 
     def __init__(self, kept: _LimitedOutput) -> None:
         self._kept = kept
@@ -92,7 +92,7 @@ class _Output:
         self._loop.add_reader(self._read_end, self._read)
 
     def started(self) -> None:
-        """Close our copy of the write end: the process has its own."""
+        """Close the parent's copy of the write end, since the child process has its own."""
         if self.write_end >= 0:
             os.close(self.write_end)
             self.write_end = -1
@@ -123,27 +123,26 @@ async def run_shell_text(
     limits: Limits,
     arguments: Sequence[str] = (),
 ) -> ScriptResult:
-    """Run ``<interpreter> <file with the text> <arguments>`` until it ends or its time is up. Raises no
-    OSError.
+    """Write the text to a file and run ``<interpreter> <file> <arguments>`` until it exits or times out.
 
-    If this is cancelled, it first kills the process group.
+    An OSError is returned as a failure, not raised. On cancellation, the process group is killed first.
     """
     began, kept = time.monotonic(), _LimitedOutput(limits.output_bytes)
     script: Path | None = None
     try:
-        writing = asyncio.get_running_loop().run_in_executor(_THREADS, _script, text)
+        writing = asyncio.get_running_loop().run_in_executor(_THREADS, _write_script, text)
         script = await wait_for(writing, _WRITE_SECONDS)
-        output = _Output(kept)
+        output = _OutputPipe(kept)
         try:
             command = (interpreter, str(script), *arguments)
             failure, code = await _run(command, environment, limits, output)
         finally:
             output.close()
     except asyncio.TimeoutError:
-        failure = f"cannot be started: its temporary file was not written within {_WRITE_SECONDS:g} s"
+        failure = f"could not be started: writing its temporary file took more than {_WRITE_SECONDS:g} s"
         code = None
     except OSError as error:
-        failure = f"cannot be started: {error.filename or interpreter}: {error.strerror}"
+        failure = f"could not be started: {error.filename or interpreter}: {error.strerror}"
         code = None
     finally:
         if script is not None:
@@ -152,12 +151,11 @@ async def run_shell_text(
 
 
 async def _run(
-    command: Sequence[str], environment: Mapping[str, str], limits: Limits, output: _Output
+    command: Sequence[str], environment: Mapping[str, str], limits: Limits, output: _OutputPipe
 ) -> tuple[str, int | None]:
-    """The failure, and the exit code."""
-    # A child inherits the blocked signals, and Ray blocks SIGINT in the thread of an actor's event loop.
-    # Unblocking it changes nothing here: Python handles signals in the main thread, whichever thread receives
-    # them.
+    """Run the command, and return its failure message ("" on success) and its exit code."""
+    # A child inherits the signal mask, and Ray blocks SIGINT in the thread of an actor's event loop.
+    # Unblocking is harmless: Python handles signals in the main thread, whichever thread receives them.
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     process = await asyncio.create_subprocess_exec(
         *command,
@@ -169,21 +167,21 @@ async def _run(
     )
     output.started()
     try:
-        reason = await _why_too_long(process, limits)
+        reason = await _wait_for_exit_or_stop(process, limits)
         if reason:
-            await _end_group(process)
-            return f"was ended, because {reason}", None
+            await _terminate_group(process)
+            return f"was terminated because {reason}", None
         code = await process.wait()
     except asyncio.CancelledError:
         await _kill_group(process)
         raise
     if code < 0:
-        return f"was ended by signal {-code}", None
+        return f"was terminated by signal {-code}", None
     return f"exit code {code}" if code else "", code
 
 
-async def _why_too_long(process: asyncio.subprocess.Process, limits: Limits) -> str:
-    """Returns "" when the process has ended by itself."""
+async def _wait_for_exit_or_stop(process: asyncio.subprocess.Process, limits: Limits) -> str:
+    """Wait until the process exits or must be stopped. Return the reason to stop it, or "" if it exited."""
     deadline = time.monotonic() + limits.seconds
     ending = asyncio.ensure_future(process.wait())
     try:
@@ -201,39 +199,37 @@ async def _why_too_long(process: asyncio.subprocess.Process, limits: Limits) -> 
         ending.cancel()
 
 
-def _script(text: str) -> Path:
-    descriptor, name = tempfile.mkstemp(
-        prefix="orchestray-hook-"
-    )  # mode 0600: no other user can read or change it
+def _write_script(text: str) -> Path:
+    # mkstemp uses mode 0600, so no other user can read or change the script.
+    descriptor, name = tempfile.mkstemp(prefix="orchestray-hook-")
     with os.fdopen(descriptor, "wb") as file:
         file.write(text.encode(errors="surrogateescape") + b"\n")
     return Path(name)
 
 
-async def _end_group(process: asyncio.subprocess.Process) -> None:
-    """End all processes of the group, including those that outlive the shell."""
+async def _terminate_group(process: asyncio.subprocess.Process) -> None:
+    """Terminate all processes in the group, including any that outlive the shell."""
     deadline = time.monotonic() + _GRACE_SECONDS
-    there = _signal_group(process.pid, signal.SIGTERM)
+    is_alive = _signal_group(process.pid, signal.SIGTERM)
     try:
-        while there and time.monotonic() < deadline:
+        while is_alive and time.monotonic() < deadline:
             await asyncio.sleep(_CHECK_SECONDS)
-            there = _signal_group(process.pid, None)
+            is_alive = _signal_group(process.pid, None)
     finally:
         await _kill_group(process)
 
 
 async def _kill_group(process: asyncio.subprocess.Process) -> None:
-    """Kill the group and wait for the shell's end, so that asyncio does not watch a child when its loop
-    closes."""
+    """Kill the group and reap the shell, so that asyncio is not watching a child when its loop closes."""
     _signal_group(process.pid, signal.SIGKILL)
     with contextlib.suppress(asyncio.TimeoutError):
         await wait_for(process.wait(), _KILLED_SECONDS)
 
 
 def _signal_group(group: int, number: signal.Signals | None) -> bool:
-    """False if the group has no process any more. With None, only check that."""
+    """Signal the process group, and return False if it is empty. With None, only check that it exists."""
     try:
         os.killpg(group, number or 0)
-    except (ProcessLookupError, PermissionError):  # the process runs as another user, by sudo
+    except (ProcessLookupError, PermissionError):  # with sudo, the process may belong to another user
         return False
     return True

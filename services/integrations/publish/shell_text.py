@@ -1,8 +1,8 @@
 r"""Fills in the placeholders of a shell command so that no value is ever executed as code.
 
-A value of harmless characters is written in place, as orchestrator does. Any other is written as a reference
-to the environment variable that contains it. The shell does not parse the value of a variable again, so even
-if this module misjudges the quoting, a hostile value is garbled but not executed.
+A value that contains only safe characters is inserted literally, as in orchestrator. Any other value is
+replaced by a reference to the environment variable that holds it. The shell does not parse expanded variables
+again, so even if this module misjudges the quoting, a malicious value is garbled but not executed.
 
     position of {x}          becomes
     unquoted                 "${ORC_X}"
@@ -10,9 +10,9 @@ if this module misjudges the quoting, a hostile value is garbled but not execute
     in single quotes         '"${ORC_X}"'
     in ${…} or a heredoc     ${ORC_X}
 
-Where this is not safe, such a value is refused and the hook does not run: in arithmetic, in text that another
-program executes (``sh -c '…'``, ``ssh host '…'``, ``eval``, ``mysql -e``), and for interpreters that are not
-POSIX shells.
+A reference is not safe in arithmetic, in code that another program executes (``sh -c '…'``, ``ssh host '…'``,
+``eval``, ``mysql -e``), or if the interpreter is not a POSIX shell. In those cases the value is rejected and
+the hook does not run.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _ARITHMETIC = re.compile(r"\(\(|\$\[|\b(?:let|declare|typeset)\s|\s-(?:eq|ne|lt|
 
 
 class UnsafeValueError(ValueError):
-    """A value cannot be written at the position of its placeholder. The text says which, and what to do."""
+    """A value cannot be substituted safely. The message names the placeholder and suggests a fix."""
 
 
 class _Quoting(Enum):
@@ -54,9 +54,9 @@ class _Quoting(Enum):
 
 
 def shell_text(command: str, variables: Mapping[str, str], interpreter: str = "bash") -> str:
-    """The command with its placeholders filled in; those without a value are not changed.
+    """Substitute the placeholders in a command, leaving those without a value unchanged.
 
-    Run it with ``variables`` in its environment. Raises UnsafeValueError.
+    The result must be run with ``variables`` in its environment. Raise UnsafeValueError for an unsafe value.
     """
     refused = _unsafe_context(command, interpreter)
     parts, end = [], 0
@@ -65,12 +65,12 @@ def shell_text(command: str, variables: Mapping[str, str], interpreter: str = "b
         value = variables.get(variable)
         if value is None:
             continue
-        parts += [command[end:start], _written(name, variable, value, where, refused)]
+        parts += [command[end:start], _substitution(name, variable, value, where, refused)]
         end = stop
     return "".join([*parts, command[end:]])
 
 
-def _written(name: str, variable: str, value: str, where: _Quoting, refused: str) -> str:
+def _substitution(name: str, variable: str, value: str, where: _Quoting, refused: str) -> str:
     if _HARMLESS.fullmatch(value) or (refused and _HARMLESS_WITH_SPACES.fullmatch(value)):
         return value
     if refused:
@@ -86,15 +86,15 @@ def _unsafe_context(command: str, interpreter: str) -> str:
     if PurePath(interpreter).name not in _POSIX_SHELLS:
         return f"for {interpreter}"
     if _PROGRAM_TEXT.search(command):
-        return "within the text of another program"
+        return "in code that another program executes"
     if _ARITHMETIC.search(command):
-        return "within arithmetic"
+        return "in an arithmetic expression"
     return ""
 
 
 def _placeholders(command: str) -> Iterator[tuple[int, int, str, _Quoting]]:
-    """Start, end, name and quoting of each placeholder."""
-    # The quotes and brackets that are open, innermost last, each with the text that closes it.
+    """Yield the start, end, name and quoting context of each placeholder."""
+    # A stack of the open quotes and brackets, innermost last, each with its closing delimiter.
     nested: list[tuple[_Quoting, str]] = [(_Quoting.BARE, "")]
     at = 0
     while at < len(command):
@@ -111,7 +111,7 @@ def _placeholders(command: str) -> Iterator[tuple[int, int, str, _Quoting]]:
             yield match.start(), match.end(), match[1], where
             at = match.end()
             continue
-        step, opened = _step(command, at, where)
+        step, opened = _scan_token(command, at, where)
         if opened is not None:
             nested.append(opened)
         at += step
@@ -135,8 +135,8 @@ _WITHIN_DOUBLE = frozenset({"$((", "$(", "${", "`"})
 _WITHIN_OTHER = frozenset({"${"})
 
 
-def _step(command: str, at: int, where: _Quoting) -> tuple[int, tuple[_Quoting, str] | None]:
-    """The number of characters to skip, and the quote or bracket that opens here."""
+def _scan_token(command: str, at: int, where: _Quoting) -> tuple[int, tuple[_Quoting, str] | None]:
+    """Return the number of characters to skip, and the quote or bracket that opens at this position."""
     if where is _Quoting.SINGLE:
         return 1, None
     if command[at] == "\\":

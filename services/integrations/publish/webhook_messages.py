@@ -1,7 +1,7 @@
-"""The messages of webhooks: our own JSON with its signature, and those of Slack, Teams and PagerDuty. Pure.
+"""Builds webhook payloads in orchestray's own signed JSON format and for Slack, Teams and PagerDuty.
 
-The signature is that of Standard Webhooks, for which there are libraries: HMAC-SHA256 over the id, the time
-and the body.
+This module does no I/O. The signature follows Standard Webhooks, so existing libraries can verify it. It is
+an HMAC-SHA256 of the message ID, the timestamp and the body.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _PREFIX = "whsec_"
 
 
 class Stage(str, Enum):
-    """What has happened to a failure."""
+    """A stage in the life cycle of a failure."""
 
     DETECTED = "detected"
     RECOVERED = "recovered"
@@ -43,17 +43,17 @@ class Stage(str, Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Incident:
-    """One stage of a failure. Servers are ``host:port``, times UTC."""
+    """A notification about one stage of a failure. Servers are given as ``host:port``, and times in UTC."""
 
     id: str
-    """Of this message: the same if it is sent again."""
+    """The message ID, which stays the same when delivery is retried."""
     stage: Stage
     at: str
     failure: str
-    """The code, or the name of a planned takeover."""
+    """The analysis code, or the name of a planned takeover."""
     failed: str
     cluster: str
-    """The alias."""
+    """The alias of the cluster."""
     cluster_id: str
     actionable: bool = True
     successor: str = ""
@@ -66,12 +66,11 @@ class Incident:
 
     @property
     def key(self) -> str:
-        """What all stages of one failure have in common."""
+        """Return the deduplication key that all stages of one failure share."""
         return f"orchestray/{self.cluster_id}/{self.failed}"
 
     @property
     def text(self) -> str:
-        """In one sentence."""
         what = f"{self.failure} of {self.failed} in {self.cluster}"
         if self.stage is Stage.DETECTED:
             return what
@@ -80,14 +79,14 @@ class Incident:
         if self.stage is Stage.ENDED:
             return f"{what}: ended without a recovery"
         if self.stage is Stage.NOT_RECOVERED:
-            return f"{what}: not recovered: {'; '.join(self.errors) or 'see the audit'}"
+            return f"{what}: not recovered: {'; '.join(self.errors) or 'see the audit log'}"
         promoted = f"{self.successor} took over" if self.successor else "recovered"
         lost = f"; lost: {', '.join(self.lost)}" if self.lost else ""
         return f"{what}: {promoted}{lost}"
 
 
 Form = Callable[[Incident, str], Mapping[str, Any] | None]
-"""The message for an incident, and for the key that PagerDuty wants in it; None: there is none."""
+"""Builds a payload from an incident and the PagerDuty routing key. It returns None if nothing is sent."""
 
 
 def as_json(incident: Incident, _key: str = "") -> Mapping[str, Any]:
@@ -113,7 +112,7 @@ def as_json(incident: Incident, _key: str = "") -> Mapping[str, Any]:
     }
 
 
-_MARKS = {
+_SLACK_EMOJI = {
     Stage.DETECTED: ":red_circle:",
     Stage.RECOVERED: ":large_green_circle:",
     Stage.NOT_RECOVERED: ":rotating_light:",
@@ -124,11 +123,11 @@ _MARKS = {
 
 def as_slack(incident: Incident, _key: str = "") -> Mapping[str, Any]:
     escaped = incident.text.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
-    return {"text": f"{_MARKS[incident.stage]} {escaped}"}
+    return {"text": f"{_SLACK_EMOJI[incident.stage]} {escaped}"}
 
 
 def as_teams(incident: Incident, _key: str = "") -> Mapping[str, Any]:
-    """For a workflow that posts what a webhook receives."""
+    """Build an Adaptive Card for a Teams workflow that posts incoming webhook requests."""
     colour = "Good" if incident.stage in (Stage.RECOVERED, Stage.ACKNOWLEDGED, Stage.ENDED) else "Attention"
     card = {
         "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
@@ -141,9 +140,9 @@ def as_teams(incident: Incident, _key: str = "") -> Mapping[str, Any]:
 
 
 def as_pagerduty(incident: Incident, key: str = "") -> Mapping[str, Any] | None:
-    """Opened at the detection, and resolved at the acknowledgement or when the failure ends by itself.
+    """Build a PagerDuty event. Detection triggers the alert; acknowledgement or the failure's end clears it.
 
-    Only for failures that call for a recovery: nobody would acknowledge the others here.
+    Return None for failures that need no recovery, because they are never acknowledged in orchestray.
     """
     if not incident.actionable:
         return None
@@ -169,21 +168,21 @@ FORMS: Mapping[str, Form] = {
     "TeamsWebhookURL": as_teams,
     "PagerDutyURL": as_pagerduty,
 }
-"""By the key of the configuration that says where the message goes."""
+"""The payload builders, keyed by the configuration key that holds the destination URL."""
 
 
 def signed_headers(message_id: str, seconds: int, body: bytes, secret: str) -> Mapping[str, str]:
-    """``seconds`` since 1970. Without a secret there is no signature."""
+    """Return the webhook headers, with a signature only if there is a secret. ``seconds`` is a Unix time."""
     headers = {"webhook-id": message_id, "webhook-timestamp": str(seconds)}
     if secret:
         content = f"{message_id}.{seconds}.".encode() + body
-        digest = hmac.new(_key_of(secret), content, hashlib.sha256).digest()
+        digest = hmac.new(_signing_key(secret), content, hashlib.sha256).digest()
         headers["webhook-signature"] = f"v1,{base64.b64encode(digest).decode()}"
     return headers
 
 
-def _key_of(secret: str) -> bytes:
-    """With that prefix the rest is base64, as libraries for Standard Webhooks have it."""
+def _signing_key(secret: str) -> bytes:
+    """Return the HMAC key. As in Standard Webhooks libraries, the text after ``whsec_`` is base64."""
     if secret.startswith(_PREFIX):
         try:
             return base64.b64decode(secret.removeprefix(_PREFIX), validate=True)

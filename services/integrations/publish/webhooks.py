@@ -1,6 +1,6 @@
-"""Sends the messages of webhooks, each receiver for itself, in order, and again if it fails: bounded in all.
+"""Delivers webhooks in the background, in order for each receiver, with bounded queues and retries.
 
-Nothing waits for it. An address may hold a secret, as Slack's do, so no text names more of it than the host.
+A URL may contain a secret, as Slack's URLs do, so log and error messages include only its host.
 """
 
 from __future__ import annotations
@@ -27,17 +27,17 @@ __all__ = ["WebhookPolicy", "Webhooks"]
 _WAITING_MAX = 200
 _TRY_SECONDS = 10.0
 _PAUSES = (1.0, 2.0, 5.0, 10.0, 30.0, 60.0)
-"""Between tries; the last one repeats."""
+"""The delays between attempts, in seconds. The last delay is repeated."""
 _REPLY_BYTES = 300
-_AGAIN = frozenset({408, 425, 429})
-"""Statuses below 500 after which another try may succeed."""
+_RETRYABLE_STATUSES = frozenset({408, 425, 429})
+"""The HTTP status codes below 500 that are worth retrying."""
 
 Report = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WebhookPolicy:
-    """``addresses`` are by key of `FORMS`."""
+    """The webhook settings. ``addresses`` has the same keys as `FORMS`."""
 
     addresses: Mapping[str, str] = field(default_factory=dict, repr=False)
     secret: str = field(default="", repr=False)
@@ -55,7 +55,7 @@ class WebhookPolicy:
 
 
 class Webhooks:
-    """Belongs to one event loop. ``policy`` is called for each message; ``report`` gets what was given up."""
+    """Sends webhooks from one event loop, reading ``policy`` per message and reporting dropped messages."""
 
     def __init__(self, policy: Callable[[], WebhookPolicy], report: Report) -> None:
         self._policy = policy
@@ -64,13 +64,13 @@ class Webhooks:
         self._sending: dict[str, asyncio.Task[None]] = {}
 
     def send(self, incident: Incident) -> None:
-        """To all receivers. Returns at once."""
+        """Queue the incident for all receivers, and return immediately."""
         for name in FORMS:
             if not self._policy().address_of(name):
                 continue
             waiting = self._waiting.setdefault(name, deque())
             if len(waiting) >= _WAITING_MAX:
-                self._report(f"{name}: not sent, because {_WAITING_MAX} others wait: {incident.text}")
+                self._report(f"{name}: not sent, {_WAITING_MAX} messages are already queued: {incident.text}")
                 continue
             waiting.append(incident)
             if name not in self._sending:
@@ -86,7 +86,7 @@ class Webhooks:
     async def _deliver(self, name: str, incident: Incident) -> None:
         began, tries = time.monotonic(), 0
         while True:
-            policy = self._policy()  # an address that was corrected meanwhile counts
+            policy = self._policy()  # picks up a URL that was corrected since the last attempt
             message = FORMS[name](incident, policy.pagerduty_key)
             if message is None or not policy.address_of(name):
                 return
@@ -96,13 +96,13 @@ class Webhooks:
             pause = max(retry_after, _PAUSES[min(tries, len(_PAUSES) - 1)])
             tries += 1
             if time.monotonic() + pause - began > policy.retry_seconds:
-                times = f"{tries} tries" if tries > 1 else "one try"
+                times = f"{tries} attempts" if tries > 1 else "1 attempt"
                 self._report(f"{name}: not delivered after {times}: {failure}: {incident.text}")
                 return
             await asyncio.sleep(pause)
 
     async def stop(self) -> None:
-        """What waits is not sent."""
+        """Cancel all deliveries and discard the queued messages."""
         tasks = list(self._sending.values())
         for task in tasks:
             task.cancel()
@@ -111,14 +111,14 @@ class Webhooks:
 
 
 async def _post(address: str, message_id: str, body: bytes, policy: WebhookPolicy) -> tuple[str, float]:
-    """Why it failed, "" if it did not; and the seconds until another try, infinite if none can succeed."""
+    """Post a message. Return the error ("" on success) and the retry delay (infinite for a fatal error)."""
     import aiohttp
 
     from services.host.http_connector import http_connector
 
     host = _host_of(address)
     if not host:
-        return "the address is no http:// or https:// URL", math.inf
+        return "the address is not an http:// or https:// URL", math.inf
     headers = {"content-type": "application/json", "user-agent": "orchestray"}
     headers |= signed_headers(message_id, int(time.time()), body, policy.secret)
     limit = aiohttp.ClientTimeout(total=_TRY_SECONDS)
@@ -131,20 +131,20 @@ async def _post(address: str, message_id: str, body: bytes, policy: WebhookPolic
         ):
             if 200 <= response.status < 300:
                 return "", 0.0
-            said = await _said(response)
-            may_succeed = response.status >= 500 or response.status in _AGAIN
+            excerpt = await _read_excerpt(response)
+            may_succeed = response.status >= 500 or response.status in _RETRYABLE_STATUSES
             pause = _retry_after(response.headers.get("Retry-After", "")) if may_succeed else math.inf
-            return f"{host} answered {response.status}{f' ({said})' if said else ''}", pause
+            return f"{host} returned HTTP {response.status}{f' ({excerpt})' if excerpt else ''}", pause
     except asyncio.TimeoutError:
         return f"{host} did not respond within {_TRY_SECONDS:g} s", 0.0
     except aiohttp.ClientConnectorError as error:
-        return f"{host} is not reached: {error.os_error.strerror or type(error).__name__}", 0.0
+        return f"{host} is unreachable: {error.os_error.strerror or type(error).__name__}", 0.0
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        return f"{host}: {type(error).__name__}", 0.0  # its text may have the address
+        return f"{host}: {type(error).__name__}", 0.0  # the error text may contain the URL
 
 
 def _proxy_for(address: str) -> str | None:
-    """By ``HTTPS_PROXY`` and ``NO_PROXY``, for an https address."""
+    """Return the proxy for an HTTPS URL according to ``HTTPS_PROXY`` and ``NO_PROXY``, or None."""
     parts, proxies = urlsplit(address), urllib.request.getproxies_environment()
     if (
         parts.scheme != "https"
@@ -156,7 +156,7 @@ def _proxy_for(address: str) -> str | None:
 
 
 def _retry_after(header: str) -> float:
-    """It has seconds, or a date."""
+    """Convert a Retry-After header, which holds either seconds or a date, to a delay in seconds."""
     with contextlib.suppress(ValueError, OverflowError):
         return (
             float(header)
@@ -174,7 +174,7 @@ def _host_of(address: str) -> str:
     return ""
 
 
-async def _said(response: aiohttp.ClientResponse) -> str:
+async def _read_excerpt(response: aiohttp.ClientResponse) -> str:
     with contextlib.suppress(Exception):
         text = (await response.content.read(_REPLY_BYTES)).decode(errors="replace")
         return " ".join(text.split())

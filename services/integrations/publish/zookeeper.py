@@ -1,4 +1,4 @@
-"""ZooKeeper, by kazoo: the pairs of a cluster in one transaction. A key is the path of a node."""
+"""A ZooKeeper client based on kazoo. Keys are znode paths, written in one transaction per cluster."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ __all__ = ["ZooKeeper"]
 
 T = TypeVar("T")
 Wait = Callable[[Any], Any]
-"""Returns the result of one of kazoo's asynchronous calls, or raises when the time is up."""
+"""Waits for the result of an asynchronous kazoo call, and raises an exception on timeout."""
 
 _THREADS = ThreadPoolExecutor(max_workers=4, thread_name_prefix="zookeeper")
 _KAZOO_LOG = logging.getLogger(f"{__name__}.kazoo")
-_KAZOO_LOG.setLevel(logging.ERROR)  # it warns of every failed connect; the publisher reports an outage once
+_KAZOO_LOG.setLevel(logging.ERROR)  # kazoo warns on every failed connect; the publisher reports outages once
 
 
 class ZooKeeper:
-    """``hosts`` as ZooKeeper's clients have them: ``host:port,host:port``. One call at a time.
+    """A client that runs one call at a time. ``hosts`` has the usual ``host:port,host:port`` format.
 
-    While it is disconnected, kazoo queues requests forever. So each request has a time limit, and a failure
-    discards the client with its queue: a queued write could publish an outdated master later.
+    While disconnected, kazoo queues requests indefinitely. Each request therefore has a timeout, and a
+    failure discards the client and its queue. Otherwise a queued write could later publish a stale master.
     """
 
     name = "ZooKeeper"
@@ -38,9 +38,9 @@ class ZooKeeper:
         self._hosts = hosts
         self._client: Any = None
         self._running: Future[Any] | None = None
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
 
-    async def _in_thread(self, work: Callable[[Any, Wait], T]) -> T:
+    async def _call(self, work: Callable[[Any, Wait], T]) -> T:
         if self._running is None or self._running.done():
             seconds = 3 * CALL_SECONDS
             running = _THREADS.submit(self._with_client, work, time.monotonic() + seconds)
@@ -61,7 +61,7 @@ class ZooKeeper:
             return call.get(timeout=max(0.0, min(CALL_SECONDS, deadline - time.monotonic())))
 
         try:
-            with self._turn:
+            with self._lock:
                 if self._client is None:
                     self._client = KazooClient(hosts=self._hosts, timeout=CALL_SECONDS, logger=_KAZOO_LOG)
                     self._client.start(timeout=CALL_SECONDS)
@@ -69,35 +69,35 @@ class ZooKeeper:
         except (KazooException, KazooTimeoutError, OSError) as error:
             with contextlib.suppress(KazooException):
                 self._discard_client()
-            raise KeyValueError(f"is not reached: {str(error) or type(error).__name__}") from None
+            raise KeyValueError(f"is unreachable: {str(error) or type(error).__name__}") from None
 
     def _discard_client(self) -> None:
-        """A client whose thread does not stop is kept, so that there is never a second one."""
-        with self._turn:
+        """Stop and discard the client. If its thread does not stop, keep it, so that there are never two."""
+        with self._lock:
             if self._client is not None:
                 self._client.stop()
                 self._client.close()
                 self._client = None
 
     async def read(self, prefix: str) -> Mapping[str, str]:
-        return await self._in_thread(lambda client, wait: dict(_below(client, wait, f"/{prefix.strip('/')}")))
+        return await self._call(lambda client, wait: dict(_walk(client, wait, f"/{prefix.strip('/')}")))
 
     async def write(self, pairs: Mapping[str, str]) -> None:
         def write(client: Any, wait: Wait) -> None:
             (top, *_) = sorted(pairs)
             wait(client.ensure_path_async(f"/{top}".rpartition("/")[0] or "/"))
             transaction = client.transaction()
-            for key, value in sorted(pairs.items()):  # a node before those below it
+            for key, value in sorted(pairs.items()):  # parents sort before their children
                 path = f"/{key}"
                 if wait(client.exists_async(path)):
                     transaction.set_data(path, value.encode())
                 else:
                     transaction.create(path, value.encode())
-            failed = [one for one in wait(transaction.commit_async()) if isinstance(one, Exception)]
+            failed = [result for result in wait(transaction.commit_async()) if isinstance(result, Exception)]
             if failed:
-                raise KeyValueError(f"refused: {type(failed[0]).__name__} {failed[0]}")
+                raise KeyValueError(f"rejected the write: {type(failed[0]).__name__} {failed[0]}")
 
-        await self._in_thread(write)
+        await self._call(write)
 
     async def close(self) -> None:
         if self._running is not None and not (self._running.done() and self._client is None):
@@ -106,14 +106,14 @@ class ZooKeeper:
             )
 
 
-def _below(client: Any, wait: Wait, path: str) -> Iterator[tuple[str, str]]:
-    """Keys and values of a node and all below it."""
+def _walk(client: Any, wait: Wait, path: str) -> Iterator[tuple[str, str]]:
+    """Yield the key and value of a znode and of all its descendants."""
     from kazoo.exceptions import NoNodeError
 
     try:
         value, _ = wait(client.get_async(path))
         yield path.lstrip("/"), (value or b"").decode(errors="replace")
         for name in wait(client.get_children_async(path)):
-            yield from _below(client, wait, f"{path.rstrip('/')}/{name}")
+            yield from _walk(client, wait, f"{path.rstrip('/')}/{name}")
     except NoNodeError:
         return
