@@ -81,7 +81,7 @@ class RecoveryTimeline(TypedDict):
     """The time from ``FailedAt`` until the new master could commit, or the write pause of a takeover.
     Null if the outage is ongoing or its length is unknown."""
     Lost: str
-    """The data loss: ``None``, ``At least 17 transactions``, ``Unknown`` or ``No promotion``. The text may end
+    """The data loss: ``None``, ``At least 17 transactions``, ``Unknown`` or ``No promotion``. It may end
     in `` (forced)``."""
     IsLossless: bool
     """True if it is proven that no acknowledged write was lost."""
