@@ -1,9 +1,9 @@
-"""The installed program: ``actors``, ``api`` and ``services`` lie in this package, in a checkout beside it.
+"""Entry points. ``actors``, ``api`` and ``services`` are in this package (beside it in a checkout).
 
-They import each other by these short names, which packages of other programs may have too. So each process
-of orchestray puts the folder that holds ours before all others: the command and the hook of ``ray start`` do
-it here, Ray's workers because ``actors.node.connect`` has Ray tell them. ``orchestray.pth`` puts the folder
-behind all others, for processes that know the short names only.
+They import each other by these short names, which other programs' packages may also use. Every orchestray
+process therefore puts their directory first in ``sys.path``. The commands and the ``ray start`` hook do that
+here, and ``actors.node.connect`` arranges it for Ray's workers. ``orchestray.pth`` adds the directory at the
+end of the path, for processes that know only the short names.
 """
 
 from __future__ import annotations
@@ -16,29 +16,29 @@ __all__ = ["lighten_ray_start", "main", "orchestrator"]
 
 
 def main() -> int:
-    """The command ``orchestray``."""
-    _put_ours_first()
+    """Run the ``orchestray`` command."""
+    _prepend_package_path()
     from api.cli.main import main as command
 
     return command()
 
 
 def orchestrator() -> int:
-    """The command ``orchestrator``."""
-    _put_ours_first()
+    """Run the ``orchestrator`` command."""
+    _prepend_package_path()
     from api.cli.orchestrator import run
 
     return run(sys.argv[1:])
 
 
 def lighten_ray_start(parameters: Any, head: bool) -> None:
-    """``RAY_START_HOOK=orchestray.lighten_ray_start``: see ``actors.ray_start``."""
-    _put_ours_first()
+    """Run ``actors.ray_start.lighten``. Ray calls this through ``RAY_START_HOOK``."""
+    _prepend_package_path()
     from actors.ray_start import lighten
 
     lighten(parameters, head)
 
 
-def _put_ours_first() -> None:
+def _prepend_package_path() -> None:
     here = Path(__file__).resolve().parent
     sys.path.insert(0, str(here if (here / "actors").is_dir() else here.parent))

@@ -1,1 +1,1 @@
-"""What is known, what is wrong, what to do about it, and the I/O to do it. Knows no actors and no HTTP."""
+"""The core logic: topology model, analysis, planning and their I/O. It does not depend on actors or HTTP."""

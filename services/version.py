@@ -1,4 +1,4 @@
-"""The version, with the build: ``0.2.0+g1a2b3c4`` in a git checkout, else a digest of the source."""
+"""The version and build ID, such as ``0.2.0+g1a2b3c4``. Outside a git checkout, the ID is a source digest."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from pathlib import Path
 __all__ = ["RELEASE", "VERSION", "build_of"]
 
 RELEASE = "0.2.0"
-"""The same as in pyproject.toml."""
+"""The release number, which must match pyproject.toml."""
 
 
 def build_of(root: Path) -> str:
-    """``root`` holds the source packages. Reads files only: every process calls this at its start."""
+    """Return the build ID of the source in ``root``. It only reads files, as every process start calls it."""
     with contextlib.suppress(OSError, StopIteration):
-        return f"g{_commit(root / '.git')[:7]}"
+        return f"g{_head_commit(root / '.git')[:7]}"
     digest = hashlib.sha256()
     for package in ("actors", "api", "services"):
         for file in sorted((root / package).rglob("*.py")):
@@ -23,7 +23,7 @@ def build_of(root: Path) -> str:
     return f"s{digest.hexdigest()[:7]}"
 
 
-def _commit(git: Path) -> str:
+def _head_commit(git: Path) -> str:
     head = (git / "HEAD").read_text().strip()
     if not head.startswith("ref: "):
         return head

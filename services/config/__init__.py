@@ -1,18 +1,18 @@
-"""The configuration: every key of the file under its own name, checked, reloadable.
+"""Loads, validates and reloads the configuration. Each key of the file is an attribute of ``Settings``.
 
-What other packages use::
+Public interface::
 
     load, from_mapping, settings_for_demo   → LoadedConfiguration(settings, warnings, sources)
-    load_values                             the same of one file, without secrets, backend and raft
-    reload, changed_keys, needs_restart     the same files again, and what that changes
-    Settings, Secret, FrozenMap             the values
-    settings_for                            those of one cluster
+    load_values                             load one file, skipping secrets and the backend and raft rules
+    reload, changed_keys, needs_restart     reread the files and compare the settings
+    Settings, Secret, FrozenMap             the value types
+    settings_for                            the effective settings of one cluster
     ConfigurationError                      all problems found, one per line
     cluster_matches, endpoint_matches, hostname_matches, hold_down_milliseconds
     parse_listen_address                    ":3000" → ("", 3000)
 
-It is imported by the command line client: only the standard library, and nothing slow. It knows nothing of
-Ray, MySQL, stores or logging; the caller of ``load`` logs the warnings.
+The command line client imports this package, so it must load quickly and use only the standard library. It
+does not depend on Ray, MySQL, stores or logging; the caller of ``load`` logs the warnings.
 """
 
 from __future__ import annotations

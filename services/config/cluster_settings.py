@@ -1,4 +1,4 @@
-"""``ClusterSettings``: values of some keys that hold for single clusters."""
+"""Validates ``ClusterSettings``, which overrides some keys for individual clusters."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ BY_CLUSTER = frozenset(
         "ProxySQLPreFailoverAction", "ProxySQLDrainMilliseconds",
     }
 )  # fmt: skip
-"""The keys that may be given there."""
+"""The keys that can be overridden per cluster."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterValues(Kind[FrozenMap[Any]]):
-    """The values of one cluster, by key, each of the kind of its key."""
+    """Parses the overrides of one cluster. Each value is validated like the global key of the same name."""
 
     kinds: Mapping[str, Kind[Any]] = field(repr=False, compare=False)
     """The kind of every global key, by name."""
@@ -49,19 +49,19 @@ class ClusterValues(Kind[FrozenMap[Any]]):
     def read(self, value: object) -> FrozenMap[Any]:
         if not isinstance(value, Mapping):
             raise UnfitValueError(
-                f'{shown(value)} is no object; give one, such as {{"PreFailoverProcesses": []}}'
+                f'{shown(value)} is not an object; use one such as {{"PreFailoverProcesses": []}}'
             )
-        found: dict[str, Any] = {}
+        overrides: dict[str, Any] = {}
         for name, given in value.items():
             if name not in BY_CLUSTER:
-                why = "holds for all clusters" if name in self.kinds else "is not a known key"
+                why = "cannot be set per cluster" if name in self.kinds else "is not a known key"
                 raise UnfitValueError(
-                    f"{shown(name)} {why}; remove it, docs/configuration.md lists the others"
+                    f"{shown(name)} {why}; remove it (docs/configuration.md lists the per-cluster keys)"
                 )
             try:
-                found[name] = self.kinds[name].read(given)
+                overrides[name] = self.kinds[name].read(given)
             except DoubtfulValueError as error:
                 raise UnfitValueError(f"{name}: {error.notes[0]}") from None
             except UnfitValueError as error:
                 raise UnfitValueError(f"{name}: {error}") from None
-        return FrozenMap(found)
+        return FrozenMap(overrides)

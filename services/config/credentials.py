@@ -1,10 +1,10 @@
-r"""Credentials files: user and password under ``[client]``, read as MySQL's programs read option files.
+r"""Reads the user and password from the ``[client]`` section of a MySQL option file.
 
-``#`` outside quotes begins a comment, and so does ``;`` at the start of a line. Matching quotes around a
-value are removed, and ``\t``, ``\n``, ``\\`` and the like are one character. ``!include`` and ``!includedir``
-are followed. Other sections and keys are skipped. No error shows a line.
+The syntax is MySQL's. A comment starts with ``#`` outside quotes, or with ``;`` at the start of a line.
+Matching quotes around a value are removed, and escapes such as ``\t``, ``\n`` and ``\\`` are decoded.
+``!include`` and ``!includedir`` are followed. Other sections and keys are skipped. Errors never quote a line.
 
-One difference: a ``;`` after a blank also begins a comment, as in orchestrator, and causes a warning.
+Unlike in MySQL, a ``;`` after whitespace also starts a comment, as in orchestrator. This causes a warning.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _FILES_MAX = 100
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """What the file gives; None for what it does not mention."""
+    """The user and password from a credentials file. A value that the file does not set is None."""
 
     user: str | None = None
     password: str | None = field(default=None, repr=False)
@@ -35,8 +35,8 @@ class Credentials:
 
 
 def read_credentials(path: Path) -> Credentials:
-    """Read a credentials file; raises ConfigurationError naming the file and, where it helps, the line."""
-    found: dict[str, str] = {}
+    """Read a credentials file. Raises ConfigurationError with the file name and, if useful, line number."""
+    values: dict[str, str] = {}
     warnings = []
     for place, line in _client_lines(path, []):
         written = _BEFORE_COMMENT.match(line)
@@ -49,25 +49,25 @@ def read_credentials(path: Path) -> Credentials:
             raise ConfigurationError([f"{place}: the {name} has no value; write {name} = VALUE"])
         if line[written.end() :].lstrip().startswith(";"):
             warnings.append(
-                f"{place}: what follows ';' is ignored, but MySQL would read it; use '#' or quotes"
+                f"{place}: the text after ';' is ignored, but MySQL would read it; use '#' or quotes"
             )
-        found[name] = _value(value.strip())
-    if not found:
+        values[name] = _unquote(value.strip())
+    if not values:
         raise ConfigurationError([f"{path}: has neither user nor password under [client]; add them"])
-    return Credentials(found.get("user"), found.get("password"), tuple(warnings))
+    return Credentials(values.get("user"), values.get("password"), tuple(warnings))
 
 
 def _client_lines(path: Path, read: list[Path]) -> Iterator[tuple[str, str]]:
-    """Each with its place. ``read`` collects the files, which ends a ring of includes."""
+    """Yield the location and text of each ``[client]`` line. ``read`` tracks files to stop include loops."""
     read.append(path)
     section = ""
     for number, line in enumerate(map(str.strip, read_text(path).split("\n")), 1):
         place = f"{path}: line {number}"
         if line.startswith("!"):
-            for included in _included(line, place, path.parent):
+            for included in _included_files(line, place, path.parent):
                 if len(read) >= _FILES_MAX:
                     raise ConfigurationError(
-                        [f"{place}: more than {_FILES_MAX} files are included; is it a ring?"]
+                        [f"{place}: more than {_FILES_MAX} files are included; check for an include loop"]
                     )
                 yield from _client_lines(included, read)
         elif line.startswith("["):
@@ -76,7 +76,7 @@ def _client_lines(path: Path, read: list[Path]) -> Iterator[tuple[str, str]]:
             yield place, line
 
 
-def _included(line: str, place: str, folder: Path) -> list[Path]:
+def _included_files(line: str, place: str, folder: Path) -> list[Path]:
     directive = _INCLUDE.fullmatch(line)
     if directive is None:
         raise ConfigurationError([f"{place}: write !include FILE or !includedir FOLDER"])
@@ -84,15 +84,15 @@ def _included(line: str, place: str, folder: Path) -> list[Path]:
     if not directive[1]:
         return [named]
     try:
-        return sorted(one for one in named.iterdir() if one.suffix == ".cnf")
+        return sorted(file for file in named.iterdir() if file.suffix == ".cnf")
     except (OSError, ValueError):
         raise ConfigurationError(
             [f"{place}: !includedir: {named} cannot be listed; correct the path"]
         ) from None
 
 
-def _value(text: str) -> str:
-    """What means nothing after a backslash keeps it."""
+def _unquote(text: str) -> str:
+    """Remove the quotes around a value and decode its escapes. An unknown escape keeps its backslash."""
     if len(text) > 1 and text[0] in "\"'" and text[-1] == text[0]:
         text = text[1:-1]
-    return re.sub(r"\\(.)", lambda found: _ESCAPED.get(found[1], found[0]), text)
+    return re.sub(r"\\(.)", lambda match: _ESCAPED.get(match[1], match[0]), text)

@@ -1,7 +1,7 @@
-"""Collects the values of a configuration, with the errors and warnings about them.
+"""Collects configuration values from their sources, together with errors and warnings.
 
-Every file that orchestrator runs with is accepted. Where a value is ineffective or probably a mistake, a
-warning names the key, the fix and the value that is used instead. In strict mode such warnings are errors.
+Any file that works with orchestrator is valid. If a value has no effect or is probably a mistake, a warning
+names the key, the fix and the value that is used instead. In strict mode these warnings are errors.
 """
 
 from __future__ import annotations
@@ -37,14 +37,14 @@ _OWN = frozenset(key.name for key in OWN_KEYS) - OF_THE_FORK
 
 @dataclass(frozen=True, slots=True)
 class Layer:
-    """One source of values: where they come from, for texts, and the pairs as written."""
+    """One source of values: its name, for messages, and its key-value pairs as written."""
 
     origin: str
     pairs: tuple[tuple[str, object], ...] = field(repr=False)
 
 
 class Draft:
-    """To be used in the order of its methods, up to the first that leaves ``problems``; then ``settings``."""
+    """Builds the settings. Call the steps in order, and ``settings`` last if they left no ``problems``."""
 
     def __init__(self, strict: bool) -> None:
         self.problems: list[str] = []
@@ -54,12 +54,12 @@ class Draft:
         self._strict = strict
         self._values: dict[str, Any] = {}
         self._origins: dict[str, str] = {}
-        self._misspelt: dict[str, str] = {}  # the key that may be meant: origin and name as written
-        self._faulty: set[str] = set()  # keys with a problem of their own: rules about them are skipped
-        self._incomplete = False  # a file could not be read: rules would guess
+        self._misspelt: dict[str, str] = {}  # intended key -> origin and name as written
+        self._faulty: set[str] = set()  # keys with an invalid value; rules that involve them are skipped
+        self._incomplete = False  # a file could not be read, so the rules cannot be checked reliably
 
     def settings(self, *, with_remarks: bool = True) -> Settings:
-        """The finished settings; call only when there are no problems."""
+        """Return the final settings. Call this only if there are no problems."""
         raw = Settings(**self._values)
         for name, text in (
             (*raft_default_remarks(raw, self.raft_defaults), *remarks(raw, self._values.keys()))
@@ -70,22 +70,22 @@ class Draft:
         return adjusted(raw, self._values.keys())
 
     def all_problems(self) -> list[str]:
-        """With what may be misspelt: it is likely to be the cause of others."""
+        """Return the problems plus any misspelt keys, which are a likely cause of other problems."""
         return list(dict.fromkeys([*self.problems, *map(self._did_you_mean, self._misspelt)]))
 
     def add_file(self, path: Path) -> None:
         try:
-            document, doubts = read_json_object(path)
+            document, warnings = read_json_object(path)
         except ConfigurationError as error:
             self.problems += error.problems
             self._incomplete = True
         else:
-            for doubt in doubts:
-                self._warn(doubt)
+            for warning in warnings:
+                self._warn(warning)
             self.add(Layer(str(path), document.pairs))
 
     def add(self, layer: Layer) -> None:
-        """Take the values of one source; those of earlier ones give way, and so do earlier ones in it."""
+        """Add the values of one source. A later value overrides an earlier one, also within the source."""
         if len(layer.pairs) > _MAX_KEYS:
             self.problems.append(f"{layer.origin}: has {len(layer.pairs)} keys; is it a configuration file?")
             self._incomplete = True
@@ -97,10 +97,10 @@ class Draft:
             spellings = seen.setdefault(name or written, set())
             if name is None:
                 if not spellings:  # old files repeat keys such as "#" for comments
-                    self._unknown(layer.origin, written, given)
+                    self._warn_unknown_key(layer.origin, written, given)
             else:
                 if spellings:
-                    self._repeated(layer.origin, min(spellings), written)
+                    self._warn_duplicate_key(layer.origin, min(spellings), written)
                 self._set(layer.origin, name, value)
             spellings.add(written)
 
@@ -112,38 +112,38 @@ class Draft:
                     f"{origin}: {name}: is null, which is treated as not given; remove it or give a value"
                 )
                 return
-            value = {} if isinstance(kind, Map) else []  # so does orchestrator print empty ones
+            value = {} if isinstance(kind, Map) else []  # orchestrator prints empty lists and maps as null
         try:
-            fit = kind.read(value)
+            parsed = kind.read(value)
         except DoubtfulValueError as error:
             if name in _OWN:
-                self._problem(origin, name, error.notes[0])
+                self._add_problem(origin, name, error.notes[0])
                 return
-            fit, until = error.taken, ""
-            if fit is DEFAULT:
-                fit = KEYS[name].default
-                until = f"; using {shown(fit)} until then"
+            parsed, until = error.taken, ""
+            if parsed is DEFAULT:
+                parsed = KEYS[name].default
+                until = f"; using {shown(parsed)} for now"
             for note in error.notes:
                 self._warn(f"{origin}: {name}: {note}{until}")
         except UnfitValueError as error:
-            self._problem(origin, name, str(error))
+            self._add_problem(origin, name, str(error))
             return
         earlier = self._values.get(name)
-        if isinstance(fit, FrozenMap) and isinstance(earlier, FrozenMap):
-            fit = FrozenMap({**earlier, **fit})
-        self._values[name] = fit
+        if isinstance(parsed, FrozenMap) and isinstance(earlier, FrozenMap):
+            parsed = FrozenMap({**earlier, **parsed})
+        self._values[name] = parsed
         self._origins[name] = origin
 
-    def _repeated(self, origin: str, earlier: str, written: str) -> None:
-        both = f"{_name_shown(earlier)}: is given twice"
+    def _warn_duplicate_key(self, origin: str, earlier: str, written: str) -> None:
+        both = f"{_display_name(earlier)}: is set twice"
         if earlier != written:
-            both = f"{_name_shown(earlier)}: is the same key as {_name_shown(written)}"
-        text = f"{origin}: {both}, the last value is used; keep one of them"
+            both = f"{_display_name(earlier)}: is the same key as {_display_name(written)}"
+        text = f"{origin}: {both}, so the last value is used; keep only one"
         if text not in (*self.warnings, *self.problems):
             self._warn(text)
 
-    def _unknown(self, origin: str, written: str, given: set[str]) -> None:
-        where = f"{origin}: {_name_shown(written)}"
+    def _warn_unknown_key(self, origin: str, written: str, given: set[str]) -> None:
+        where = f"{origin}: {_display_name(written)}"
         meant = nearest_key(written)
         if is_ignored(written):
             text = "is a key of other versions of orchestrator and has no effect; it can be removed"
@@ -163,36 +163,36 @@ class Draft:
     def _warn(self, text: str) -> None:
         (self.problems if self._strict else self.warnings).append(text)
 
-    def _problem(self, origin: str, name: str, text: str) -> None:
+    def _add_problem(self, origin: str, name: str, text: str) -> None:
         self.problems.append(f"{origin}: {name}: {text}")
         self._faulty.add(name)
 
     def take_credentials(self) -> None:
-        """Let users and passwords of credentials files override those of the configuration."""
+        """Override the configured users and passwords with those from the credentials files."""
         for file_key, user_key, password_key in _CREDENTIALS:
             path = self._values.get(file_key)
             if not path:
                 continue
             try:
-                found = read_credentials(Path(path))
+                credentials = read_credentials(Path(path))
             except ConfigurationError as error:
                 for problem in error.problems:
-                    self._problem(self._origin(file_key), file_key, problem)
-                self._faulty |= {user_key, password_key}  # the file would have given them
+                    self._add_problem(self._origin(file_key), file_key, problem)
+                self._faulty |= {user_key, password_key}  # the file would have supplied them
                 continue
-            self.warnings += found.warnings
-            if found.password is None and not self._values.get(password_key):
+            self.warnings += credentials.warnings
+            if credentials.password is None and not self._values.get(password_key):
                 self.warnings.append(
                     f"{path}: has no password under [client], and {password_key} is empty; add one"
                 )
-            if found.user is not None:
-                self._set(path, user_key, found.user)
-            if found.password is not None:
-                self._set(path, password_key, found.password)
+            if credentials.user is not None:
+                self._set(path, user_key, credentials.user)
+            if credentials.password is not None:
+                self._set(path, password_key, credentials.password)
 
     def expand_secrets(self, env: Mapping[str, str]) -> None:
-        """Replace secrets of the form ``${NAME}`` by variables of ``EnvironmentFile``, or of ``env``."""
-        in_file = self._environment_file()
+        """Resolve secrets of the form ``${NAME}`` from ``EnvironmentFile``, or else from ``env``."""
+        in_file = self._read_environment_file()
         if in_file is None:
             return
         for name, value in self._values.items():
@@ -206,25 +206,23 @@ class Draft:
                 self._set(self._origin(name), name, env[variable])
                 self.from_environment[name] = variable
             elif name == "MySQLOrchestratorPassword" and self._values.get("BackendDB") == "sqlite":
-                text = f"the environment variable {shown(variable)} is not set, nor used with SQLite"
+                text = f"the environment variable {shown(variable)} is not set, and SQLite does not need it"
                 self._warn(f"{self._origin(name)}: {name}: {text}; remove the key")
             else:
-                text = (
-                    f"the environment variable {shown(variable)} is not set; set it where the service starts"
-                )
-                self._problem(self._origin(name), name, text)
+                text = f"the environment variable {shown(variable)} is not set; set it for the service"
+                self._add_problem(self._origin(name), name, text)
 
-    def _environment_file(self) -> dict[str, str] | None:
+    def _read_environment_file(self) -> dict[str, str] | None:
         path = self._values.get("EnvironmentFile")
         try:
             return read_environment(Path(path)) if path else {}
         except ConfigurationError as error:
             for problem in error.problems:
-                self._problem(self._origin("EnvironmentFile"), "EnvironmentFile", problem)
+                self._add_problem(self._origin("EnvironmentFile"), "EnvironmentFile", problem)
             return None
 
     def add_raft_defaults(self, known: Mapping[str, str] | None) -> None:
-        """Fill in what a raft setup of orchestrator leaves open; ``known`` from an earlier reading."""
+        """Fill in the raft keys that orchestrator's files omit. ``known`` has those of an earlier load."""
         if self._incomplete:
             return
         defaults = raft_defaults(Settings(**self._values)) if known is None else known
@@ -240,14 +238,14 @@ class Draft:
             text = rule.broken(raw) if self._faulty.isdisjoint(rule.keys) else None
             if text and self._misspelt.keys().isdisjoint(rule.keys):
                 self.problems.append(f"{self._origin(*rule.keys)}: {text}")
-            elif text:  # it would be kept if the key had its right name
+            elif text:  # the misspelt key probably explains the violation
                 self.problems += [self._did_you_mean(key) for key in rule.keys if key in self._misspelt]
 
     def _origin(self, *names: str) -> str:
-        """Where the given keys were set; "defaults" if nowhere."""
+        """Return the sources that set these keys, or "defaults" if none did."""
         origins = dict.fromkeys(self._origins[name] for name in names if name in self._origins)
         return " and ".join(origins) or "defaults"
 
 
-def _name_shown(name: str) -> str:
+def _display_name(name: str) -> str:
     return name if re.fullmatch(r"[A-Za-z0-9_]{1,80}", name) else shown(name)

@@ -1,7 +1,7 @@
-"""A file of ``NAME=value`` lines, as systemd's ``EnvironmentFile=`` and Docker's ``--env-file`` name one.
+"""Reads a file of ``NAME=value`` lines, as used by systemd's ``EnvironmentFile=`` or Docker's ``--env-file``.
 
-Read as systemd reads it, a value to a line. A process keeps the environment that it was started with; this
-file can be read again.
+The syntax is systemd's, with one value per line. Unlike the environment of a running process, the file can
+provide new values at a reload.
 """
 
 from __future__ import annotations
@@ -20,21 +20,21 @@ _DOUBLE = re.compile(r'"((?:[^"\\]|\\.)*)"')
 
 
 def read_environment(path: Path) -> dict[str, str]:
-    """The variables in the file. Raises ConfigurationError, which shows no line."""
-    found = {}
+    """Return the variables in the file. Raises ConfigurationError, which never quotes a line."""
+    variables = {}
     for number, line in enumerate(read_text(path).split("\n"), 1):
         match = _LINE.fullmatch(line.rstrip("\r"))
         if match is None:
-            continue  # a comment, an empty line, or one that systemd ignores too
-        value = _value(match[2].strip())
+            continue  # a comment, an empty line, or a line that systemd also ignores
+        value = _unquote(match[2].strip())
         if value is None:
-            problem = f"line {number}: the value of {match[1]} has no closing quote, or goes on behind it"
+            problem = f"line {number}: the value of {match[1]} has no closing quote, or has text after it"
             raise ConfigurationError([f"{path}: {problem}; write it in one pair of quotes"])
-        found[match[1]] = value
-    return found
+        variables[match[1]] = value
+    return variables
 
 
-def _value(text: str) -> str | None:
+def _unquote(text: str) -> str | None:
     if text.startswith("'"):
         single = _SINGLE.fullmatch(text)
         return single[1] if single else None

@@ -1,13 +1,11 @@
-"""The errors of this package.
+"""Configuration errors. Their messages never contain the value of a secret.
 
 ::
 
-    ConfigurationError        what an operator sees: every problem found, one per line
-    UnfitValueError           inside the package: one value that its key cannot take
-    ├── PassedOverError       a text, perhaps in a list, that orchestrator ignores
-    └── DoubtfulValueError    one that orchestrator accepts: a warning, with the value used instead
-
-No text of either ever holds the value of a secret.
+    ConfigurationError        shown to the operator: every problem found, one per line
+    UnfitValueError           internal: a value is invalid for its key
+    ├── PassedOverError       a string or list entry that orchestrator ignores
+    └── DoubtfulValueError    a value that orchestrator accepts; causes a warning and uses a fallback
 """
 
 from __future__ import annotations
@@ -17,11 +15,11 @@ from collections.abc import Iterable
 __all__ = ["DEFAULT", "ConfigurationError", "DoubtfulValueError", "PassedOverError", "UnfitValueError"]
 
 DEFAULT = object()
-"""As ``taken``: the key's default is used."""
+"""A marker for ``DoubtfulValueError.taken``: fall back to the key's default."""
 
 
 class ConfigurationError(Exception):
-    """The configuration cannot be used. Each of ``problems`` names file, key, value and fix."""
+    """The configuration is invalid. Each entry of ``problems`` names the file, key, value and fix."""
 
     def __init__(self, problems: Iterable[str]) -> None:
         self.problems = tuple(problems)
@@ -32,15 +30,15 @@ class ConfigurationError(Exception):
 
 
 class UnfitValueError(ValueError):
-    """What is wrong with one value, and what would be right; the reader adds file and key."""
+    """A value is invalid. The message gives the problem and the fix; the caller adds the file and key."""
 
 
 class PassedOverError(UnfitValueError):
-    """Raised by a check for a text that orchestrator ignores."""
+    """A string is invalid, but is skipped with a warning because orchestrator ignores it."""
 
 
 class DoubtfulValueError(UnfitValueError):
-    """``notes`` state the problem and the fix; ``taken`` is used instead of the value."""
+    """A value is probably a mistake. ``notes`` give the problem and the fix; ``taken`` is used instead."""
 
     def __init__(self, notes: Iterable[str], taken: object) -> None:
         self.notes = tuple(notes)

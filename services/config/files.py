@@ -1,6 +1,6 @@
-"""Reading configuration files: bounded, strict JSON, and errors with their position.
+"""Reads configuration files as strict JSON of limited size, and reports errors with their position.
 
-A byte order mark determines the encoding; without one it is UTF-8.
+A byte order mark determines the encoding. The default is UTF-8.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ __all__ = ["MAX_FILE_BYTES", "JsonObject", "read_json_object", "read_text"]
 
 MAX_FILE_BYTES = 8 * 1024 * 1024
 _MAX_DIGITS = 400
-_MARKS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
+_BOMS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
 _CONSTANT = r'"(?:[^"\\]|\\.)*"|(-?Infinity|NaN)'
 
 
 class JsonObject(dict[str, Any]):
-    """A JSON object that remembers its pairs as written and the names that occur twice."""
+    """A JSON object that also keeps its pairs as written, and a list of duplicate names."""
 
     def __init__(self, pairs: list[tuple[str, Any]]) -> None:
         super().__init__(pairs)
@@ -35,53 +35,56 @@ class JsonObject(dict[str, Any]):
 
 
 class _ConstantError(ValueError):
-    """NaN or an infinity, which Python reads and JSON does not have."""
+    """The file contains NaN or Infinity, which Python accepts but JSON does not allow."""
 
 
 def read_text(path: Path) -> str:
-    """The text of a regular file of at most MAX_FILE_BYTES; raises ConfigurationError.
+    """Read a regular file of at most MAX_FILE_BYTES as text. Raises ConfigurationError.
 
-    Never blocks: a named pipe is opened without waiting and refused.
+    A named pipe is rejected without blocking.
     """
-    text, doubts = _decode(path, _content(path))
-    if doubts:
-        raise ConfigurationError(doubts)
+    text, warnings = _decode(path, _read_file(path))
+    if warnings:
+        raise ConfigurationError(warnings)
     return text
 
 
 def read_json_object(path: Path) -> tuple[JsonObject, list[str]]:
-    """The JSON object in the file, and what orchestrator overlooks there. Raises ConfigurationError."""
-    text, doubts = _decode(path, _content(path))
+    """Return the file's JSON object, and warnings for flaws that orchestrator tolerates.
+
+    Raises ConfigurationError.
+    """
+    text, warnings = _decode(path, _read_file(path))
     begin = len(text) - len(text.lstrip())
     if begin == len(text):
         raise ConfigurationError([f"{path}: is empty; write a JSON object, at least {{}}"])
     problem = ""
     value: object = None
     try:
-        # Errors of the decoder hold the whole text, secrets included: they must not be chained to ours.
+        # A decoder error contains the whole text, including secrets, so it must not be chained.
         value, end = _DECODER.raw_decode(text, begin)
         if rest := text[end:].lstrip():
-            doubt = "what follows the closing brace is ignored: a file is one JSON object; remove it"
-            doubts.append(_place(path, text, len(text) - len(rest)) + doubt)
+            warning = "the text after the closing brace is ignored: a file is one JSON object; remove it"
+            warnings.append(_location(path, text, len(text) - len(rest)) + warning)
     except json.JSONDecodeError as error:
-        comma = _comma_too_many(text, error.pos)
+        comma = _find_trailing_comma(text, error.pos)
         if comma is None:
-            problem = _place(path, text, error.pos) + _what_is_wrong(text, error)
+            problem = _location(path, text, error.pos) + _describe_syntax_error(text, error)
         else:
-            problem = _place(path, text, comma) + "a comma stands before the closing bracket; remove it"
+            problem = _location(path, text, comma) + "trailing comma before the closing bracket; remove it"
     except _ConstantError:
         at = next((match.start() for match in re.finditer(_CONSTANT, text) if match[1]), 0)
-        problem = _place(path, text, at) + "NaN and Infinity are not JSON; write a number"
+        problem = _location(path, text, at) + "NaN and Infinity are not valid JSON; write a number"
     except RecursionError:
         problem = f"{path}: is nested too deeply; the configuration is one flat JSON object"
     if not problem and not isinstance(value, JsonObject):
         problem = f"{path}: is not a JSON object; it must begin with {{ and end with }}"
     if problem or not isinstance(value, JsonObject):
         raise ConfigurationError([problem])
-    return value, doubts
+    return value, warnings
 
 
-def _content(path: Path) -> bytes:
+def _read_file(path: Path) -> bytes:
     try:
         return _read_bytes(path)
     except (OSError, ValueError) as error:  # ValueError: a NUL in the path
@@ -95,9 +98,9 @@ def _read_bytes(path: Path) -> bytes:
     try:
         mode = os.fstat(descriptor).st_mode
         if stat.S_ISDIR(mode):
-            raise ConfigurationError([f"{path}: is a directory; name the file in it"])
+            raise ConfigurationError([f"{path}: is a directory; specify a file"])
         if not stat.S_ISREG(mode):
-            raise ConfigurationError([f"{path}: is no regular file; a reload could not read it again"])
+            raise ConfigurationError([f"{path}: is not a regular file, so a reload could not read it again"])
         content = bytearray()
         while len(content) <= MAX_FILE_BYTES:
             piece = os.read(descriptor, MAX_FILE_BYTES + 1 - len(content))
@@ -110,8 +113,8 @@ def _read_bytes(path: Path) -> bytes:
 
 
 def _decode(path: Path, content: bytes) -> tuple[str, list[str]]:
-    """The text, and where it does not have the encoding that it declares."""
-    encoding = next((name for mark, name in _MARKS if content.startswith(mark)), "utf-8")
+    """Return the decoded text, and a warning with the line number if the encoding is invalid."""
+    encoding = next((name for mark, name in _BOMS if content.startswith(mark)), "utf-8")
     try:
         return content.decode(encoding), []
     except UnicodeDecodeError as error:
@@ -119,29 +122,29 @@ def _decode(path: Path, content: bytes) -> tuple[str, list[str]]:
     return content.decode(encoding, "replace"), [f"{path}: line {line}: is not UTF-8; save the file as UTF-8"]
 
 
-def _whole_number(digits: str) -> int:
-    return int(digits[:_MAX_DIGITS])  # cut ones are out of every range; longer ones cost much time
+def _parse_int(digits: str) -> int:
+    return int(digits[:_MAX_DIGITS])  # a longer number is slow to parse, and out of range even when truncated
 
 
-def _refuse_constant(name: str) -> NoReturn:
+def _reject_constant(name: str) -> NoReturn:
     raise _ConstantError(name)
 
 
 _DECODER = json.JSONDecoder(
-    object_pairs_hook=JsonObject, parse_int=_whole_number, parse_constant=_refuse_constant
+    object_pairs_hook=JsonObject, parse_int=_parse_int, parse_constant=_reject_constant
 )
 
 
-def _place(path: Path, text: str, position: int) -> str:
+def _location(path: Path, text: str, position: int) -> str:
     line = text.count("\n", 0, position) + 1
     column = position - text.rfind("\n", 0, position)
     return f"{path}: line {line}, column {column}: "
 
 
-def _comma_too_many(text: str, position: int) -> int | None:
-    """Where the comma before a closing bracket stands, if it is what the decoder refuses.
+def _find_trailing_comma(text: str, position: int) -> int | None:
+    """Return the position of the trailing comma that caused a decoder error, or None for other errors.
 
-    Python points at the bracket up to 3.12, at the comma from 3.13.
+    Python reports the position of the bracket up to 3.12, and that of the comma from 3.13.
     """
     if text[position : position + 1] == ",":
         comma, after = position, text[position + 1 :].lstrip()
@@ -153,13 +156,13 @@ def _comma_too_many(text: str, position: int) -> int | None:
     return comma if after.startswith(("}", "]")) else None
 
 
-def _what_is_wrong(text: str, error: json.JSONDecodeError) -> str:
-    """The fix for the usual mistakes; else the message of the decoder."""
+def _describe_syntax_error(text: str, error: json.JSONDecodeError) -> str:
+    """Return a hint for a common syntax error, or else the decoder's message."""
     after = text[error.pos :].lstrip()
     if after.startswith(("//", "/*", "#")):
-        return "JSON has no comments; remove it"
+        return "JSON does not allow comments; remove the comment"
     if after.startswith("'"):
-        return "JSON has no single quotes; use double quotes"
+        return "JSON does not allow single quotes; use double quotes"
     if not after:
         return f"the file ends too early ({error.msg})"
-    return f"is not JSON: {error.msg}"
+    return f"is not valid JSON: {error.msg}"

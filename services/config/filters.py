@@ -1,14 +1,14 @@
-r"""The filters of the configuration: which clusters and which hosts a key is about.
+r"""Validates and matches the filters that select clusters and hosts in the configuration.
 
-Two grammars, as orchestrator has them:
+There are two syntaxes, both from orchestrator:
 
-* *Cluster filter* (``RecoverMasterClusterFilters`` …): equal to the cluster's name or alias; ``*``;
-  ``alias=<exact>``; ``alias~=<regex>``; else a regular expression searched in the cluster's name.
-* *Host filter* (``…IgnoreHostnameFilters``): an IP address, which must equal the host; else a regular
-  expression searched in ``host:port`` (or in the host alone, for some keys).
+* A *cluster filter* (``RecoverMasterClusterFilters`` …) is the cluster's name or alias, ``*``,
+  ``alias=<exact>``, ``alias~=<regex>``, or else a regular expression that is searched for in the name.
+* A *host filter* (``…IgnoreHostnameFilters``) is an IP address, which must equal the host, or else a regular
+  expression that is searched for in ``host:port`` (for some keys, in the host only).
 
-Filters are checked when the configuration is read (``check_*``, which give a pattern in Python's words); the
-matching functions rely on that and raise ``re.error`` for an invalid one.
+The ``check_*`` functions validate filters at load time and translate them to Python's syntax. The matching
+functions rely on that, and raise ``re.error`` for an invalid pattern.
 """
 
 from __future__ import annotations
@@ -54,77 +54,77 @@ _POSIX_CLASSES = {
 
 
 def cluster_matches(filters: Iterable[str], name: str, alias: str) -> bool:
-    """Whether one of the cluster filters matches the cluster with this name and alias ("" for none)."""
-    return any(_cluster_rank(entry, name, alias) for entry in filters)
+    """Return whether any filter matches the cluster with this name and alias ("" if it has no alias)."""
+    return any(_match_specificity(entry, name, alias) for entry in filters)
 
 
 def endpoint_matches(filters: Iterable[str], key: InstanceKey) -> bool:
-    """Whether one of the host filters matches ``hostname:port``."""
+    """Return whether any host filter matches the server's ``hostname:port``."""
     return any(_host_entry_matches(entry, key.hostname, f"{key.hostname}:{key.port}") for entry in filters)
 
 
 def hostname_matches(filters: Iterable[str], hostname: str) -> bool:
-    """Whether one of the host filters matches the host alone (``RecoveryIgnoreHostnameFilters``)."""
+    """Return whether any host filter matches the host name without a port."""
     return any(_host_entry_matches(entry, hostname, hostname) for entry in filters)
 
 
 def hold_down_milliseconds(default: int, by_cluster: Mapping[str, int], name: str, alias: str) -> int:
-    """How long a failure of this cluster must last before it is recovered.
+    """Return how long a failure in this cluster must last before recovery starts.
 
-    ``by_cluster`` maps cluster filters to milliseconds. The most exact filter that matches decides
-    (name or alias, then a regular expression, then ``*``); among equally exact ones the longest time.
+    ``by_cluster`` maps cluster filters to milliseconds. The most specific matching filter wins: a name or
+    alias, then a regular expression, then ``*``. The longest time breaks a tie.
     """
     matching = [
         (rank, milliseconds)
         for entry, milliseconds in by_cluster.items()
-        if (rank := _cluster_rank(entry, name, alias))
+        if (rank := _match_specificity(entry, name, alias))
     ]
     return max(matching)[1] if matching else default
 
 
 def matching_filters(filters: Iterable[str], name: str, alias: str) -> list[str]:
-    """Those that match the cluster, the most exact last."""
-    ranked = ((_cluster_rank(entry, name, alias), entry) for entry in filters)
+    """Return the filters that match the cluster, from least to most specific."""
+    ranked = ((_match_specificity(entry, name, alias), entry) for entry in filters)
     return [entry for rank, entry in sorted(ranked) if rank]
 
 
 def check_pattern(text: str, groups: int = 0) -> str:
-    """The pattern as Python writes it; refuses what is none, or has fewer than ``groups`` groups."""
-    pattern = _POSIX_CLASS.sub(lambda found: _POSIX_CLASSES.get(found[1], found[0]), text)
+    """Translate a regular expression to Python's syntax. Reject it if invalid or short of ``groups``."""
+    pattern = _POSIX_CLASS.sub(lambda match: _POSIX_CLASSES.get(match[1], match[0]), text)
     pattern = re.sub(r"(?<!\\)((?:\\\\)*)\\z", r"\1\\Z", pattern)
     try:
         with warnings.catch_warnings():
-            warnings.simplefilter("error")  # Python warns of what it may read otherwise one day
+            warnings.simplefilter("error")  # reject syntax whose meaning may change in a future Python
             compiled = re.compile(pattern)
     except (re.error, Warning, RecursionError, OverflowError) as error:
         reason = str(error)
     else:
         if compiled.groups >= groups:
             return pattern
-        raise PassedOverError("has no group; put parentheses around the part to take, such as ^([a-z]+)")
+        raise PassedOverError("has no capture group; put the part to extract in parentheses, as in ^([a-z]+)")
     raise PassedOverError(f"is not a valid regular expression ({reason}); correct it")
 
 
 def check_cluster_filter(text: str) -> str:
-    """Refuse a cluster filter that is empty or holds an invalid regular expression."""
+    """Reject a cluster filter that is empty or contains an invalid regular expression."""
     if text.startswith(_ALIAS_PATTERN) and text != _ALIAS_PATTERN:
         return _ALIAS_PATTERN + check_pattern(text.removeprefix(_ALIAS_PATTERN))
     if text in ("", _ALIAS_PATTERN, _EXACT_ALIAS):
         raise PassedOverError(
-            'names no cluster; write a name, an alias, "alias=…", "alias~=<regex>", "*" or remove it'
+            'matches no cluster; write a name, an alias, "alias=…", "alias~=<regex>" or "*", or remove it'
         )
     return text if text == "*" or text.startswith(_EXACT_ALIAS) else check_pattern(text)
 
 
 def check_host_filter(text: str) -> str:
-    """Refuse a host filter that is empty (it would match every host) or invalid."""
+    """Reject a host filter that is invalid, or that is empty and would therefore match every host."""
     if not text:
         raise PassedOverError("is empty and would match every host; write a pattern or remove it")
     return text if is_address(text) else check_pattern(text)
 
 
-def _cluster_rank(entry: str, name: str, alias: str) -> int:
-    """How exactly a filter names a cluster: 3 by name or alias, 2 by pattern, 1 as ``*``, 0 not at all."""
+def _match_specificity(entry: str, name: str, alias: str) -> int:
+    """Rate how specific a match is: 3 for a name or alias, 2 for a pattern, 1 for ``*``, 0 for no match."""
     if not entry:
         return 0
     if entry in (name, alias):

@@ -1,6 +1,6 @@
-"""The words of hook commands: which keys hold them, which placeholders they may have, what cannot work.
+"""Defines the hook keys and placeholders, and checks hook commands for mistakes.
 
-Every placeholder has an environment variable with the same value; ``services.integrations.publish`` fills both in.
+Each placeholder has an equivalent environment variable. ``services.integrations.publish`` sets both.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ HOOK_KEYS = (
     "PreRebuildProcesses",
     "RebuildProcesses",
 )
-"""The keys whose commands are run, in the order of events."""
+"""The keys that contain hook commands, in the order of their events."""
 
 PLACEHOLDERS = MappingProxyType(
     {
@@ -59,20 +59,20 @@ PLACEHOLDERS = MappingProxyType(
         "successorBinlogCoordinates": "ORC_SUCCESSOR_BINLOG_COORDINATES",
     }
 )
-"""Each placeholder's environment variable (``ORC_COUNT_LOST_REPLICAS`` is ours)."""
+"""The environment variable for each placeholder. ``ORC_COUNT_LOST_REPLICAS`` is specific to orchestray."""
 
 PLACEHOLDER = re.compile(r"\{(" + "|".join(PLACEHOLDERS) + r")\}")
 
-# What looks like one and is none: not ${VARIABLE}, %{format}, @{…}, and no brace that is escaped.
-_LIKE_ONE = re.compile(r"(?<![$%@\\])\{([A-Za-z]+)\}")
+# Matches anything that looks like a placeholder, except ${VARIABLE}, %{format}, @{…} and escaped braces.
+_POSSIBLE_PLACEHOLDER = re.compile(r"(?<![$%@\\])\{([A-Za-z]+)\}")
 
 
 def hook_complaints(command: str) -> Iterator[str]:
-    """What is wrong with one command, so that it cannot work as it stands."""
+    """Yield a warning for an empty hook command, and for each unknown placeholder."""
     if not command.strip().removesuffix("&").strip():
-        yield "is empty and is passed over; remove it"
-    for name in dict.fromkeys(_LIKE_ONE.findall(command)):
+        yield "is empty and is skipped; remove it"
+    for name in dict.fromkeys(_POSSIBLE_PLACEHOLDER.findall(command)):
         if name not in PLACEHOLDERS:
             meant = next((known for known in PLACEHOLDERS if known.lower() == name.lower()), "")
-            fix = f"; did you mean {{{meant}}}?" if meant else " and stays as it is"
+            fix = f"; did you mean {{{meant}}}?" if meant else " and is left unchanged"
             yield f"{{{name}}} is not a placeholder{fix}"

@@ -31,35 +31,35 @@ __all__ = ["OF_THE_FORK", "ProxyKeys"]
 OF_THE_FORK = frozenset(
     {"ProxySQLAdminPort", "ProxySQLWriterHostgroup", "ProxySQLReaderHostgroup", "ProxySQLPreFailoverAction"}
 )
-"""Files in use have them, so a doubtful value is a warning, as for orchestrator's keys."""
+"""Keys from ProxySQL's fork of orchestrator. Existing files use them, so a doubtful value only warns."""
 
 _PAIR = re.compile(r"([0-9]{1,9})(?:/([0-9]{1,9}))?")
-_ONE_TRANSACTION = "the pairs of a cluster are always written in one transaction"
+_ONE_TRANSACTION = "a cluster's keys are always written in one transaction"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False, eq=False, init=False)
 class KeyValueKeys(RecoveryKeys):
-    """Consul, etcd and ZooKeeper."""
+    """Keys for Consul, etcd and ZooKeeper."""
 
     KVClusterMasterPrefix: str = key(
-        TEXT, "mysql/master", "a cluster's key is `<prefix>/<alias>`", group="Key-value stores"
+        TEXT, "mysql/master", "each master is published under `<prefix>/<alias>`", group="Key-value stores"
     )
-    ConsulAddress: str = key(TEXT, "", "address of Consul, `host:8500`", restart=True)
+    ConsulAddress: str = key(TEXT, "", "address of Consul, such as `host:8500`", restart=True)
     ConsulScheme: str = key(
         Choice("http", "https", others_mean="http"),
         "http",
-        "`http` or `https`, whose certificate is verified",
+        "`http` or `https`; with `https`, the certificate is verified",
         restart=True,
     )
     ConsulAclToken: Secret = key(
-        SECRET, NO_SECRET, "token for Consul; empty: `CONSUL_HTTP_TOKEN`", restart=True
+        SECRET, NO_SECRET, "ACL token for Consul; empty: `CONSUL_HTTP_TOKEN`", restart=True
     )
     ConsulSSLCAFile: str = key(
-        PATH, "", "CA of Consul's certificate; empty: the host's CAs", restart=True, own=True
+        PATH, "", "CA of Consul's certificate; empty: the system's CAs", restart=True, own=True
     )
     ConsulSSLCertFile: str = key(PATH, "", "client certificate for Consul", restart=True, own=True)
     ConsulSSLPrivateKeyFile: str = key(
-        PATH, "", "its private key, if that is in another file", restart=True, own=True
+        PATH, "", "private key for `ConsulSSLCertFile`, if not in that file", restart=True, own=True
     )
     ConsulKVStoreProvider: str = key(
         Choice("consul", "consul-txn", others_mean="consul"),
@@ -67,87 +67,89 @@ class KeyValueKeys(RecoveryKeys):
         "`consul` or `consul-txn`",
         never=_ONE_TRANSACTION,
     )
-    ConsulMaxKVsPerTransaction: int = key(Whole(-(2**31)), 5, "5 to 64", never=_ONE_TRANSACTION)
-    ConsulCrossDataCenterDistribution: bool = key(
-        FLAG, False, "write to all data centres of Consul", restart=True
+    ConsulMaxKVsPerTransaction: int = key(
+        Whole(-(2**31)), 5, "keys per transaction, 5 to 64", never=_ONE_TRANSACTION
     )
+    ConsulCrossDataCenterDistribution: bool = key(FLAG, False, "write to all data centres", restart=True)
     ZkAddress: str = key(
-        TEXT, "", "addresses of ZooKeeper, `host:2181,host:2181`; needs `orchestray[zookeeper]`", restart=True
+        TEXT, "", "ZooKeeper addresses, as `host:2181,host:2181`; needs `orchestray[zookeeper]`", restart=True
     )
     EtcdAddress: str = key(
-        TEXT, "", "addresses of etcd, `http://host:2379,http://host:2379`", restart=True, own=True
+        TEXT, "", "etcd addresses, as `http://host:2379,http://host:2379`", restart=True, own=True
     )
-    EtcdUser: str = key(TEXT, "", "user at etcd, if it wants one", restart=True, own=True)
+    EtcdUser: str = key(TEXT, "", "etcd user, if authentication is enabled", restart=True, own=True)
     EtcdPassword: Secret = key(SECRET, NO_SECRET, "password of `EtcdUser`", restart=True, own=True)
     EtcdSSLCAFile: str = key(
-        PATH, "", "CA of etcd's certificate; empty: the host's CAs", restart=True, own=True
+        PATH, "", "CA of etcd's certificate; empty: the system's CAs", restart=True, own=True
     )
     EtcdSSLCertFile: str = key(PATH, "", "client certificate for etcd", restart=True, own=True)
     EtcdSSLPrivateKeyFile: str = key(
-        PATH, "", "its private key, if that is in another file", restart=True, own=True
+        PATH, "", "private key for `EtcdSSLCertFile`, if not in that file", restart=True, own=True
     )
 
 
 def _check_endpoints(text: str) -> None:
-    for one in text.replace(",", " ").split():
-        check_endpoint(one)
+    for endpoint in text.replace(",", " ").split():
+        check_endpoint(endpoint)
 
 
 def _check_hostgroups(text: str) -> None:
-    found = _PAIR.fullmatch(text)
-    if found is None or (found[2] and int(found[1]) == int(found[2])):
+    match = _PAIR.fullmatch(text)
+    if match is None or (match[2] and int(match[1]) == int(match[2])):
         raise UnfitValueError(
-            'names no hostgroups; write "10" for a writer\'s, or "10/20" with its readers\''
+            'is not a valid hostgroup entry; write "10" (writer) or "10/20" (writer/reader)'
         )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False, eq=False, init=False)
 class ProxyKeys(KeyValueKeys):
-    """ProxySQL, under the names that its fork of orchestrator has, and HAProxy."""
+    """Keys for HAProxy and ProxySQL. The ProxySQL keys are named as in ProxySQL's fork of orchestrator."""
 
     ProxySQLAdminAddress: str = key(
         CheckedText(_check_endpoints),
         "",
-        "admin interfaces of ProxySQL: `host` or `host:port`, several with commas",
+        "comma-separated ProxySQL admin interfaces, each as `host` or `host:port`",
         group="Proxies",
         own=True,
     )
-    ProxySQLAdminPort: int = key(PORT, 6032, "port of those that have none", unit="port", own=True)
-    ProxySQLAdminUser: str = key(TEXT, "admin", "one of `admin-admin_credentials`", own=True)
-    ProxySQLAdminPassword: Secret = key(SECRET, NO_SECRET, "its password", own=True)
-    ProxySQLAdminUseTLS: bool = key(FLAG, False, "use TLS", own=True)
+    ProxySQLAdminPort: int = key(PORT, 6032, "port for addresses that omit one", unit="port", own=True)
+    ProxySQLAdminUser: str = key(TEXT, "admin", "user listed in `admin-admin_credentials`", own=True)
+    ProxySQLAdminPassword: Secret = key(SECRET, NO_SECRET, "password of `ProxySQLAdminUser`", own=True)
+    ProxySQLAdminUseTLS: bool = key(FLAG, False, "use TLS for the admin interfaces", own=True)
     ProxySQLAdminSSLCAFile: str = key(
-        PATH, "", "CA that signed the proxies' certificates; empty: any is accepted", own=True
+        PATH, "", "CA that signed the proxies' certificates; empty: they are not verified", own=True
     )
     ProxySQLWriterHostgroup: int = key(
-        SIGNED, 0, "hostgroup that leads to the master; 0: none", unit="id", own=True
+        SIGNED, 0, "hostgroup that routes to the master; 0: none", unit="id", own=True
     )
     ProxySQLReaderHostgroup: int = key(
-        SIGNED, 0, "hostgroup that gets former masters; 0: none", unit="id", own=True
+        SIGNED, 0, "hostgroup to which former masters are moved; 0: none", unit="id", own=True
     )
     ProxySQLHostgroups: tuple[str, ...] = key(
         Texts(_check_hostgroups),
         (),
-        "in place of these two, several of `writer` or `writer/reader`; here 0 is a hostgroup",
+        "entries of the form `writer` or `writer/reader`, used instead of `ProxySQLWriterHostgroup` and "
+        "`ProxySQLReaderHostgroup`; here 0 is a valid hostgroup",
         own=True,
     )
     ProxySQLPreFailoverAction: str = key(
         Choice("offline_soft", "weight_zero", "none", "", others_mean="none"),
         "offline_soft",
-        "keeps new work from a failed master: `offline_soft`, `weight_zero` or `none`",
+        "how to stop new queries to a failed master: `offline_soft`, `weight_zero` or `none`",
         own=True,
     )
     ProxySQLDrainMilliseconds: int = key(
         Whole(0, 5000),
         1000,
-        "a takeover holds writers, and waits so long for running transactions; 0: it holds none",
+        "how long a takeover waits for running transactions while it holds back new writes; 0: writes are "
+        "not held back",
         unit="ms",
         own=True,
     )
     HAProxyAgentAddress: str = key(
         CheckedText(check_listen_address),
         "",
-        "host and port at which HAProxy's agent checks are answered",
+        "host and port on which to listen for HAProxy agent checks",
         restart=True,
         own=True,
     )

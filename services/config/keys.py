@@ -1,7 +1,7 @@
-"""How one key of the configuration is declared: a dataclass field that carries what is known of the key.
+"""Declares configuration keys as dataclass fields with metadata.
 
-The classes that declare keys have neither ``__init__`` nor ``__eq__``. ``Settings`` has both for all of them;
-to generate them for each class would delay the start of the command line client.
+The classes that declare keys have no ``__init__`` or ``__eq__``; only ``Settings`` has them. Generating these
+methods for every class would slow down the start of the command line client.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ UNSUPPORTED = "orchestray does not support this"
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """What is known of a key besides its value. ``docs/configuration.md`` shows all of it."""
+    """The metadata of a configuration key, as listed in ``docs/configuration.md``."""
 
     name: str
     group: str
-    """Heading under which the documentation lists it."""
+    """The heading under which the documentation lists the key."""
     kind: Kind[Any]
     default: Any
     meaning: str
@@ -34,9 +34,9 @@ class Key:
     restart: bool
     """A change takes effect only when the service is restarted."""
     own: bool
-    """orchestrator does not know it."""
+    """Whether the key is specific to orchestray."""
     never: str
-    """Why it has no effect; empty if it has one."""
+    """The reason why the key has no effect, or empty if it has an effect."""
 
     @property
     def is_secret(self) -> bool:
@@ -54,9 +54,9 @@ def key(
     own: bool = False,
     never: str = "",
 ) -> T:
-    """Declare a field of a settings class; typed as its value, so that mypy compares both.
+    """Declare a field of a settings class. The return type lets mypy check the field against its kind.
 
-    ``group`` is given with the first key of a group, and holds for those that follow.
+    Pass ``group`` only for the first key of a group; the following keys inherit it.
     """
     return field(
         default=default, metadata={_META: (group, (kind, default, meaning, unit, restart, own, never))}
@@ -64,9 +64,9 @@ def key(
 
 
 def declared_keys(settings_class: type[Any]) -> Iterator[Key]:
-    """The keys that a settings class declares, in order."""
+    """Yield the keys of a settings class in the order of declaration."""
     group = ""
     for entry in fields(settings_class):
-        begins, known = entry.metadata[_META]
-        group = begins or group
-        yield Key(entry.name, group, *known)
+        new_group, attributes = entry.metadata[_META]
+        group = new_group or group
+        yield Key(entry.name, group, *attributes)

@@ -1,9 +1,8 @@
-"""Kinds of value: how a JSON value becomes the typed value of a key, and what is refused.
+"""The value types ("kinds") of configuration keys, which validate and convert JSON values.
 
-A kind's ``read`` returns the typed, read-only value. Otherwise it raises UnfitValueError, whose text shows
-the value (never a secret's) and what to write instead, or DoubtfulValueError where orchestrator runs with it.
-``label`` is the type's name in the documentation.
-Kinds are plain classes: a dozen data classes would cost the command line client's start too much.
+``read`` raises UnfitValueError with the value (unless it is a secret) and the fix, or DoubtfulValueError if
+orchestrator would accept the value. ``label`` is the name of the type in the documentation.
+Kinds are plain classes, because a dozen dataclasses would slow down the start of the command line client.
 """
 
 from __future__ import annotations
@@ -54,38 +53,38 @@ __all__ = [
 T = TypeVar("T")
 V = TypeVar("V")
 
-_SHOWN_CHARS = 80
-_LARGEST = 2**31 - 1
+_MAX_DISPLAY_CHARS = 80
+_INT32_MAX = 2**31 - 1
 _USER_INFO = re.compile(r"//[^/@\"]*@")
-_PASSED_OVER = "ignored until then"
+_IGNORED_NOTE = "ignored for now"
 
 Check = Callable[[str], str | None]
-"""Raises UnfitValueError for a text that will not do; may give it in other words."""
+"""A validator that raises UnfitValueError for an invalid string, and may return a normalised string."""
 
 
 class Kind(ABC, Generic[T]):
-    """One kind of value; see the module."""
+    """The base class of all value types."""
 
     __slots__ = ()
     label: ClassVar[str]
 
     @abstractmethod
     def read(self, value: object) -> T:
-        """The typed value, or UnfitValueError."""
+        """Convert a JSON value to its typed, read-only form. Raises UnfitValueError."""
 
 
 def no_check(text: str) -> None:
-    """Accept any text, as it is."""
+    """Accept any string unchanged."""
 
 
 def shown(value: object) -> str:
-    """A value as an error text shows it: JSON in ASCII, cut, without user and password of a URL."""
+    """Format a value for an error message as truncated ASCII JSON, with credentials in URLs masked."""
     try:
         text = json.dumps(value)
     except (TypeError, ValueError, RecursionError):
         text = type(value).__name__
     text = _USER_INFO.sub("//***@", text)
-    return text if len(text) <= _SHOWN_CHARS else text[:_SHOWN_CHARS] + "…"
+    return text if len(text) <= _MAX_DISPLAY_CHARS else text[:_MAX_DISPLAY_CHARS] + "…"
 
 
 def _type_name(value: object) -> str:
@@ -99,33 +98,33 @@ def _type_name(value: object) -> str:
     return next((name for kind, name in names if isinstance(value, kind)), "null")
 
 
-def _wrong_type(value: object, fix: str) -> UnfitValueError:
+def _wrong_type_error(value: object, fix: str) -> UnfitValueError:
     what = "is null" if value is None else f"{shown(value)} is {_type_name(value)}"
-    return UnfitValueError(f"{what}; give {fix}")
+    return UnfitValueError(f"{what}; use {fix}")
 
 
-def _sound_text(value: str) -> str | None:
-    """What makes a text unusable anywhere, or None."""
+def _invalid_character_error(value: str) -> str | None:
+    """Return an error message if the string contains a character that no key allows, or else None."""
     if "\0" in value:
-        return "holds a NUL character; remove it"
+        return "contains a NUL character; remove it"
     try:
         value.encode()
     except UnicodeEncodeError:
-        return "holds half a surrogate pair, which is no character; remove it"
+        return "contains an unpaired Unicode surrogate; remove it"
     return None
 
 
-def _text(value: object, check: Check) -> str:
+def _read_string(value: object, check: Check) -> str:
     if not isinstance(value, str):
-        raise _wrong_type(value, "a string in double quotes")
-    unsound = _sound_text(value)
-    if unsound:
-        raise UnfitValueError(f"{shown(value)} {unsound}")
+        raise _wrong_type_error(value, "a string in double quotes")
+    problem = _invalid_character_error(value)
+    if problem:
+        raise UnfitValueError(f"{shown(value)} {problem}")
     try:
-        reworded = check(value)
+        normalised = check(value)
     except UnfitValueError as error:
         raise type(error)(f"{shown(value)} {error}") from None
-    return value if reworded is None else reworded
+    return value if normalised is None else normalised
 
 
 class Flag(Kind[bool]):
@@ -133,21 +132,21 @@ class Flag(Kind[bool]):
 
     def read(self, value: object) -> bool:
         if not isinstance(value, bool):
-            raise _wrong_type(value, "true or false, without quotes")
+            raise _wrong_type_error(value, "true or false, without quotes")
         return value
 
 
 class Whole(Kind[int]):
-    """A whole number within bounds (inclusive).
+    """An integer within inclusive bounds.
 
-    orchestrator knows none but that some keys are never negative (``signed`` is False): there 0 waits for
-    ever, or means nothing.
+    orchestrator has no bounds, except that unsigned keys (``signed`` is False) cannot be negative. In
+    orchestrator, a 0 that is out of range here means an unlimited wait or has no meaning.
     """
 
     __slots__ = ("maximum", "minimum", "signed")
     label: ClassVar[str] = "int"
 
-    def __init__(self, minimum: int = 0, maximum: int = _LARGEST, *, signed: bool = False) -> None:
+    def __init__(self, minimum: int = 0, maximum: int = _INT32_MAX, *, signed: bool = False) -> None:
         self.minimum = minimum
         self.maximum = maximum
         self.signed = signed
@@ -155,21 +154,21 @@ class Whole(Kind[int]):
     def read(self, value: object) -> int:
         fix = f"a whole number from {self.minimum} to {self.maximum}"
         if isinstance(value, bool) or not isinstance(value, (int, float)):
-            raise _wrong_type(value, f"{fix}, without quotes")
+            raise _wrong_type_error(value, f"{fix}, without quotes")
         if not isinstance(value, int):
-            raise UnfitValueError(f"{shown(value)} is not written as a whole number; give {fix}")
+            raise UnfitValueError(f"{shown(value)} is not written as a whole number; use {fix}")
         if self.minimum <= value <= self.maximum:
             return value
-        problem = f"{shown(value)} is out of range; give {fix}"
+        problem = f"{shown(value)} is out of range; use {fix}"
         if (value < 0 and not self.signed) or abs(value) >= 2**63:
             raise UnfitValueError(problem)
-        if value > self.maximum == _LARGEST:
-            raise DoubtfulValueError([f"{problem}; using {_LARGEST} until then"], _LARGEST)
+        if value > self.maximum == _INT32_MAX:
+            raise DoubtfulValueError([f"{problem}; using {_INT32_MAX} for now"], _INT32_MAX)
         raise DoubtfulValueError([problem], DEFAULT)
 
 
 class Number(Kind[float]):
-    """A finite number within bounds (inclusive)."""
+    """A finite number within inclusive bounds."""
 
     __slots__ = ("maximum", "minimum")
     label: ClassVar[str] = "float"
@@ -181,9 +180,9 @@ class Number(Kind[float]):
     def read(self, value: object) -> float:
         fix = f"a number from {self.minimum:g} to {self.maximum:g}"
         if isinstance(value, bool) or not isinstance(value, (int, float)):
-            raise _wrong_type(value, f"{fix}, without quotes")
+            raise _wrong_type_error(value, f"{fix}, without quotes")
         if not math.isfinite(value) or not self.minimum <= value <= self.maximum:
-            raise UnfitValueError(f"{shown(value)} is out of range; give {fix}")
+            raise UnfitValueError(f"{shown(value)} is out of range; use {fix}")
         return float(value)
 
 
@@ -191,11 +190,11 @@ class Text(Kind[str]):
     label: ClassVar[str] = "string"
 
     def read(self, value: object) -> str:
-        return _text(value, no_check)
+        return _read_string(value, no_check)
 
 
 class CheckedText(Kind[str]):
-    """A text that ``check`` accepts; unless ``required``, the empty one means "not set"."""
+    """A string that is validated by ``check``. Unless it is ``required``, an empty string means "not set"."""
 
     __slots__ = ("check", "required")
     label: ClassVar[str] = "string"
@@ -206,17 +205,17 @@ class CheckedText(Kind[str]):
 
     def read(self, value: object) -> str:
         try:
-            return "" if value == "" and not self.required else _text(value, self.check)
+            return "" if value == "" and not self.required else _read_string(value, self.check)
         except PassedOverError as error:
-            raise DoubtfulValueError([f"{error}; {_PASSED_OVER}"], "") from None
+            raise DoubtfulValueError([f"{error}; {_IGNORED_NOTE}"], "") from None
         except UnfitValueError as error:
-            if value == "":  # as good as not given
+            if value == "":  # treat it as not set
                 raise DoubtfulValueError([str(error)], DEFAULT) from None
             raise
 
 
 class SecretText(Kind[Secret]):
-    """A text that no error shows."""
+    """A secret string, which never appears in error messages."""
 
     label: ClassVar[str] = "string, secret"
 
@@ -224,44 +223,45 @@ class SecretText(Kind[Secret]):
         if isinstance(value, Secret):
             return value
         if not isinstance(value, str):
-            raise UnfitValueError(f"is {_type_name(value)}; give a string in double quotes")
-        unsound = _sound_text(value)
-        if unsound:
-            raise UnfitValueError(unsound)
+            raise UnfitValueError(f"is {_type_name(value)}; use a string in double quotes")
+        problem = _invalid_character_error(value)
+        if problem:
+            raise UnfitValueError(problem)
         return Secret(value)
 
 
 class PathText(Kind[str]):
-    """A file or directory; a relative one is made absolute at once, because actors run elsewhere."""
+    """A file or directory path. It is made absolute, because actors have a different working directory."""
 
     label: ClassVar[str] = "string"
 
     def read(self, value: object) -> str:
-        text = _text(value, no_check)
+        text = _read_string(value, no_check)
         return str(Path(text).absolute()) if text else ""
 
 
 class DataFile(PathText):
-    """Several processes use it: one in memory is a file in the user's state directory instead."""
+    """The SQLite path. Processes share the database, so an in-memory one is replaced by a state file."""
 
     def read(self, value: object) -> str:
         path = super().read(value)
         if isinstance(value, str) and value.startswith((":memory:", "file:")):
             taken = str(state_directory() / "in-memory.db")
-            fix = f"give the path of a file; using {shown(taken)} until then"
-            raise DoubtfulValueError([f"{shown(value)} does not outlive the process; {fix}"], taken)
+            fix = f"use the path of a file; using {shown(taken)} for now"
+            raise DoubtfulValueError([f"{shown(value)} is lost when the process exits; {fix}"], taken)
         return path
 
 
 def state_directory() -> Path:
-    """Where what has no place of its own is kept: ``$XDG_STATE_HOME/orchestray``."""
+    """Return the default directory for state files, ``$XDG_STATE_HOME/orchestray``."""
     return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "orchestray"
 
 
 class Choice(Kind[str]):
-    """One of a few words, in any case; kept in the spelling given here.
+    """One of a fixed set of case-insensitive options, normalised to the declared spelling.
 
-    ``others_mean`` is what orchestrator takes any other word for; None: that is dangerous, or fails there.
+    ``others_mean`` is the option that orchestrator uses for an unknown value. With None, an unknown value is
+    an error, because a fallback would be dangerous or orchestrator fails too.
     """
 
     __slots__ = ("options", "others_mean")
@@ -272,33 +272,33 @@ class Choice(Kind[str]):
         self.others_mean = others_mean
 
     def read(self, value: object) -> str:
-        text = _text(value, no_check)
+        text = _read_string(value, no_check)
         for option in self.options:
             if option.lower() == text.lower():
                 return option
         words = ", ".join(shown(option) for option in self.options)
-        problem = f"{shown(text)} is not known; give one of {words}"
+        problem = f"{shown(text)} is not a valid option; use one of {words}"
         if self.others_mean is None:
             raise UnfitValueError(problem)
-        raise DoubtfulValueError([f"{problem}; using {shown(self.others_mean)} until then"], self.others_mean)
+        raise DoubtfulValueError([f"{problem}; using {shown(self.others_mean)} for now"], self.others_mean)
 
 
 class Backend(Kind[str]):
-    """``mysql`` or nothing, or anything that contains ``sqlite``; kept as ``mysql`` or ``sqlite``."""
+    """The backend type. Any string that contains ``sqlite`` means SQLite; ``mysql`` or "" means MySQL."""
 
     label: ClassVar[str] = "string"
 
     def read(self, value: object) -> str:
-        text = _text(value, no_check)
+        text = _read_string(value, no_check)
         if "sqlite" in text.lower():
             return "sqlite"
         if text.lower() in ("", "mysql"):
             return "mysql"
-        raise UnfitValueError(f'{shown(text)} is not known; give "sqlite" or "mysql"')
+        raise UnfitValueError(f'{shown(text)} is not a valid option; use "sqlite" or "mysql"')
 
 
 class Texts(Kind[tuple[str, ...]]):
-    """A list of texts, each accepted by ``check``."""
+    """A list of strings, each of which is validated by ``check``."""
 
     __slots__ = ("check",)
     label: ClassVar[str] = "list of strings"
@@ -308,24 +308,24 @@ class Texts(Kind[tuple[str, ...]]):
 
     def read(self, value: object) -> tuple[str, ...]:
         if not isinstance(value, (list, tuple)):
-            raise _wrong_type(value, 'a list of strings, such as ["…"]')
+            raise _wrong_type_error(value, 'a list of strings, such as ["…"]')
         entries, notes = [], []
         for number, entry in enumerate(value, 1):
             try:
-                entries.append(_text(entry, self.check))
+                entries.append(_read_string(entry, self.check))
             except PassedOverError as error:
-                notes.append(f"entry {number}: {error}; {_PASSED_OVER}")
+                notes.append(f"entry {number}: {error}; {_IGNORED_NOTE}")
             except UnfitValueError as error:
                 if entry is not None:
                     raise UnfitValueError(f"entry {number}: {error}") from None
-                notes.append(f"entry {number}: is null; remove it; {_PASSED_OVER}")
+                notes.append(f"entry {number}: is null; remove it; {_IGNORED_NOTE}")
         if notes:
             raise DoubtfulValueError(notes, tuple(entries))
         return tuple(entries)
 
 
 class Map(Kind[FrozenMap[V]]):
-    """An object whose names ``check`` accepts and whose values are of kind ``values``."""
+    """A JSON object whose names are validated by ``check`` and whose values have the kind ``values``."""
 
     __slots__ = ("check", "values")
     label: ClassVar[str] = "map"
@@ -336,19 +336,19 @@ class Map(Kind[FrozenMap[V]]):
 
     def read(self, value: object) -> FrozenMap[V]:
         if not isinstance(value, Mapping):
-            raise _wrong_type(value, 'an object, such as {"…": …}')
+            raise _wrong_type_error(value, 'an object, such as {"…": …}')
         repeated: tuple[str, ...] = getattr(value, "repeated", ())
-        notes = [f"has {shown(name)} twice, the last value is used; keep one" for name in repeated]
+        notes = [f"has {shown(name)} twice, so the last value is used; keep only one" for name in repeated]
         result: dict[str, Any] = {}
         for name, entry in value.items():
             try:
-                result[_text(name, self.check)] = self.values.read(entry)
+                result[_read_string(name, self.check)] = self.values.read(entry)
             except PassedOverError as error:
-                notes.append(f"{error}; {_PASSED_OVER}")
+                notes.append(f"{error}; {_IGNORED_NOTE}")
             except UnfitValueError as error:
                 if entry is not None:
                     raise UnfitValueError(f"entry {shown(name)}: {error}") from None
-                notes.append(f"entry {shown(name)}: is null; remove it; {_PASSED_OVER}")
+                notes.append(f"entry {shown(name)}: is null; remove it; {_IGNORED_NOTE}")
         if notes:
             raise DoubtfulValueError(notes, FrozenMap(result))
         return FrozenMap(result)

@@ -1,9 +1,8 @@
-"""Configuration files to settings, all or nothing.
+"""Loads configuration files into settings. A load either succeeds completely or reports all its problems.
 
-Order of events (``draft``): each source is read on the defaults, later ones over earlier ones (lists replace,
-maps merge); credentials files override users and passwords; ``${NAME}`` in secrets is replaced; what a raft
-setup of orchestrator leaves open is determined; the rules between keys are checked; derived values are filled
-in. Every problem found on the way is reported at once.
+The steps are in ``draft``. Each source overrides the defaults and earlier sources; lists are replaced and
+maps are merged. Credentials files then override users and passwords, ``${NAME}`` in secrets is resolved, and
+missing raft keys are derived. Finally the rules between keys are checked and derived values are filled in.
 """
 
 from __future__ import annotations
@@ -34,23 +33,23 @@ DEFAULT_LOCATIONS = (
     Path("conf/orchestrator.conf.json"),
     Path("orchestrator.conf.json"),
 )
-"""Without ``--config``, each of these that exists is read, in this order."""
+"""The files that are read, in this order and if they exist, when ``--config`` is not given."""
 
 
 @dataclass(frozen=True, slots=True)
 class LoadedConfiguration:
-    """Settings and where they came from. Safe to show: secrets are masked."""
+    """The settings and their sources. It is safe to print, because secrets are masked."""
 
     settings: Settings
     warnings: tuple[str, ...] = ()
-    """One line each, naming source and key; for the log at start and for the health page."""
+    """One-line warnings that name the source and key, for the startup log and the health page."""
     sources: tuple[Path, ...] = ()
-    """The configuration files, absolute, in the order read; a reload reads them again."""
+    """The absolute paths of the configuration files, in load order. A reload rereads them."""
     strict: bool = False
     raft_defaults: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """Values for raft keys that no file gives. The next start of a process needs the same ones."""
+    """Derived values for raft keys that no file sets. A restarted process must use the same values."""
     from_environment: Mapping[str, str] = field(default_factory=dict)
-    """Secrets that a variable of this process gave, to its name: no reload reads another value."""
+    """Maps each secret key read from the process environment to its variable. A reload cannot change it."""
     _base: tuple[Layer, ...] = field(default=(), repr=False)
 
 
@@ -61,20 +60,19 @@ def load(
     env: Mapping[str, str] = os.environ,
     raft_defaults: Mapping[str, str] | None = None,
 ) -> LoadedConfiguration:
-    """Read configuration files, later ones over earlier ones; None reads the default locations.
+    """Load configuration files, with later files overriding earlier ones. None means the default locations.
 
-    With ``strict``, what is doubtful is an error instead of a warning. ``raft_defaults`` are those of an
-    earlier reading. Raises ConfigurationError with every problem of every file. Without any file the settings
-    are the defaults.
+    With ``strict``, doubtful values are errors instead of warnings. ``raft_defaults`` come from an earlier
+    load. Without any file, the defaults apply. Raises ConfigurationError with all problems in all files.
     """
-    files = _present(DEFAULT_LOCATIONS) if paths is None else paths
-    return _assemble((), tuple(path.absolute() for path in files), strict, env, raft_defaults)
+    files = _existing_paths(DEFAULT_LOCATIONS) if paths is None else paths
+    return _load_sources((), tuple(path.absolute() for path in files), strict, env, raft_defaults)
 
 
 def load_values(path: Path) -> LoadedConfiguration:
-    """One file for its thresholds and filters alone, perhaps on another host than the one that it is for.
+    """Load only the thresholds and filters of one file, which may have been written for another host.
 
-    Secrets, credentials files and rules about backend and raft are left out. Raises ConfigurationError.
+    Secrets, credentials files and the backend and raft rules are skipped. Raises ConfigurationError.
     """
     draft = Draft(strict=False)
     draft.add_file(path.absolute())
@@ -90,8 +88,8 @@ def from_mapping(
     strict: bool = False,
     env: Mapping[str, str] = os.environ,
 ) -> LoadedConfiguration:
-    """Settings from values of the same shape as a file's, checked in the same way."""
-    return _assemble((Layer(origin, tuple(mapping.items())),), (), strict, env)
+    """Load settings from a mapping, with the same structure and validation as a configuration file."""
+    return _load_sources((Layer(origin, tuple(mapping.items())),), (), strict, env)
 
 
 def settings_for_demo(
@@ -101,7 +99,7 @@ def settings_for_demo(
     *,
     env: Mapping[str, str] = os.environ,
 ) -> LoadedConfiguration:
-    """What runs without a configuration file: SQLite in ``data_file``, every cluster recovered."""
+    """Return the settings for running without a file: SQLite, and recovery enabled for all clusters."""
     demo = {
         "BackendDB": "sqlite",
         "SQLite3DataFile": str(data_file),
@@ -109,36 +107,36 @@ def settings_for_demo(
         "RecoverMasterClusterFilters": ["*"],
     }
     layers = (Layer("demo", tuple(demo.items())), Layer("overrides", tuple((overrides or {}).items())))
-    return _assemble(layers, (), False, env)
+    return _load_sources(layers, (), False, env)
 
 
 def reload(
     previous: LoadedConfiguration, extra: Path | None = None, *, env: Mapping[str, str] = os.environ
 ) -> LoadedConfiguration:
-    """Read the files of ``previous`` again, starting from the defaults, so that a removed key is undone.
+    """Reread the files of an earlier load. A key that was removed returns to its default.
 
-    ``extra`` is read after them and belongs to the sources from then on. Raises ConfigurationError;
-    ``previous`` stays as it is, and valid, in any case.
+    ``extra`` is read last, and remains a source for later reloads. Raises ConfigurationError.
+    ``previous`` is never modified and stays valid.
     """
     sources = previous.sources
     if extra is not None and extra.absolute() not in sources:
         sources = (*sources, extra.absolute())
-    return _assemble(previous._base, sources, previous.strict, env)
+    return _load_sources(previous._base, sources, previous.strict, env)
 
 
 def changed_keys(old: Settings, new: Settings) -> tuple[str, ...]:
-    """The keys whose values differ, in the order of the table."""
+    """Return the names of the keys whose values differ, in the order of declaration."""
     return tuple(
         entry.name for entry in fields(Settings) if getattr(old, entry.name) != getattr(new, entry.name)
     )
 
 
 def needs_restart(keys: Iterable[str]) -> tuple[str, ...]:
-    """Those of the given keys whose change takes effect only when the service is restarted."""
+    """Return the subset of the keys whose changes take effect only after a restart of the service."""
     return tuple(name for name in keys if name in KEYS and KEYS[name].restart)
 
 
-def _assemble(
+def _load_sources(
     base: tuple[Layer, ...],
     files: tuple[Path, ...],
     strict: bool,
@@ -162,8 +160,8 @@ def _assemble(
     )
 
 
-def _present(locations: Collection[Path]) -> list[Path]:
-    """Those that exist. One without access counts too, so that reading it reports why."""
+def _existing_paths(locations: Collection[Path]) -> list[Path]:
+    """Return the paths that exist. Inaccessible paths are included, so that reading reports the error."""
     present = []
     for path in locations:
         try:

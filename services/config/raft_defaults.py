@@ -1,15 +1,15 @@
-"""Determines what a raft configuration of orchestrator leaves open.
+"""Derives the raft settings that a configuration written for orchestrator does not provide.
 
-*Which member this node is.* orchestrator resolves names, so ``RaftBind`` may be a number where ``RaftNodes``
-has names. Here a member's name is its entry in ``RaftNodes``: the one that is the same name with more or
-fewer domains (``orc-0.ns`` and ``orc-0.ns.svc``), else the one with the same address. Where ``RaftBind`` is
-``0.0.0.0``, the host's own name counts, so that all members can have one file.
+*This node's member name.* orchestrator resolves names, so ``RaftBind`` may be an IP address while
+``RaftNodes`` has host names. In orchestray, a member's name is its entry in ``RaftNodes``. The entry is found
+by host name, allowing more or fewer domain labels (``orc-0.ns`` and ``orc-0.ns.svc``), or else by address.
+If ``RaftBind`` is ``0.0.0.0``, the local host name is used, so that all members can share one file.
 
-*A secret.* orchestrator's members do not authenticate each other. Without ``RaftSecret`` and TLS the secret
-is derived from the account on the topology servers, which every member has and which allows more than raft.
+*The secret.* orchestrator's members do not authenticate each other. Without ``RaftSecret`` or TLS, the secret
+is derived from the topology account, which every member has and which already grants more than raft access.
 
-Both are determined once, when the node starts, and stored for all of its processes: names may not resolve
-later, and after a password change the other members still use the old secret.
+Both are derived once, at node startup, and stored for all of its processes: names may not resolve later, and
+after a password change the other members still use the old secret.
 """
 
 from __future__ import annotations
@@ -29,65 +29,65 @@ if TYPE_CHECKING:
 
 __all__ = ["raft_default_remarks", "raft_defaults"]
 
-_LOOKUP_SECONDS = 3.0  # for all names together
+_LOOKUP_SECONDS = 3.0  # total for all lookups
 _ALL_ADDRESSES = ("0.0.0.0", "::")  # noqa: S104
 _SALT = b"orchestray raft "
 
 
 def raft_defaults(s: Settings) -> dict[str, str]:
-    """Values for keys that no file sets."""
+    """Return derived values for ``RaftAdvertise`` and ``RaftSecret``, where they are needed."""
     if not s.RaftEnabled or not s.RaftBind:
         return {}
-    found = {}
+    defaults = {}
     me, members = raft_self(s), raft_members(s)
-    if s.RaftNodes and not s.RaftAdvertise and _binds_all(s):
+    if s.RaftNodes and not s.RaftAdvertise and _binds_all_interfaces(s):
         me = InstanceKey(_own_name(), me.port)
         if me in members:
-            found["RaftAdvertise"] = str(me)
-    if me not in members and (entry := _same_name(me, members) or _same_address(me, members)):
-        found["RaftAdvertise"] = str(entry)
+            defaults["RaftAdvertise"] = str(me)
+    if me not in members and (entry := _member_by_name(me, members) or _member_by_address(me, members)):
+        defaults["RaftAdvertise"] = str(entry)
     if is_unprotected(s):
-        found["RaftSecret"] = _secret(s.MySQLTopologyUser, s.MySQLTopologyPassword.reveal())
-    return found
+        defaults["RaftSecret"] = _derive_secret(s.MySQLTopologyUser, s.MySQLTopologyPassword.reveal())
+    return defaults
 
 
 def raft_default_remarks(s: Settings, found: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """A warning, as key and text, for each of them."""
-    if "RaftAdvertise" in found and not _binds_all(s):
+    """Yield a (key, message) warning for each derived raft value."""
+    if "RaftAdvertise" in found and not _binds_all_interfaces(s):
         entry = shown(found["RaftAdvertise"])
-        problem = f"is the host of {entry} in RaftNodes; set RaftAdvertise to that entry"
+        problem = f"refers to the same host as {entry} in RaftNodes; set RaftAdvertise to that entry"
         yield ("RaftAdvertise" if s.RaftAdvertise != found["RaftAdvertise"] else "RaftBind"), problem
     if "RaftSecret" in found:
-        fix = 'set the same one on all members (as "${VARIABLE}", or in a file that only the service reads)'
+        fix = 'set the same secret on all members (as "${VARIABLE}", or in a file only the service can read)'
         if s.MySQLTopologyPassword:
             problem = (
-                "is empty; members use one derived from MySQLTopologyUser and MySQLTopologyPassword, which "
-                f"must be the same on all of them; {fix}"
+                "is empty, so the secret is derived from MySQLTopologyUser and MySQLTopologyPassword, which "
+                f"must be the same on all members; {fix}"
             )
         else:
-            problem = f"is empty, and so is MySQLTopologyPassword: any host could join and lead; {fix}"
+            problem = f"is empty, as is MySQLTopologyPassword: any host could join and become leader; {fix}"
         yield "RaftSecret", problem
 
 
-def _secret(user: str, password: str) -> str:
-    """Slow to compute, because a recorded handshake allows guessing the password."""
+def _derive_secret(user: str, password: str) -> str:
+    """Derive the secret with a slow hash, because a recorded handshake allows guessing the password."""
     salt = _SALT + user.encode()
     return hashlib.scrypt(password.encode(), salt=salt, n=2**14, r=8, p=1, dklen=32).hex()
 
 
-def _binds_all(s: Settings) -> bool:
+def _binds_all_interfaces(s: Settings) -> bool:
     return InstanceKey.parse(s.RaftBind, s.DefaultRaftPort).hostname in _ALL_ADDRESSES
 
 
 def _own_name() -> str:
-    import socket  # see _resolved
+    import socket  # imported late, as in _resolve_hosts
 
     return socket.gethostname()
 
 
-def _same_name(me: InstanceKey, members: tuple[InstanceKey, ...]) -> InstanceKey | None:
-    """The only member whose name is ours, written longer or shorter. A name without domains is a host's own
-    one, and no two members may have that."""
+def _member_by_name(me: InstanceKey, members: tuple[InstanceKey, ...]) -> InstanceKey | None:
+    """Return the member whose host name is this node's with more or fewer domain labels, if it is unique.
+    An unqualified name identifies a host, so two members must not share it."""
     ours = me.hostname.lower().rstrip(".").split(".")
     if is_address(me.hostname):
         return None
@@ -96,15 +96,15 @@ def _same_name(me: InstanceKey, members: tuple[InstanceKey, ...]) -> InstanceKey
         for key in members
         if key.port == me.port
         and not is_address(key.hostname)
-        and all(one == other for one, other in zip(ours, key.hostname.lower().split("."), strict=False))
+        and all(label == other for label, other in zip(ours, key.hostname.lower().split("."), strict=False))
     ]
     return same[0] if len(same) == 1 else None
 
 
-def _same_address(me: InstanceKey, members: tuple[InstanceKey, ...]) -> InstanceKey | None:
-    """The only member with an address of ``me``, if the names resolve in time."""
+def _member_by_address(me: InstanceKey, members: tuple[InstanceKey, ...]) -> InstanceKey | None:
+    """Return the member that shares an IP address with this node, if it is unique and resolves in time."""
     hosts = {key.hostname for key in (me, *members)}
-    addresses = _resolved(hosts)
+    addresses = _resolve_hosts(hosts)
     same = [
         key
         for key in members
@@ -113,16 +113,16 @@ def _same_address(me: InstanceKey, members: tuple[InstanceKey, ...]) -> Instance
     return same[0] if len(same) == 1 else None
 
 
-def _resolved(hosts: set[str]) -> dict[str, set[str]]:
-    """The addresses of each name. A lookup that hangs is abandoned at the deadline."""
-    import socket  # seldom needed, and the command line client starts with this package
+def _resolve_hosts(hosts: set[str]) -> dict[str, set[str]]:
+    """Resolve each host name to its addresses. A lookup that hangs is abandoned at the deadline."""
+    import socket  # rarely needed, and a top-level import would slow down the command line client
     from threading import Thread
 
-    found: dict[str, set[str]] = {}
+    addresses: dict[str, set[str]] = {}
 
     def look_up(host: str) -> None:
         try:
-            found[host] = {str(answer[4][0]) for answer in socket.getaddrinfo(host, None)}
+            addresses[host] = {str(answer[4][0]) for answer in socket.getaddrinfo(host, None)}
         except (OSError, UnicodeError):
             return
 
@@ -132,4 +132,4 @@ def _resolved(hosts: set[str]) -> dict[str, set[str]]:
         thread.start()
     for thread in threads:
         thread.join(max(0.0, deadline - time.monotonic()))
-    return dict(found)
+    return dict(addresses)

@@ -1,7 +1,7 @@
-"""What must hold between keys, and what one key takes from another.
+"""Checks the constraints between configuration keys, and derives values from other keys.
 
-``RULES`` are violations that refuse the configuration; ``adjusted`` fills in synonyms and derived values;
-``remarks`` are warnings about settings that do not do what they seem to.
+A violation of ``RULES`` rejects the configuration. ``adjusted`` fills in synonyms and derived values.
+``remarks`` warns about settings that do not have the effect they suggest.
 """
 
 from __future__ import annotations
@@ -19,23 +19,23 @@ __all__ = ["RULES", "Rule", "adjusted", "multi_without_user", "remarks"]
 
 _PSEUDO_GTID_PATTERN = "drop view if exists `_pseudo_gtid_`"
 _CONSUL_BATCH = (5, 64)
-_BACKEND_PARTS = {
-    "MySQLOrchestratorHost": "host of the backend's server",
-    "MySQLOrchestratorDatabase": "name of a database for orchestray alone",
-    "MySQLOrchestratorUser": "account that may do everything in that database",
+_BACKEND_KEY_DESCRIPTIONS = {
+    "MySQLOrchestratorHost": "host of the backend server",
+    "MySQLOrchestratorDatabase": "name of a database dedicated to orchestray",
+    "MySQLOrchestratorUser": "account that has all privileges on the backend database",
 }
-_MISSED = (
+_UNSUPPORTED_FEATURE_KEYS = (
     "ServeAgentsHttp",
     "AutoPseudoGTID",
     "PseudoGTIDPattern",
     "GraphiteAddr",
     "SkipMaxScaleCheck",
 )
-"""Keys whose effect users would miss. The default asks for nothing."""
+"""Unsupported keys whose effect users would miss. Any value other than the default causes a warning."""
 
 
 class Rule:
-    """``broken`` gives the text of a violation of a rule about ``keys``, beginning with the key at fault."""
+    """A constraint on ``keys``. ``broken`` returns None, or an error that starts with the offending key."""
 
     __slots__ = ("broken", "keys")
 
@@ -44,91 +44,93 @@ class Rule:
         self.broken = broken
 
 
-def _lag_queries(s: Settings) -> str | None:
+def _check_lag_query_synonyms(s: Settings) -> str | None:
     if s.ReplicationLagQuery and s.SlaveLagQuery and s.ReplicationLagQuery != s.SlaveLagQuery:
         return "ReplicationLagQuery: differs from its synonym SlaveLagQuery; remove SlaveLagQuery"
     return None
 
 
-def _postpone(s: Settings) -> str | None:
+def _check_postpone_synonyms(s: Settings) -> str | None:
     new, old = s.PostponeReplicaRecoveryOnLagMinutes, s.PostponeSlaveRecoveryOnLagMinutes
     if new and old and new != old:
         return (
-            f"PostponeReplicaRecoveryOnLagMinutes: {new} differs from {old} of its synonym "
-            "PostponeSlaveRecoveryOnLagMinutes; remove the synonym"
+            f"PostponeReplicaRecoveryOnLagMinutes: is {new}, but its synonym "
+            f"PostponeSlaveRecoveryOnLagMinutes is {old}; remove the synonym"
         )
     return None
 
 
-def _fail_or_delay(s: Settings) -> str | None:
+def _check_sql_thread_options(s: Settings) -> str | None:
     if s.FailMasterPromotionIfSQLThreadNotUpToDate and s.DelayMasterPromotionIfSQLThreadNotUpToDate:
         return (
             "FailMasterPromotionIfSQLThreadNotUpToDate: is true, and so is "
-            "DelayMasterPromotionIfSQLThreadNotUpToDate; set one of them false"
+            "DelayMasterPromotionIfSQLThreadNotUpToDate; set one of them to false"
         )
     return None
 
 
-def _lag_limit(s: Settings) -> str | None:
+def _check_lag_limit(s: Settings) -> str | None:
     if s.FailMasterPromotionOnLagMinutes and not (s.ReplicationLagQuery or s.SlaveLagQuery):
         return (
             f"FailMasterPromotionOnLagMinutes: {s.FailMasterPromotionOnLagMinutes} requires "
-            "ReplicationLagQuery; set that too, or this to 0"
+            "ReplicationLagQuery; set that query, or set this key to 0"
         )
     return None
 
 
-def _sqlite_file(s: Settings) -> str | None:
+def _check_sqlite_file(s: Settings) -> str | None:
     if s.uses_sqlite and not s.SQLite3DataFile:
-        return f"SQLite3DataFile: is empty, while BackendDB is {shown(s.BackendDB)}; give the path of a file"
+        return f"SQLite3DataFile: is empty, but BackendDB is {shown(s.BackendDB)}; set it to a file path"
     return None
 
 
-def _mysql_backend(s: Settings) -> str | None:
+def _check_mysql_backend(s: Settings) -> str | None:
     needed = ("MySQLOrchestratorHost", "MySQLOrchestratorDatabase", "MySQLOrchestratorUser")
     missing = [name for name in needed if not getattr(s, name)]
     if s.uses_sqlite or not missing or not (s.MySQLOrchestratorHost or s.MySQLOrchestratorDatabase):
-        return None  # without both, no backend is configured, which is reported where one is needed
-    what = _BACKEND_PARTS[missing[0]]
-    return f"{missing[0]}: is empty, while BackendDB is {shown(s.BackendDB)}; give the {what}"
+        return None  # no host and no database means no backend, which is reported where one is needed
+    what = _BACKEND_KEY_DESCRIPTIONS[missing[0]]
+    return f"{missing[0]}: is empty, but BackendDB is {shown(s.BackendDB)}; set it to the {what}"
 
 
-def _backend_certificate(s: Settings) -> str | None:
+def _check_backend_certificate(s: Settings) -> str | None:
     pair = ("MySQLOrchestratorSSLCertFile", "MySQLOrchestratorSSLPrivateKeyFile")
     given = [name for name in pair if getattr(s, name)]
     if s.uses_sqlite or not s.MySQLOrchestratorUseMutualTLS or len(given) != 1:
         return None
     (missing,) = set(pair) - set(given)
-    return f"{missing}: is empty, while {given[0]} is set; give the file that belongs to it"
+    return f"{missing}: is empty, but {given[0]} is set; set both the certificate and its private key"
 
 
-def _lease(s: Settings) -> str | None:
+def _check_lease(s: Settings) -> str | None:
     if s.LeaseMilliseconds < 2 * s.LeaseRenewMilliseconds:
         return (
-            f"LeaseMilliseconds: {s.LeaseMilliseconds} is less than twice the {s.LeaseRenewMilliseconds} of "
-            "LeaseRenewMilliseconds, so that one slow renewal would lose the lease; make it longer"
+            f"LeaseMilliseconds: {s.LeaseMilliseconds} is less than twice LeaseRenewMilliseconds "
+            f"({s.LeaseRenewMilliseconds}), so one slow renewal would lose the lease; increase it"
         )
     return None
 
 
 def multi_without_user(s: Settings) -> str | None:
     if s.AuthenticationMethod == "multi" and not s.HTTPAuthUser:
-        return 'HTTPAuthUser: is empty, while AuthenticationMethod is "multi"; give a user name'
+        return 'HTTPAuthUser: is empty, but AuthenticationMethod is "multi"; set a user name'
     return None
 
 
 RULES = (
-    Rule(("ReplicationLagQuery", "SlaveLagQuery"), _lag_queries),
-    Rule(("PostponeReplicaRecoveryOnLagMinutes", "PostponeSlaveRecoveryOnLagMinutes"), _postpone),
+    Rule(("ReplicationLagQuery", "SlaveLagQuery"), _check_lag_query_synonyms),
+    Rule(
+        ("PostponeReplicaRecoveryOnLagMinutes", "PostponeSlaveRecoveryOnLagMinutes"), _check_postpone_synonyms
+    ),
     Rule(
         ("FailMasterPromotionIfSQLThreadNotUpToDate", "DelayMasterPromotionIfSQLThreadNotUpToDate"),
-        _fail_or_delay,
+        _check_sql_thread_options,
     ),
-    Rule(("FailMasterPromotionOnLagMinutes", "ReplicationLagQuery", "SlaveLagQuery"), _lag_limit),
-    Rule(("SQLite3DataFile", "BackendDB"), _sqlite_file),
+    Rule(("FailMasterPromotionOnLagMinutes", "ReplicationLagQuery", "SlaveLagQuery"), _check_lag_limit),
+    Rule(("SQLite3DataFile", "BackendDB"), _check_sqlite_file),
     Rule(
         ("MySQLOrchestratorHost", "MySQLOrchestratorDatabase", "MySQLOrchestratorUser", "BackendDB"),
-        _mysql_backend,
+        _check_mysql_backend,
     ),
     Rule(
         (
@@ -137,21 +139,21 @@ RULES = (
             "MySQLOrchestratorUseMutualTLS",
             "BackendDB",
         ),
-        _backend_certificate,
+        _check_backend_certificate,
     ),
     *(Rule(keys, broken) for keys, broken in RAFT_RULES),
-    Rule(("LeaseMilliseconds", "LeaseRenewMilliseconds"), _lease),
+    Rule(("LeaseMilliseconds", "LeaseRenewMilliseconds"), _check_lease),
     Rule(("HTTPAuthUser", "AuthenticationMethod"), multi_without_user),
 )
 
 
 def adjusted(s: Settings, given: Collection[str]) -> Settings:
-    """The settings with synonyms joined and derived values filled in; ``given`` keys were set."""
+    """Return the settings with synonyms merged and derived values filled in. ``given`` keys are explicit."""
     changes: dict[str, Any] = {
         "URLPrefix": f"/{s.URLPrefix.strip('/')}" if s.URLPrefix.strip("/") else "",
         "RaftAdvertise": s.RaftAdvertise or s.RaftBind,
         "DeadInstancePollSecondsMax": max(s.DeadInstancePollSecondsMax, s.InstancePollSeconds),
-        "AuditToBackendDB": s.AuditToBackendDB or "AuditToBackendDB" not in given,  # all is kept anyway
+        "AuditToBackendDB": s.AuditToBackendDB or "AuditToBackendDB" not in given,  # always stored anyway
         "KVClusterMasterPrefix": s.KVClusterMasterPrefix.rstrip("/") + "/",
         "ReasonableLockedSemiSyncMasterSeconds": (
             s.ReasonableLockedSemiSyncMasterSeconds or s.ReasonableReplicationLagSeconds
@@ -170,7 +172,7 @@ def adjusted(s: Settings, given: Collection[str]) -> Settings:
             s.MasterFailoverDetachReplicaMasterHost or s.MasterFailoverDetachSlaveMasterHost
         ),
     }
-    if s.RecoveryPeriodBlockSeconds == 0:  # not the default: somebody wrote the 0
+    if s.RecoveryPeriodBlockSeconds == 0:  # 0 is not the default, so it was set explicitly
         changes["RecoveryPeriodBlockSeconds"] = 60 * s.RecoveryPeriodBlockMinutes
     if s.AutoPseudoGTID:
         changes |= {
@@ -182,16 +184,13 @@ def adjusted(s: Settings, given: Collection[str]) -> Settings:
     return replace(s, **changes)
 
 
-def _promotion_remarks(s: Settings) -> Iterator[tuple[str, str]]:
+def _promotion_warnings(s: Settings) -> Iterator[tuple[str, str]]:
     for key, sources in (
         ("PreventCrossDataCenterMasterFailover", ("DataCenterPattern", "DetectDataCenterQuery")),
         ("PreventCrossRegionMasterFailover", ("RegionPattern", "DetectRegionQuery")),
     ):
-        if getattr(s, key) and not any(getattr(s, one) for one in sources):
-            yield (
-                key,
-                f"has no effect, because nothing determines where servers are; set {' or '.join(sources)}",
-            )
+        if getattr(s, key) and not any(getattr(s, source) for source in sources):
+            yield key, f"has no effect, because server locations are unknown; set {' or '.join(sources)}"
     for key in ("MasterFailoverDetachReplicaMasterHost", "MasterFailoverDetachSlaveMasterHost"):
         if not getattr(s, key) or not s.ApplyMySQLPromotionAfterMasterFailover:
             continue
@@ -199,15 +198,15 @@ def _promotion_remarks(s: Settings) -> Iterator[tuple[str, str]]:
             key,
             (
                 "has no effect while ApplyMySQLPromotionAfterMasterFailover is true, because the promoted "
-                "server forgets its source; remove it"
+                "server's replication source is reset; remove it"
             ),
         )
 
 
 def remarks(s: Settings, given: Collection[str]) -> Iterator[tuple[str, str]]:
-    """(key, text) about settings, before they are adjusted, that do not do what they seem to.
+    """Yield (key, message) warnings for settings that do not have the effect they suggest.
 
-    ``given`` are the keys that were set by a file, in contrast to those that have their default.
+    Pass the settings before adjustment. ``given`` lists the keys that a file sets explicitly.
     """
     seconds = s.RecoveryPeriodBlockSeconds
     if "RecoveryPeriodBlockMinutes" in given and seconds not in (0, 60 * s.RecoveryPeriodBlockMinutes):
@@ -228,62 +227,62 @@ def remarks(s: Settings, given: Collection[str]) -> Iterator[tuple[str, str]]:
         yield (
             "DeadInstancePollSecondsMax",
             (
-                f"{s.DeadInstancePollSecondsMax} is less than {s.InstancePollSeconds} of "
-                "InstancePollSeconds, which is used instead; make it at least as large"
+                f"{s.DeadInstancePollSecondsMax} is less than InstancePollSeconds ({s.InstancePollSeconds}), "
+                "which is used instead; make it at least as large"
             ),
         )
-    yield from _promotion_remarks(s)
-    yield from _backend_remarks(s)
-    yield from _proxysql_remarks(s)
+    yield from _promotion_warnings(s)
+    yield from _backend_warnings(s)
+    yield from _proxysql_warnings(s)
     low, high = _CONSUL_BATCH
     if not low <= s.ConsulMaxKVsPerTransaction <= high:
-        yield "ConsulMaxKVsPerTransaction", f"{s.ConsulMaxKVsPerTransaction} is brought into {low} to {high}"
+        yield "ConsulMaxKVsPerTransaction", f"{s.ConsulMaxKVsPerTransaction} is clamped to {low}..{high}"
     if s.AuthenticationMethod == "basic" and not s.HTTPAuthUser:
-        yield "AuthenticationMethod", 'is "basic", while HTTPAuthUser is empty; give a user name'
+        yield "AuthenticationMethod", 'is "basic", but HTTPAuthUser is empty; set a user name'
     yield from ineffective_remarks(s)
-    yield from _hook_remarks(s)
+    yield from _hook_warnings(s)
     yield from raft_remarks(s)
 
 
-def _backend_remarks(s: Settings) -> Iterator[tuple[str, str]]:
+def _backend_warnings(s: Settings) -> Iterator[tuple[str, str]]:
     if s.uses_sqlite:
         return
     if s.MySQLOrchestratorSSLCAFile and not s.MySQLOrchestratorUseMutualTLS:
         yield (
             "MySQLOrchestratorSSLCAFile",
-            "has no effect while MySQLOrchestratorUseMutualTLS is false; set that true",
+            "has no effect while MySQLOrchestratorUseMutualTLS is false; set that key to true",
         )
     if s.MySQLOrchestratorUseMutualTLS and not (
         s.MySQLOrchestratorSSLCAFile or s.MySQLOrchestratorSSLSkipVerify
     ):
         yield (
             "MySQLOrchestratorUseMutualTLS",
-            "is true without MySQLOrchestratorSSLCAFile: the backend's certificate is not verified; give it",
+            "is true, but the backend's certificate is not verified; set MySQLOrchestratorSSLCAFile",
         )
 
 
-def _proxysql_remarks(s: Settings) -> Iterator[tuple[str, str]]:
+def _proxysql_warnings(s: Settings) -> Iterator[tuple[str, str]]:
     def is_set(name: str) -> bool:
         return bool(getattr(s, name)) or any(values.get(name) for values in s.ClusterSettings.values())
 
     hostgroups = [name for name in ("ProxySQLWriterHostgroup", "ProxySQLHostgroups") if is_set(name)]
     if is_set("ProxySQLAdminAddress") and not hostgroups:
-        mend = 'set ProxySQLWriterHostgroup, or for hostgroup 0 "ProxySQLHostgroups": ["0"]'
-        yield "ProxySQLAdminAddress", f"no hostgroup follows the master; {mend}"
+        fix = 'set ProxySQLWriterHostgroup, or "ProxySQLHostgroups": ["0"] for hostgroup 0'
+        yield "ProxySQLAdminAddress", f"no writer hostgroup is configured; {fix}"
     elif hostgroups and not is_set("ProxySQLAdminAddress"):
-        yield hostgroups[0], "has no effect, because no proxy is named; set ProxySQLAdminAddress"
+        yield hostgroups[0], "has no effect, because no proxy is configured; set ProxySQLAdminAddress"
 
 
-def _hook_remarks(s: Settings) -> Iterator[tuple[str, str]]:
+def _hook_warnings(s: Settings) -> Iterator[tuple[str, str]]:
     for key in HOOK_KEYS:
         for number, command in enumerate(getattr(s, key), 1):
-            for complaint in hook_complaints(command):
-                yield key, f"entry {number}, {shown(command)}: {complaint}"
+            for warning in hook_complaints(command):
+                yield key, f"entry {number}, {shown(command)}: {warning}"
 
 
 def ineffective_remarks(s: Settings) -> Iterator[tuple[str, str]]:
-    """(key, text) for each that is set."""
-    for name in _MISSED:
+    """Yield a (key, message) warning for each setting that asks for an unsupported feature."""
+    for name in _UNSUPPORTED_FEATURE_KEYS:
         entry = KEYS[name]
         if getattr(s, name) != entry.default:
             yield name, f"has no effect: {entry.never}; remove it"

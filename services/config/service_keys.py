@@ -1,4 +1,4 @@
-"""Keys of the service itself: API, access, log, backend and raft."""
+"""Keys for the service itself: API, access control, logging, backend, raft and webhooks."""
 
 # ruff: noqa: RUF009 - key() declares a field, as dataclasses.field() does
 
@@ -40,9 +40,9 @@ from services.config.values import Secret
 
 __all__ = ["HOST_FILTERS", "ServiceKeys"]
 
-_NOR_ORCHESTRATOR = "orchestrator does not use it either"
+_UNUSED_BY_ORCHESTRATOR = "orchestrator does not use it either"
 
-_BULK = "the size follows from what is waiting"
+_BULK = "batches are sized by the pending writes"
 
 HOST_FILTERS = Texts(check_host_filter)
 _URL_PATH = CheckedText(check_url_path, required=True)
@@ -56,78 +56,75 @@ _SETUP_NAME = re.compile(r"[A-Za-z0-9_-]{1,32}")
 
 def _check_setup_name(text: str) -> None:
     if not _SETUP_NAME.fullmatch(text):
-        raise UnfitValueError("is not usable in a lock name; give 1 to 32 of the characters A-Z a-z 0-9 _ -")
+        raise UnfitValueError("is not valid in a lock name; use 1 to 32 of the characters A-Z a-z 0-9 _ -")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False, eq=False, init=False)
 class ServiceKeys:
-    """API, access, log, backend and raft."""
-
     ListenAddress: str = key(
         _LISTEN,
         ":3000",
-        "host and port of the HTTP API; without a host: all addresses",
+        "host and port of the HTTP API; without a host, it listens on all interfaces",
         restart=True,
         group="Service and API",
     )
     ListenSocket: str = key(
         PATH,
         "",
-        "a unix socket in place of TCP; other nodes then need `HTTPAdvertise`, of a proxy before it",
+        "Unix socket to listen on instead of TCP; other nodes then need `HTTPAdvertise` to name a proxy for "
+        "it",
         restart=True,
     )
     HTTPAdvertise: str = key(
         CheckedText(check_advertised_url), "", "URL at which other nodes reach this node's API", restart=True
     )
-    URLPrefix: str = key(CheckedText(check_url_prefix), "", "path before all routes", restart=True)
+    URLPrefix: str = key(CheckedText(check_url_prefix), "", "path prefix of all routes", restart=True)
     StatusEndpoint: str = key(_URL_PATH, "/api/status", "path of the status check", restart=True)
-    ReadOnly: bool = key(FLAG, False, "refuse all requests that change something")
+    ReadOnly: bool = key(FLAG, False, "refuse all requests that make changes")
     ObserveOnly: bool = key(
         FLAG,
         False,
-        "change no server, proxy or key-value store and run no hook; log what would be done",
+        "only log what would be done: never change a server, proxy or key-value store, or run a hook",
         restart=True,
         own=True,
     )
     PrependMessagesWithOrcIdentity: str = key(
         _IDENTITY,
         "",
-        "name of the node before each message of the API: `FQDN`, `hostname` or `custom`; empty, "
-        "`none`: no name",
+        "prefix API messages with the node's name: `FQDN`, `hostname` or `custom`; empty or `none`: no "
+        "prefix",
         restart=True,
     )
     CustomOrcIdentity: str = key(
-        TEXT, "", "the name for `custom`, and for a host whose name cannot be found", restart=True
+        TEXT, "", "node name for the `custom` prefix; also the fallback host name", restart=True
     )
-    ProblemIgnoreHostnameFilters: tuple[str, ...] = key(
-        HOST_FILTERS, (), "servers that `problems` leaves out"
-    )
+    ProblemIgnoreHostnameFilters: tuple[str, ...] = key(HOST_FILTERS, (), "servers to omit from `problems`")
     OSCIgnoreHostnameFilters: tuple[str, ...] = key(
-        HOST_FILTERS, (), "servers that `cluster-osc-replicas` leaves out"
+        HOST_FILTERS, (), "servers to omit from `cluster-osc-replicas`"
     )
-    DiscoveryCollectionRetentionSeconds: int = key(NATURAL, 120, "how far the discovery metrics go back")
+    DiscoveryCollectionRetentionSeconds: int = key(NATURAL, 120, "how long discovery metrics are kept")
     PrometheusEnabled: bool = key(FLAG, True, "serve metrics at `/metrics`", own=True)
     PrometheusWithoutPassword: bool = key(
-        FLAG, False, "`/metrics` needs no password, whatever `AuthenticationMethod` is", own=True
+        FLAG, False, "serve `/metrics` without authentication, regardless of `AuthenticationMethod`", own=True
     )
-    RemoveTextFromHostnameDisplay: str = key(TEXT, "", "text that is cut from host names on the web page")
+    RemoveTextFromHostnameDisplay: str = key(TEXT, "", "text to strip from host names on the web page")
     WebMessage: str = key(TEXT, "", "text shown on the web page")
     ProbeActorsMax: int = key(
         NATURAL,
         0,
-        "actors that poll on one Ray node; if there are more servers, actors poll several; 0: as the host "
-        "has room",
+        "maximum number of polling actors per Ray node; with more servers, an actor polls several; 0: based "
+        "on the host's capacity",
         unit="actors",
         restart=True,
         own=True,
     )
     RestartLeaderAfterSeconds: int = key(
-        POSITIVE, 5, "a Leader actor that hangs for this long is restarted", unit="s", own=True
+        POSITIVE, 5, "how long the Leader actor may hang before it is restarted", unit="s", own=True
     )
     NodeDirectory: str = key(
         PATH,
         "",
-        "locks and state of this node; empty: `<SQLite3DataFile>.node-<listen port>`, and on a "
+        "directory for this node's locks and state; empty: `<SQLite3DataFile>.node-<listen port>`, or with a "
         "MySQL backend `orchestray/<SetupName>.node-<listen port>` under `$XDG_STATE_HOME` "
         "(`~/.local/state`)",
         restart=True,
@@ -136,119 +133,120 @@ class ServiceKeys:
     EnvironmentFile: str = key(
         PATH,
         "",
-        "file of `NAME=value` lines, such as the one that the service's unit names: `${NAME}` is "
-        "looked up there first, and again at each reload",
+        "file of `NAME=value` lines, such as that of the systemd unit; it is reread at each reload, and "
+        "takes precedence over the environment for `${NAME}` secrets",
         own=True,
     )
 
     AuthenticationMethod: str = key(
         _AUTHENTICATION,
         "",
-        "`basic`, `multi`, `proxy` or `token`; empty: only callers on this host may change anything; a "
-        "node with `oauth` does not start",
+        "`basic`, `multi`, `proxy` or `token`; empty: only clients on this host may make changes; with "
+        "`oauth`, the node refuses to start",
         group="Access",
     )
-    HTTPAuthUser: str = key(TEXT, "", "user of `basic` and `multi`")
-    HTTPAuthPassword: Secret = key(SECRET, NO_SECRET, "password of that user")
+    HTTPAuthUser: str = key(TEXT, "", "user name for `basic` and `multi` authentication")
+    HTTPAuthPassword: Secret = key(SECRET, NO_SECRET, "password of `HTTPAuthUser`")
     HTTPReadOnlyPassword: Secret = key(
-        SECRET, NO_SECRET, "`multi`: password of the user `readonly`; empty: any", own=True
+        SECRET, NO_SECRET, "with `multi`: password of the user `readonly`; empty: any password", own=True
     )
     AllowChangesByGet: bool = key(
-        FLAG, True, "changes are accepted as `GET` too, as the command line sends them", own=True
+        FLAG, True, "accept changes by `GET` as well as `POST`; the command line client needs this", own=True
     )
     ChangesPerMinute: int = key(
-        NATURAL, 6000, "changes that one caller may request; 0: no limit", unit="changes", own=True
+        NATURAL, 6000, "rate limit for change requests, per caller; 0: no limit", unit="changes", own=True
     )
-    AuthUserHeader: str = key(TEXT, "X-Forwarded-User", "`proxy`: header that holds the caller's name")
+    AuthUserHeader: str = key(TEXT, "X-Forwarded-User", "with `proxy`: header that contains the user name")
     AuthProxies: tuple[str, ...] = key(
         Texts(check_network),
         (),
-        (
-            "`proxy`: addresses or networks of the proxies whose header is trusted; empty: it is trusted "
-            "from any client"
-        ),
+        "with `proxy`: addresses or networks from which `AuthUserHeader` is trusted; empty: any client",
         own=True,
     )
     PowerAuthUsers: tuple[str, ...] = key(
-        TEXTS, ("*",), "`proxy`: callers who may change something; `*`: all"
+        TEXTS, ("*",), "with `proxy`: users who may make changes; `*`: all users"
     )
-    PowerAuthGroups: tuple[str, ...] = key(TEXTS, (), "`proxy`: unix groups whose members may, too")
-    AccessTokenUseExpirySeconds: int = key(NATURAL, 60, "`token`: time in which a new token must be used")
-    AccessTokenExpiryMinutes: int = key(NATURAL, 1440, "`token`: lifetime of a token")
-    OAuthClientId: str = key(TEXT, "", never=_NOR_ORCHESTRATOR)
-    OAuthClientSecret: Secret = key(SECRET, NO_SECRET, never=_NOR_ORCHESTRATOR)
-    OAuthScopes: tuple[str, ...] = key(TEXTS, (), never=_NOR_ORCHESTRATOR)
-    UseSSL: bool = key(FLAG, False, "TLS of the API, from version 1.2 on", restart=True)
-    UseMutualTLS: bool = key(FLAG, False, "callers need a certificate that `SSLCAFile` signed", restart=True)
-    SSLSkipVerify: bool = key(FLAG, False, "accept any certificate of other nodes")
+    PowerAuthGroups: tuple[str, ...] = key(TEXTS, (), "with `proxy`: Unix groups that may make changes")
+    AccessTokenUseExpirySeconds: int = key(NATURAL, 60, "with `token`: how soon a new token must be used")
+    AccessTokenExpiryMinutes: int = key(NATURAL, 1440, "with `token`: lifetime of a token")
+    OAuthClientId: str = key(TEXT, "", never=_UNUSED_BY_ORCHESTRATOR)
+    OAuthClientSecret: Secret = key(SECRET, NO_SECRET, never=_UNUSED_BY_ORCHESTRATOR)
+    OAuthScopes: tuple[str, ...] = key(TEXTS, (), never=_UNUSED_BY_ORCHESTRATOR)
+    UseSSL: bool = key(FLAG, False, "serve the API over TLS (1.2 or newer)", restart=True)
+    UseMutualTLS: bool = key(FLAG, False, "require client certificates signed by `SSLCAFile`", restart=True)
+    SSLSkipVerify: bool = key(FLAG, False, "do not verify the certificates of other nodes")
     SSLPrivateKeyFile: str = key(PATH, "", "private key of the API, if not in `SSLCertFile`", restart=True)
-    SSLCertFile: str = key(PATH, "", "certificate of the API, with those between it and its CA", restart=True)
-    SSLCAFile: str = key(PATH, "", "CA of the certificates of callers and of other nodes", restart=True)
+    SSLCertFile: str = key(PATH, "", "certificate of the API, with its intermediate CAs", restart=True)
+    SSLCAFile: str = key(PATH, "", "CA for verifying clients and other nodes", restart=True)
     SSLValidOUs: tuple[str, ...] = key(
-        TEXTS, (), "organisational units whose certificates are accepted; empty: all"
+        TEXTS, (), "organisational units accepted in client certificates; empty: all"
     )
-    StatusOUVerify: bool = key(FLAG, False, "demand certificates for status checks too")
+    StatusOUVerify: bool = key(FLAG, False, "require client certificates for status checks too")
 
     Debug: bool = key(FLAG, False, "also log each step of a recovery or operation", group="Log and audit")
     LogFormat: str = key(
         Choice("text", "json", "auto"),
         "text",
-        "lines of `orchestray serve`: `text` for people, `json` for programs, `auto`: JSON where there is no "
-        "terminal",
+        "log format of `orchestray serve`: `text`, `json`, or `auto` (JSON unless the output is a terminal)",
         restart=True,
         own=True,
     )
     EnableSyslog: bool = key(FLAG, False, "log to syslog as well")
-    AuditLogFile: str = key(PATH, "", "file to which the audit is appended")
-    AuditToSyslog: bool = key(FLAG, False, "audit to syslog as well")
+    AuditLogFile: str = key(PATH, "", "file to which audit entries are appended")
+    AuditToSyslog: bool = key(FLAG, False, "send audit entries to syslog as well")
     AuditToBackendDB: bool = key(
-        FLAG, False, "the audit is always kept; with `false` in the file, `/api/audit` shows nothing"
+        FLAG,
+        False,
+        "show the audit in `/api/audit`. Effectively `true` unless the configuration explicitly sets it to "
+        "`false`; even then, the audit is still stored",
     )
     AuditPurgeDays: int = key(
-        NATURAL, 7, "how long audit, detections and recoveries with their steps are kept"
+        NATURAL, 7, "how long audit entries, detections, recoveries and their steps are kept"
     )
 
-    BackendDB: str = key(Backend(), "mysql", "`mysql` or `sqlite`", restart=True, group="Backend database")
-    SQLite3DataFile: str = key(DataFile(), "", "the database, with `sqlite`", restart=True)
-    MySQLOrchestratorHost: str = key(TEXT, "", "server of the database, with `mysql`", restart=True)
-    MySQLOrchestratorPort: int = key(PORT, 3306, "its port", restart=True)
+    BackendDB: str = key(
+        Backend(), "mysql", "backend type: `mysql` or `sqlite`", restart=True, group="Backend database"
+    )
+    SQLite3DataFile: str = key(DataFile(), "", "path of the SQLite database", restart=True)
+    MySQLOrchestratorHost: str = key(TEXT, "", "host of the MySQL backend", restart=True)
+    MySQLOrchestratorPort: int = key(PORT, 3306, "port of the MySQL backend", restart=True)
     MySQLOrchestratorDatabase: str = key(
-        TEXT, "", "name of the database; created if it does not exist", restart=True
+        TEXT, "", "name of the backend database, which is created if it does not exist", restart=True
     )
     MySQLOrchestratorTableEngine: str = key(
-        Choice("InnoDB", "NDB"),
-        "InnoDB",
-        "storage engine of the tables that are created",
-        restart=True,
-        own=True,
+        Choice("InnoDB", "NDB"), "InnoDB", "storage engine for new backend tables", restart=True, own=True
     )
     MySQLOrchestratorUser: str = key(
-        TEXT, "", "account that may do everything in that database", restart=True
+        TEXT, "", "account with all privileges on the backend database", restart=True
     )
-    MySQLOrchestratorPassword: Secret = key(SECRET, NO_SECRET, "its password", restart=True)
+    MySQLOrchestratorPassword: Secret = key(SECRET, NO_SECRET, "password of the backend user", restart=True)
     MySQLOrchestratorCredentialsConfigFile: str = key(
-        PATH, "", "file with user and password under `[client]`", restart=True
+        PATH, "", "option file with the backend user and password under `[client]`", restart=True
     )
-    MySQLOrchestratorUseMutualTLS: bool = key(FLAG, False, "use TLS", restart=True)
+    MySQLOrchestratorUseMutualTLS: bool = key(FLAG, False, "use TLS for the backend", restart=True)
     MySQLOrchestratorSSLPrivateKeyFile: str = key(
         PATH, "", "private key of the client certificate", restart=True
     )
     MySQLOrchestratorSSLCertFile: str = key(PATH, "", "client certificate", restart=True)
-    MySQLOrchestratorSSLCAFile: str = key(PATH, "", "CA that signed the server's certificate", restart=True)
+    MySQLOrchestratorSSLCAFile: str = key(PATH, "", "CA of the backend's certificate", restart=True)
     MySQLOrchestratorSSLSkipVerify: bool = key(
-        FLAG, False, "do not verify the server's certificate", restart=True
+        FLAG, False, "do not verify the backend's certificate", restart=True
     )
     MySQLOrchestratorMaxPoolConnections: int = key(
-        SIGNED_POSITIVE, 128, "open connections of each process", restart=True
+        SIGNED_POSITIVE,
+        128,
+        "limit on backend connections per process. A process uses at most five (the Leader one more, for its "
+        "lease), so only values below 5 have an effect; the pool never has fewer than two",
+        restart=True,
     )
     MySQLOrchestratorReadTimeoutSeconds: int = key(
-        SIGNED_POSITIVE, 30, "limit of each response, within the 5 s of a call of the store", restart=True
+        SIGNED_POSITIVE, 30, "timeout for each backend response; a store call is limited to 5 s", restart=True
     )
     MySQLOrchestratorRejectReadOnly: bool = key(
-        FLAG, False, "reconnect when the server is read-only", restart=True
+        FLAG, False, "reconnect if the backend server is read-only", restart=True
     )
     MySQLOrchestratorMaxAllowedPacket: int = key(
-        _PACKET, -1, "largest packet", restart=True, never="the limit of the server holds"
+        _PACKET, -1, "maximum packet size", restart=True, never="the server's limit applies"
     )
     SkipOrchestratorDatabaseUpdate: bool = key(
         FLAG, False, "do not create or upgrade the tables", restart=True
@@ -256,14 +254,14 @@ class ServiceKeys:
     PanicIfDifferentDatabaseDeploy: bool = key(
         FLAG,
         False,
-        "refuse tables of another version",
+        "refuse tables from another version",
         restart=True,
-        never="tables of a newer version are always refused",
+        never="tables from a newer version are always refused",
     )
-    BufferInstanceWrites: bool = key(FLAG, False, "write polled facts in bulk", never="always so")
-    InstanceWriteBufferSize: int = key(SIGNED_POSITIVE, 100, "rows of a bulk write", never=_BULK)
+    BufferInstanceWrites: bool = key(FLAG, False, "write poll results in batches", never="always enabled")
+    InstanceWriteBufferSize: int = key(SIGNED_POSITIVE, 100, "rows per batch", never=_BULK)
     InstanceFlushIntervalMilliseconds: int = key(
-        SIGNED_POSITIVE, 100, "longest time until a bulk write", never=_BULK
+        SIGNED_POSITIVE, 100, "maximum delay before a batch is written", never=_BULK
     )
     LeaseMilliseconds: int = key(
         Whole(100),
@@ -279,39 +277,43 @@ class ServiceKeys:
     SetupName: str = key(
         CheckedText(_check_setup_name, required=True),
         "orchestray",
-        "name of this setup in the lock that it takes on watched servers; 1 to 32 of `A-Z a-z 0-9 _ -`",
+        "name of this installation, used in its locks on monitored servers; 1 to 32 of `A-Z a-z 0-9 _ -`",
         restart=True,
         own=True,
     )
 
-    RaftEnabled: bool = key(FLAG, False, "this node is a raft member", restart=True, group="Raft members")
-    RaftNodes: tuple[str, ...] = key(Texts(check_endpoint), (), "all members, this one too", restart=True)
+    RaftEnabled: bool = key(FLAG, False, "run as a raft member", restart=True, group="Raft members")
+    RaftNodes: tuple[str, ...] = key(
+        Texts(check_endpoint), (), "addresses of all raft members, including this node", restart=True
+    )
     RaftBind: str = key(_ENDPOINT, "127.0.0.1:10008", "address on which this member listens", restart=True)
     RaftAdvertise: str = key(
         _ENDPOINT,
         "",
-        "entry of `RaftNodes` that is this member; empty: `RaftBind`, or the host's name if that is "
-        "`0.0.0.0`",
+        "this member's entry in `RaftNodes`; empty: `RaftBind`, or the host name if `RaftBind` is `0.0.0.0`",
         restart=True,
     )
-    DefaultRaftPort: int = key(PORT, 10008, "port of entries that have none", restart=True)
+    DefaultRaftPort: int = key(PORT, 10008, "port for raft addresses that omit one", restart=True)
     RaftDataDir: str = key(
-        PATH, "", "folder of log and snapshots; created if it does not exist", restart=True
+        PATH, "", "directory for the raft log and snapshots, created if it does not exist", restart=True
     )
     RaftSecret: Secret = key(
         SECRET,
         NO_SECRET,
-        "shared by all raft members, at least 16 characters; encrypts and authenticates what they"
-        " send to each other",
+        "secret that encrypts and authenticates raft traffic; at least 16 characters, and the same on all "
+        "members",
         own=True,
     )
     RaftSecondSecret: Secret = key(
-        SECRET, NO_SECRET, "accepted too, and tried if `RaftSecret` is refused; for a rotation", own=True
+        SECRET,
+        NO_SECRET,
+        "for secret rotation: also accepted, and tried if `RaftSecret` is rejected",
+        own=True,
     )
     RaftSSLCertFile: str = key(
         PATH,
         "",
-        "mutual TLS between raft members (PEM): certificate of this one, which names its host or "
+        "this member's certificate (PEM) for mutual TLS between members; it must name the member's host or "
         "its entry in `RaftNodes`",
         own=True,
     )
@@ -320,26 +322,26 @@ class ServiceKeys:
     RaftQuorumOfEyes: bool = key(
         FLAG,
         True,
-        "a master is replaced only if a majority of all raft members sees it dead; `false`: the "
-        "acting node decides alone",
+        "require a failure quorum: replace a master only if a majority of all raft members sees it as dead; "
+        "`false`: the leader decides alone",
         own=True,
     )
 
     WebhookURL: Secret = key(
         SECRET,
         NO_SECRET,
-        "address that gets a message, as JSON, when a failure is detected, when its recovery ends, and when "
-        "that is acknowledged",
+        "URL that receives a JSON message when a failure is detected, when its recovery ends, and when the "
+        "recovery is acknowledged",
         group="Webhooks",
         own=True,
     )
-    WebhookSecret: Secret = key(SECRET, NO_SECRET, "signs these messages", own=True)
-    SlackWebhookURL: Secret = key(SECRET, NO_SECRET, "the same for an incoming webhook of Slack", own=True)
-    TeamsWebhookURL: Secret = key(SECRET, NO_SECRET, "the same for a workflow of Microsoft Teams", own=True)
+    WebhookSecret: Secret = key(SECRET, NO_SECRET, "secret for signing webhook messages", own=True)
+    SlackWebhookURL: Secret = key(SECRET, NO_SECRET, "URL of a Slack incoming webhook", own=True)
+    TeamsWebhookURL: Secret = key(SECRET, NO_SECRET, "URL of a Microsoft Teams workflow", own=True)
     PagerDutyRoutingKey: Secret = key(
-        SECRET, NO_SECRET, "integration key (Events API v2) of a service of PagerDuty", own=True
+        SECRET, NO_SECRET, "integration key (Events API v2) of a PagerDuty service", own=True
     )
-    PagerDutyURL: str = key(TEXT, "https://events.pagerduty.com/v2/enqueue", "where its events go", own=True)
-    WebhookRetrySeconds: int = key(
-        NATURAL, 600, "for how long a message that is not accepted is sent again", unit="s", own=True
+    PagerDutyURL: str = key(
+        TEXT, "https://events.pagerduty.com/v2/enqueue", "URL of the PagerDuty Events API", own=True
     )
+    WebhookRetrySeconds: int = key(NATURAL, 600, "how long a failed delivery is retried", unit="s", own=True)

@@ -1,8 +1,7 @@
-"""All keys of the configuration as one class, and the table of what is known of them.
+"""The ``Settings`` class, which has one attribute per configuration key, and the table of key metadata.
 
-``Settings`` has one attribute per key, under the key's own name. Instances come from
-``services.config.loading`` (``load``, ``from_mapping``), which checks each value, applies the rules between
-keys and fills in what one key takes from another. ``Settings()`` alone is the bare table of defaults.
+Create instances with ``load`` or ``from_mapping`` in ``services.config.loading``. They validate each value,
+check the rules between keys and fill in derived values. A plain ``Settings()`` has only the raw defaults.
 """
 
 # ruff: noqa: RUF009 - key() declares a field, as dataclasses.field() does
@@ -31,10 +30,9 @@ _NO_SETTINGS: FrozenMap[FrozenMap[Any]] = FrozenMap()
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Settings(UnsupportedKeys):
-    """All settings, immutable; safe to show (secrets are masked), hash, compare and pickle.
+    """All settings. Instances are immutable and can be hashed, compared, pickled and safely printed.
 
-    The keys are declared in the classes from which it descends: ``ServiceKeys``, ``TopologyKeys``,
-    ``RecoveryKeys``, ``UnsupportedKeys``.
+    The keys are declared in the base classes, from ``ServiceKeys`` to ``UnsupportedKeys``.
     """
 
     ClusterSettings: FrozenMap[FrozenMap[Any]] = key(
@@ -43,13 +41,13 @@ class Settings(UnsupportedKeys):
             check_cluster_filter,
         ),
         _NO_SETTINGS,
-        "other values for single clusters: cluster filter to keys with their values",
-        group="Settings of single clusters",
+        "per-cluster overrides: maps cluster filters to objects of keys and values",
+        group="Per-cluster settings",
         own=True,
     )
 
     def __repr__(self) -> str:
-        """Only what differs from the defaults; secrets are masked by their type."""
+        """Show only the values that differ from the defaults. Secrets mask themselves."""
         changed = (name for name, entry in KEYS.items() if getattr(self, name) != entry.default)
         return f"Settings({', '.join(f'{name}={getattr(self, name)!r}' for name in changed)})"
 
@@ -60,12 +58,12 @@ class Settings(UnsupportedKeys):
 
     @property
     def listen_endpoint(self) -> tuple[str, int]:
-        """Host ("" for all interfaces) and port of ``ListenAddress``."""
+        """The host ("" for all interfaces) and port of ``ListenAddress``."""
         return parse_listen_address(self.ListenAddress)
 
     @property
     def own_url(self) -> str:
-        """Where this host reaches the node's HTTP interface."""
+        """The URL of the node's HTTP API for clients on the same host."""
         if self.ListenSocket:
             return f"http+unix://{quote(str(Path(self.ListenSocket).absolute()), safe='')}{self.URLPrefix}"
         host, port = self.listen_endpoint
@@ -74,9 +72,9 @@ class Settings(UnsupportedKeys):
         return f"{scheme}://{named}:{port}{self.URLPrefix}"
 
     def node_directory(self) -> Path:
-        """Where this node keeps its locks and state: ``NodeDirectory``, or beside the data file.
+        """Return the directory for this node's locks and state.
 
-        A MySQL backend has no data file; the user's state directory stands in for its folder.
+        Without ``NodeDirectory``, it is next to the SQLite file, or for MySQL in the user's state directory.
         """
         if self.NodeDirectory:
             return Path(self.NodeDirectory)
@@ -95,28 +93,31 @@ KEYS = MappingProxyType({entry.name: entry for entry in declared_keys(Settings)}
 """All keys by name, in the order of the documentation."""
 
 OWN_KEYS: tuple[Key, ...] = tuple(entry for entry in KEYS.values() if entry.own)
-"""The keys that orchestrator does not know."""
+"""The keys that are specific to orchestray."""
 
 
 EffectiveSettings = NewType("EffectiveSettings", Settings)
-"""The settings of one cluster, with its ``ClusterSettings`` applied. Only ``settings_for`` makes them."""
+"""The settings of one cluster, with its ``ClusterSettings`` applied. Only ``settings_for`` creates them."""
 
 
 def settings_for(settings: Settings, name: str, alias: str) -> EffectiveSettings:
-    """Those of the cluster with this name and alias. Of several filters that match the most exact decides."""
+    """Return a cluster's effective settings. If several filters set a key, the most specific one wins."""
     if not settings.ClusterSettings:
         return cast("EffectiveSettings", settings)
     values: dict[str, Any] = {}
     for entry in matching_filters(settings.ClusterSettings, name, alias):
         values.update(settings.ClusterSettings[entry])
-    return cast("EffectiveSettings", _with(settings, FrozenMap(values)) if values else settings)
+    return cast("EffectiveSettings", _with_overrides(settings, FrozenMap(values)) if values else settings)
 
 
 def values_in_use(settings: Settings, key: str) -> set[Any]:
-    """The global value of a key, and those of all clusters."""
-    return {getattr(settings, key), *(one[key] for one in settings.ClusterSettings.values() if key in one)}
+    """Return the global value of a key and all of its per-cluster overrides."""
+    return {
+        getattr(settings, key),
+        *(values[key] for values in settings.ClusterSettings.values() if key in values),
+    }
 
 
 @lru_cache(maxsize=256)
-def _with(settings: Settings, values: FrozenMap[Any]) -> Settings:
+def _with_overrides(settings: Settings, values: FrozenMap[Any]) -> Settings:
     return replace(settings, **values)

@@ -1,4 +1,4 @@
-"""Keys about the watched servers: connections, discovery, names, classification and replication."""
+"""Keys for the monitored servers: connections, discovery, host names, classification and replication."""
 
 # ruff: noqa: RUF009 - key() declares a field, as dataclasses.field() does
 
@@ -33,10 +33,10 @@ from services.config.values import FrozenMap, Secret
 
 __all__ = ["TopologyKeys"]
 
-_NO_QUEUE = "there is no queue: each server is polled by a task of its own"
+_NO_QUEUE = "there is no queue; each server has its own polling task"
 
 
-def _check_place_pattern(text: str) -> str:
+def _check_location_pattern(text: str) -> str:
     return check_pattern(text, groups=1)
 
 
@@ -49,7 +49,7 @@ def _check_seed(text: str) -> None:
 
 _PATTERNS = Texts(check_pattern)
 _PATTERN = CheckedText(check_pattern)
-_PLACE_PATTERN = CheckedText(_check_place_pattern)
+_LOCATION_PATTERN = CheckedText(_check_location_pattern)
 _PACKET = Whole(-1, signed=True)
 _NO_ENTRIES: FrozenMap[str] = FrozenMap()
 _RESOLVE = Choice("none", "default", "cname", "ip", others_mean="none")
@@ -60,104 +60,92 @@ _RESOLVE_MYSQL = Choice(
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False, eq=False, init=False)
 class TopologyKeys(ServiceKeys):
-    """Connections, discovery, names, classification and replication."""
-
     MySQLTopologyUser: str = key(
-        TEXT, "", "account on all watched servers", group="Connections to watched servers"
+        TEXT, "", "account used on all monitored servers", group="Connections to monitored servers"
     )
-    MySQLTopologyPassword: Secret = key(SECRET, NO_SECRET, "its password")
-    MySQLTopologyCredentialsConfigFile: str = key(PATH, "", "file with user and password under `[client]`")
+    MySQLTopologyPassword: Secret = key(SECRET, NO_SECRET, "password of `MySQLTopologyUser`")
+    MySQLTopologyCredentialsConfigFile: str = key(
+        PATH, "", "option file with the user and password under `[client]`"
+    )
     MySQLTopologyUseMutualTLS: bool = key(FLAG, False, "use TLS with every server")
-    MySQLTopologyUseMixedTLS: bool = key(FLAG, True, "use TLS with servers that refuse a login without")
+    MySQLTopologyUseMixedTLS: bool = key(FLAG, True, "use TLS with servers that require it")
     TLSCacheTTLFactor: int = key(
-        NATURAL,
-        100,
-        "how long a server is remembered as one of these",
-        never="it is found out at each connect",
+        NATURAL, 100, "how long a server's need for TLS is cached", never="it is detected on each connection"
     )
     MySQLTopologySSLPrivateKeyFile: str = key(PATH, "", "private key of the client certificate")
     MySQLTopologySSLCertFile: str = key(PATH, "", "client certificate")
     MySQLTopologySSLCAFile: str = key(PATH, "", "CA that signed the servers' certificates")
     MySQLTopologySSLSkipVerify: bool = key(FLAG, False, "do not verify the servers' certificates")
     MySQLTopologyMaxAllowedPacket: int = key(
-        _PACKET, -1, "largest packet", never="a reply is bounded by its timeout"
+        _PACKET, -1, "maximum packet size", never="responses are limited by their timeout"
     )
     MySQLConnectTimeoutSeconds: int = key(
-        SIGNED_POSITIVE, 2, "limit of each connect and login, also to the backend"
+        SIGNED_POSITIVE, 2, "timeout for connecting and logging in, also to the backend"
     )
-    MySQLDiscoveryReadTimeoutSeconds: int = key(SIGNED_POSITIVE, 10, "time limit of a poll")
+    MySQLDiscoveryReadTimeoutSeconds: int = key(SIGNED_POSITIVE, 10, "timeout for a poll")
     MySQLTopologyReadTimeoutSeconds: int = key(
-        SIGNED_POSITIVE,
-        600,
-        "limit of all other statements",
-        never="each kind of statement has a limit of its own",
+        SIGNED_POSITIVE, 600, "timeout for other statements", never="each statement type has its own timeout"
     )
     MySQLConnectionLifetimeSeconds: int = key(
-        SIGNED, 0, "how long a connection is kept, also to the backend; 0: no limit"
+        SIGNED, 0, "maximum lifetime of a connection, also to the backend; 0: no limit"
     )
-    DefaultInstancePort: int = key(PORT, 3306, "port of names that have none")
+    DefaultInstancePort: int = key(PORT, 3306, "port for server addresses that omit one")
 
     InstancePollSeconds: int = key(POSITIVE, 5, "interval between polls of a server", group="Discovery")
     InstanceHeartbeatMilliseconds: int = key(
-        Whole(10, 60_000),
-        500,
-        "how often a server with replicas is pinged, and how long the reply may take",
-        unit="ms",
-        own=True,
+        Whole(10, 60_000), 500, "ping interval and timeout for servers with replicas", unit="ms", own=True
     )
     ReasonableInstanceCheckSeconds: int = key(
-        NATURAL, 1, "a poll that takes longer than `InstancePollSeconds` and this has failed"
+        NATURAL, 1, "a poll counts as failed if it takes longer than `InstancePollSeconds` plus this time"
     )
     DiscoverySeeds: tuple[str, ...] = key(Texts(_check_seed), (), "servers from which discovery starts")
     DiscoverByShowSlaveHosts: bool = key(
-        FLAG, False, "find replicas by `SHOW REPLICAS`", never="that is always done, where it is allowed"
+        FLAG, False, "find replicas with `SHOW REPLICAS`", never="always done, given the privilege"
     )
     DiscoveryIgnoreHostnameFilters: tuple[str, ...] = key(HOST_FILTERS, (), "servers that are not polled")
     DiscoveryIgnoreReplicaHostnameFilters: tuple[str, ...] = key(
-        HOST_FILTERS, (), "replicas that are not followed"
+        HOST_FILTERS, (), "replicas that are not discovered through their source"
     )
     DiscoveryIgnoreMasterHostnameFilters: tuple[str, ...] = key(
-        HOST_FILTERS, (), "masters that are not followed"
+        HOST_FILTERS, (), "sources that are not discovered through their replicas"
     )
     DiscoveryIgnoreReplicationUsernameFilters: tuple[str, ...] = key(
-        _PATTERNS, (), "servers that replicate as such a user are not kept"
+        _PATTERNS, (), "ignore servers whose replication user matches one of these patterns"
     )
-    EnableDiscoveryFiltersLogs: bool = key(FLAG, True, "log servers that are left out for their user")
-    UnseenInstanceForgetHours: int = key(NATURAL, 240, "servers unseen for so long are forgotten; 0: never")
+    EnableDiscoveryFiltersLogs: bool = key(FLAG, True, "log servers ignored for their replication user")
+    UnseenInstanceForgetHours: int = key(NATURAL, 240, "forget servers unseen for this long; 0: never")
     SnapshotTopologiesIntervalHours: int = key(
-        NATURAL, 0, "how often the trees of all clusters are kept in the audit; 0: never"
+        NATURAL, 0, "interval between snapshots of all topologies in the audit; 0: no snapshots"
     )
     DeadInstancePollSecondsMultiplyFactor: float = key(
-        Number(1, 1000), 1.0, "by how much the pause between polls of a dead server grows"
+        Number(1, 1000), 1.0, "backoff factor for the poll interval of an unreachable server"
     )
-    DeadInstancePollSecondsMax: int = key(POSITIVE, 300, "longest such pause")
+    DeadInstancePollSecondsMax: int = key(POSITIVE, 300, "maximum poll interval of an unreachable server")
     DeadInstanceDiscoveryMaxConcurrency: int = key(
-        NATURAL, 0, "dead servers that a process checks at a time; 0: 32"
+        NATURAL, 0, "how many unreachable servers each process checks at once; 0 means 32"
     )
     DeadInstanceDiscoveryLogsEnabled: bool = key(
-        FLAG, False, "log each failed poll of a dead server", never="each change is logged once"
+        FLAG, False, "log each failed poll of an unreachable server", never="each state change is logged once"
     )
-    DiscoveryMaxConcurrency: int = key(POSITIVE, 300, "polls at a time", never=_NO_QUEUE)
-    DiscoveryQueueCapacity: int = key(POSITIVE, 100_000, "servers that may wait for a poll", never=_NO_QUEUE)
-    DiscoveryQueueMaxStatisticsSize: int = key(SIGNED, 120, "statistics of that queue", never=_NO_QUEUE)
-    SkipMaxScaleCheck: bool = key(FLAG, True, "`false`: look for MaxScale", never=UNSUPPORTED)
+    DiscoveryMaxConcurrency: int = key(POSITIVE, 300, "maximum concurrent polls", never=_NO_QUEUE)
+    DiscoveryQueueCapacity: int = key(POSITIVE, 100_000, "capacity of the discovery queue", never=_NO_QUEUE)
+    DiscoveryQueueMaxStatisticsSize: int = key(SIGNED, 120, "queue statistics to keep", never=_NO_QUEUE)
+    SkipMaxScaleCheck: bool = key(FLAG, True, "skip the detection of MaxScale", never=UNSUPPORTED)
 
     HostnameResolveMethod: str = key(
         _RESOLVE,
         "default",
-        "how a host name is looked up: `none`, `default` (both: not at all), `cname` or `ip`",
-        group="Names of servers",
+        "how host names are resolved: `cname` or `ip`; with `none` or `default` they are used as given",
+        group="Server names",
     )
     MySQLHostnameResolveMethod: str = key(
         _RESOLVE_MYSQL,
         "@@hostname",
-        "name that a server has for itself: `@@hostname`, `@@report_host` or `none`",
+        "variable from which a server's own name is read: `@@hostname`, `@@report_host` or `none`",
     )
-    RejectHostnameResolvePattern: str = key(_PATTERN, "", "names that match are not used")
+    RejectHostnameResolvePattern: str = key(_PATTERN, "", "resolved names that match are not used")
     ExpiryHostnameResolvesMinutes: int = key(
-        SIGNED,
-        60,
-        "how long a name is used until it is looked up again; lifetime of `register-hostname-unresolve`",
+        SIGNED, 60, "how long resolved names are cached; also the lifetime of `register-hostname-unresolve`"
     )
     SkipBinlogServerUnresolveCheck: bool = key(FLAG, True, never="binlog servers are not supported")
 
@@ -169,57 +157,59 @@ class TopologyKeys(ServiceKeys):
     DetectPromotionRuleQuery: str = key(
         TEXT, "", "query for the promotion rule: `prefer`, `neutral`, `prefer_not` or `must_not`"
     )
-    DetectDataCenterQuery: str = key(TEXT, "", "query for the data centre; goes before `DataCenterPattern`")
-    DetectRegionQuery: str = key(TEXT, "", "query for the region; goes before `RegionPattern`")
+    DetectDataCenterQuery: str = key(TEXT, "", "query for the data centre; overrides `DataCenterPattern`")
+    DetectRegionQuery: str = key(TEXT, "", "query for the region; overrides `RegionPattern`")
     DetectPhysicalEnvironmentQuery: str = key(
-        TEXT, "", "query for the environment; goes before `PhysicalEnvironmentPattern`"
+        TEXT, "", "query for the environment; overrides `PhysicalEnvironmentPattern`"
     )
     DetectSemiSyncEnforcedQuery: str = key(TEXT, "", "query for the semi-sync priority; 0: asynchronous")
-    DetectPseudoGTIDQuery: str = key(
-        TEXT, "", "query that gives 1 if Pseudo-GTID is in use; shown, and not used"
-    )
+    DetectPseudoGTIDQuery: str = key(TEXT, "", "query that returns 1 if Pseudo-GTID is used; display only")
     DataCenterPattern: str = key(
-        _PLACE_PATTERN, "", "its first group, found in the host name, is the data centre"
+        _LOCATION_PATTERN, "", "pattern whose first group extracts the data centre from the host name"
     )
-    RegionPattern: str = key(_PLACE_PATTERN, "", "the same for the region")
-    PhysicalEnvironmentPattern: str = key(_PLACE_PATTERN, "", "the same for the environment")
+    RegionPattern: str = key(
+        _LOCATION_PATTERN, "", "pattern whose first group extracts the region from the host name"
+    )
+    PhysicalEnvironmentPattern: str = key(
+        _LOCATION_PATTERN, "", "pattern whose first group extracts the environment from the host name"
+    )
     ClusterNameToAlias: FrozenMap[str] = key(
         Map(TEXT, check_pattern),
         _NO_ENTRIES,
-        "pattern of a cluster's name to its alias, where no query gives one",
+        "maps cluster name patterns to aliases; used if `DetectClusterAliasQuery` returns no alias",
     )
     CandidateInstanceExpireMinutes: int = key(NATURAL, 60, "lifetime of a registered promotion rule")
-    InstancePoolExpiryMinutes: int = key(NATURAL, 60, "lifetime of a pool's content")
-    SupportFuzzyPoolHostnames: bool = key(FLAG, True, "allow parts of names in `submit-pool-instances`")
+    InstancePoolExpiryMinutes: int = key(NATURAL, 60, "lifetime of a pool's submitted members")
+    SupportFuzzyPoolHostnames: bool = key(FLAG, True, "allow partial host names in `submit-pool-instances`")
 
     ReplicationLagQuery: str = key(
-        TEXT, "", "query for the lag in seconds, in place of seconds behind source", group="Replication"
+        TEXT,
+        "",
+        "query for the replication lag in seconds, used instead of `Seconds_Behind_Source`",
+        group="Replication",
     )
     SlaveLagQuery: str = key(TEXT, "", "former name of `ReplicationLagQuery`")
     ReasonableReplicationLagSeconds: int = key(
         SIGNED,
         10,
-        "a larger lag is a problem; a recovery waits so long for an applier that makes no progress",
+        "lag above this is reported as a problem; also how long a recovery waits for a SQL thread that makes "
+        "no progress",
     )
     ReasonableMaintenanceReplicationLagSeconds: int = key(
-        SIGNED, 20, "a larger lag is shown in the topology, and refuses moves and planned takeovers"
+        SIGNED, 20, "lag above this is shown in the topology, and blocks moves and planned takeovers"
     )
     VerifyReplicationFilters: bool = key(
-        FLAG, False, "moves: refuse a source with replication filters, unless both have them"
+        FLAG, False, "refuse to move a replica without replication filters to a source that has them"
     )
     LowerReplicaVersionAllowed: bool = key(
-        FLAG, False, "allow a replica of a lower major version than its source"
+        FLAG, False, "allow a replica to run an older major version than its source"
     )
     ReplicationCredentialsQuery: str = key(
-        TEXT,
-        "",
-        "query for the replication account: user, password, and optionally CA, certificate and key paths",
+        TEXT, "", "query for the replication user and password, and optionally CA, certificate and key paths"
     )
     MaxConcurrentReplicaOperations: int = key(
-        SIGNED_POSITIVE, 5, "replicas that are re-pointed at a time", never="all are"
+        SIGNED_POSITIVE, 5, "maximum replicas re-pointed at once", never="all are re-pointed in parallel"
     )
     UseSuperReadOnly: bool = key(
-        FLAG,
-        False,
-        "`set-read-only` also sets `super_read_only`; a recovery always does",
+        FLAG, False, "make `set-read-only` also set `super_read_only`; a recovery always sets it"
     )

@@ -1,4 +1,4 @@
-"""Keys of what orchestray does not do, or not yet. They are read so that files of orchestrator work."""
+"""Keys for features that orchestray does not support. They are accepted so that orchestrator's files load."""
 
 from __future__ import annotations
 
@@ -27,26 +27,26 @@ _INT64 = Whole(-(2**63), 2**63 - 1)
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False, eq=False, init=False)
 class UnsupportedKeys(ProxyKeys):
-    """Graphite, Pseudo-GTID and host agents."""
+    """Keys for Graphite, Pseudo-GTID and host agents."""
 
-    GraphiteAddr: str = key(
-        TEXT, "", "address to which metrics are sent", never=UNSUPPORTED, group="Graphite"
+    GraphiteAddr: str = key(TEXT, "", "address of the Graphite server", never=UNSUPPORTED, group="Graphite")
+    GraphitePath: str = key(TEXT, "", "prefix of metric names", never=UNSUPPORTED)
+    GraphiteConvertHostnameDotsToUnderscores: bool = key(
+        FLAG, True, "replace the dots in the host name in `GraphitePath`", never=UNSUPPORTED
     )
-    GraphitePath: str = key(TEXT, "", "prefix of their names", never=UNSUPPORTED)
-    GraphiteConvertHostnameDotsToUnderscores: bool = key(FLAG, True, "in that prefix", never=UNSUPPORTED)
-    GraphitePollSeconds: int = key(_ANY, 60, "how often", never=UNSUPPORTED)
+    GraphitePollSeconds: int = key(_ANY, 60, "interval for sending metrics", never=UNSUPPORTED)
 
     AutoPseudoGTID: bool = key(
         FLAG, False, "write Pseudo-GTID entries", never=UNSUPPORTED, group="Pseudo-GTID"
     )
-    PseudoGTIDPattern: str = key(TEXT, "", "text or pattern of an entry", never=UNSUPPORTED)
-    PseudoGTIDPatternIsFixedSubstring: bool = key(FLAG, False, "it is a text", never=UNSUPPORTED)
-    PseudoGTIDMonotonicHint: str = key(TEXT, "", "text of entries that ascend", never=UNSUPPORTED)
+    PseudoGTIDPattern: str = key(TEXT, "", "text or pattern that identifies an entry", never=UNSUPPORTED)
+    PseudoGTIDPatternIsFixedSubstring: bool = key(FLAG, False, "the pattern is plain text", never=UNSUPPORTED)
+    PseudoGTIDMonotonicHint: str = key(TEXT, "", "text that marks ascending entries", never=UNSUPPORTED)
     BinlogEventsChunkSize: int = key(
-        SIGNED_POSITIVE, 10_000, "events that are read at a time", never=UNSUPPORTED
+        SIGNED_POSITIVE, 10_000, "binary log events to read at a time", never=UNSUPPORTED
     )
     SkipBinlogEventsContaining: tuple[str, ...] = key(
-        TEXTS, (), "events that are left out", never=UNSUPPORTED
+        TEXTS, (), "skip events that contain these strings", never=UNSUPPORTED
     )
 
     ServeAgentsHttp: bool = key(FLAG, False, restart=True, never=UNSUPPORTED, group="Host agents")

@@ -1,4 +1,4 @@
-"""Two kinds of value that a plain ``str`` or ``dict`` would not keep safe: secrets and read-only maps."""
+"""Value types for secrets and read-only maps, which a plain ``str`` or ``dict`` would not protect."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ V = TypeVar("V")
 
 
 class Secret:
-    """A text that only ``reveal()`` shows.
+    """A string whose value is available only through ``reveal()``.
 
-    Deliberately no ``str``: formatting, joining, logging or writing it as JSON gives ``***`` or fails.
-    ``bool(secret)`` is whether one is set.
+    It is deliberately not a ``str``: formatting, joining, logging or JSON encoding gives ``***`` or fails.
+    ``bool(secret)`` is true if the secret is set.
     """
 
     __slots__ = ("__text",)
@@ -24,7 +24,7 @@ class Secret:
         self.__text = text
 
     def reveal(self) -> str:
-        """The text itself: for the connection that needs it, never for a log or a reply."""
+        """Return the plain text. Use it only for connections, never in a log or a response."""
         return self.__text
 
     def __bool__(self) -> bool:
@@ -45,7 +45,7 @@ class Secret:
         return "***" if self else ""
 
     def __reduce__(self) -> tuple[type[Secret], tuple[str]]:
-        return Secret, (self.__text,)  # settings travel to other processes
+        return Secret, (self.__text,)  # settings are pickled for other processes
 
 
 class FrozenMap(Mapping[str, V], Generic[V]):

@@ -1,7 +1,6 @@
-"""Real MySQL and MariaDB servers on loopback, to try orchestray on and to test it against.
+"""Runs real MySQL and MariaDB servers on the loopback interface, for trying out and testing orchestray.
 
-It finds or fetches a server program, starts, stops, kills and pauses servers, and sets up replication between
-them. It must not depend on what orchestray does with them: no analysis, no recovery, no store. Linux only:
-processes are identified by their entries in ``/proc``. All calls block and are bounded; where an event loop
-runs, call them from a thread.
+The package finds or downloads a server binary, starts, stops, kills and pauses servers, and sets up
+replication. It must not depend on analysis, recovery or the store. It works only on Linux, because it
+identifies processes through ``/proc``. All calls block and have a timeout; in async code, use a thread.
 """

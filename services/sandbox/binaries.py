@@ -1,4 +1,4 @@
-"""Finds the server program to run: the machine's own, an unpacked one, or (MySQL) one that is fetched now."""
+"""Finds a server binary: on the system, in the cache, or (for MySQL only) by downloading it."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ __all__ = ["Mysqld", "cache_directory", "find_mariadbd", "find_mysqld"]
 
 _SYSTEM_FOLDERS = ("/usr/sbin", "/usr/local/sbin", "/usr/local/mysql/bin")  # not on every user's PATH
 _VERSION_SECONDS = 30
-_FETCH_SECONDS = 2000  # more than the installer allows itself
+_FETCH_SECONDS = 2000  # longer than the installer's own timeout
 _INSTALLER = Path(__file__).with_name("install-mysql")
-_FROM_CONDA_FORGE = "9"
+_DEFAULT_CONDA_SERIES = "9"
 _MYSQL_REMEDY = "install a mysqld and put it on PATH"
 _MARIADB_REMEDY = "install a mariadbd and put it on PATH (on Debian: apt-get install mariadb-server-core)"
 
 
 @dataclass(frozen=True, slots=True)
 class Mysqld:
-    """A server program of either flavour, and the settings without which it does not find its own files.
+    """A MySQL or MariaDB server binary, with the settings that it needs to find its own files.
 
-    ``system_tables``: the SQL with which MariaDB fills an empty data directory; MySQL needs none.
+    ``system_tables`` are the SQL files that initialise a MariaDB data directory. MySQL needs none.
     """
 
     path: Path
@@ -41,13 +41,13 @@ class Mysqld:
 
     @property
     def identity(self) -> str:
-        """Equal for equal programs."""
+        """A string that identifies the binary by its path and version."""
         return f"{self.path.resolve()} {self.version}"
 
     def run(
         self, arguments: Sequence[str], *, folder: Path, timeout_seconds: float, script: str = ""
     ) -> subprocess.CompletedProcess[str]:
-        """Run it to its end on files in ``folder``, with ``script`` as its input.
+        """Run the binary to completion on the files in ``folder``, with ``script`` as standard input.
 
         Raises OSError or subprocess.TimeoutExpired.
         """
@@ -61,59 +61,61 @@ class Mysqld:
         )
 
     def spawn(self, arguments: Sequence[str], *, log: Path, directory: Path, die_with_parent: bool) -> Child:
-        """Start it on files in ``directory``."""
+        """Start the binary in the background, on the files in ``directory``."""
         return spawn(
             [str(self.path), *arguments], log=log, directory=directory, die_with_parent=die_with_parent
         )
 
 
 def cache_directory() -> Path:
-    """The folder for files that can be made again (XDG base directory specification)."""
+    """Return orchestray's cache directory, following the XDG base directory specification."""
     base = os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
     return Path(base) / "orchestray"
 
 
 def find_mysqld(version: str = "") -> Mysqld:
-    """MySQL 8.4 or newer, or of a ``version`` such as 8.0: on PATH, in the cache, or fetched into the cache.
+    """Find MySQL 8.4 or newer, or a given ``version`` such as 8.0, on PATH or in the cache, or download it.
 
-    Fetching needs a network and takes a minute. Raises BinaryNotFoundError, which names each place that was
-    searched, what was wrong there, and the remedy.
+    A download needs network access and takes about a minute. Raises BinaryNotFoundError, which lists each
+    location that was searched, why it was rejected, and the fix.
     """
     if not re.fullmatch(r"(\d+(\.\d+){0,2})?", version):
-        raise BinaryNotFoundError(f"{version!r} is no version: give one such as 5.7, 8.0.19 or 9")
+        raise BinaryNotFoundError(f"{version!r} is not a valid version: use one such as 5.7, 8.0.19 or 9")
     unpacked = cache_directory() / "mysql" / "mysqld"
-    found, refused = _first([*_on_path("mysqld"), *([unpacked] if unpacked.exists() else [])], MYSQL, version)
+    found, refused = _first_usable(
+        [*_on_path("mysqld"), *([unpacked] if unpacked.exists() else [])], MYSQL, version
+    )
     if found:
         return found
-    refused, series = refused or ["none is on PATH"], version or _FROM_CONDA_FORGE
+    refused, series = refused or ["none found on PATH"], version or _DEFAULT_CONDA_SERIES
     prefix = cache_directory() / f"mysql-{series}"
     if not version and not prefix.exists():
         if isinstance(fetched := _fetch(unpacked.parent), Mysqld):
             return fetched
         refused.append(fetched)
     try:
-        fetched = _examine(install_mysql(series, prefix), MYSQL, version)
+        fetched = _inspect_binary(install_mysql(series, prefix), MYSQL, version)
     except BinaryNotFoundError as error:
         fetched = str(error)
     if isinstance(fetched, Mysqld):
         return fetched
     raise BinaryNotFoundError(
-        f"no MySQL server to run: {'; '.join((*refused, fetched))}. Remedy: {_MYSQL_REMEDY}"
+        f"no usable MySQL server binary: {'; '.join((*refused, fetched))}. Remedy: {_MYSQL_REMEDY}"
     )
 
 
 def find_mariadbd(version: str = "") -> Mysqld:
-    """MariaDB 10.5 or newer on PATH; of a ``version`` also one that ``scripts/install-mariadb`` has unpacked.
+    """Find MariaDB 10.5 or newer on PATH, or a given ``version`` unpacked by ``scripts/install-mariadb``.
 
     Raises BinaryNotFoundError as ``find_mysqld`` does.
     """
     unpacked = cache_directory() / f"mariadb-{version}" / "bin" / "mariadbd"
     places = [*_on_path("mariadbd"), *_on_path("mysqld"), *([unpacked] if unpacked.exists() else [])]
-    found, refused = _first(places, MARIADB, version)
+    found, refused = _first_usable(places, MARIADB, version)
     if found:
         return found
-    refused = refused or ["none is on PATH"]
-    raise BinaryNotFoundError(f"no MariaDB server to run: {'; '.join(refused)}. Remedy: {_MARIADB_REMEDY}")
+    refused = refused or ["none found on PATH"]
+    raise BinaryNotFoundError(f"no usable MariaDB binary: {'; '.join(refused)}. Remedy: {_MARIADB_REMEDY}")
 
 
 def _on_path(name: str) -> list[Path]:
@@ -122,21 +124,23 @@ def _on_path(name: str) -> list[Path]:
     return [Path(found)] if found else []
 
 
-def _first(candidates: Iterable[Path], flavour: Flavour, version: str) -> tuple[Mysqld | None, list[str]]:
-    """The first that can be used, or what is wrong with each."""
+def _first_usable(
+    candidates: Iterable[Path], flavour: Flavour, version: str
+) -> tuple[Mysqld | None, list[str]]:
+    """Return the first usable binary, or None and the reason why each candidate was rejected."""
     refused: list[str] = []
     for candidate in candidates:
-        found = _examine(candidate, flavour, version)
+        found = _inspect_binary(candidate, flavour, version)
         if isinstance(found, Mysqld):
             return found, []
         refused.append(found)
     return None, refused
 
 
-def _examine(path: Path, flavour: Flavour, wanted: str = "") -> Mysqld | str:
-    """The program, or why it cannot be used."""
+def _inspect_binary(path: Path, flavour: Flavour, wanted: str = "") -> Mysqld | str:
+    """Check a binary's flavour and version. Return the binary, or the reason why it is unusable."""
     try:
-        answer = subprocess.run(
+        result = subprocess.run(
             [path, "--no-defaults", "--version"],
             check=False,
             capture_output=True,
@@ -145,10 +149,10 @@ def _examine(path: Path, flavour: Flavour, wanted: str = "") -> Mysqld | str:
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         return f"{path} cannot be run ({error})"
-    actual = MARIADB if "mariadb" in answer.stdout.lower() else MYSQL
-    match = re.search(r"Ver (\d+)\.(\d+)(\.[\w.-]+)?", answer.stdout)
-    if answer.returncode != 0 or match is None:
-        return f"{path} does not print its version ({(answer.stderr or answer.stdout).strip()[:200]})"
+    actual = MARIADB if "mariadb" in result.stdout.lower() else MYSQL
+    match = re.search(r"Ver (\d+)\.(\d+)(\.[\w.-]+)?", result.stdout)
+    if result.returncode != 0 or match is None:
+        return f"{path} does not print its version ({(result.stderr or result.stdout).strip()[:200]})"
     if actual is not flavour:
         return f"{path} is {actual.title}"
     series, version = (int(match[1]), int(match[2])), match[0].removeprefix("Ver ")
@@ -159,15 +163,17 @@ def _examine(path: Path, flavour: Flavour, wanted: str = "") -> Mysqld | str:
         oldest = ".".join(map(str, actual.minimum_version))
         return f"{path} is {flavour.title} {match[1]}.{match[2]}, older than {oldest}"
     return (
-        _mariadbd(path, version) if actual is MARIADB else Mysqld(path, version, _settings_of(path), actual)
+        _describe_mariadbd(path, version)
+        if actual is MARIADB
+        else Mysqld(path, version, _path_settings(path), actual)
     )
 
 
-def _mariadbd(path: Path, version: str) -> Mysqld | str:
-    """With the folder above its own as ``basedir``: a distribution's package or an unpacked archive alike."""
+def _describe_mariadbd(path: Path, version: str) -> Mysqld | str:
+    """Describe a MariaDB binary. ``basedir`` is the parent of its directory, in packages and tarballs."""
     basedir = path.resolve().parent.parent
     for share in (basedir / "share" / "mysql", basedir / "share" / "mariadb", basedir / "share"):
-        for prefix in ("mysql", "mariadb"):  # before and since 11.0
+        for prefix in ("mysql", "mariadb"):  # the files were renamed in 11.0
             names = ("system_tables", "performance_tables", "system_tables_data")
             tables = tuple(share / f"{prefix}_{name}.sql" for name in names)
             if all(file.exists() for file in tables):
@@ -176,8 +182,8 @@ def _mariadbd(path: Path, version: str) -> Mysqld | str:
     return f"{path} lacks its system tables (mysql_system_tables.sql in {basedir / 'share'})"
 
 
-def _settings_of(path: Path) -> dict[str, str]:
-    """The paths of a server that was compiled for other ones: from conda-forge, or from ``install-mysql``."""
+def _path_settings(path: Path) -> dict[str, str]:
+    """Return the path settings for a relocated binary, installed from conda-forge or by ``install-mysql``."""
     prefix = path.resolve().parent.parent
     if (prefix / "conda-meta").is_dir():
         return {
@@ -203,4 +209,4 @@ def _fetch(target: Path) -> Mysqld | str:
         return f"{_INSTALLER} did not finish ({error})"
     if done.returncode != 0:
         return f"{_INSTALLER} failed: {' / '.join(done.stderr.strip().splitlines()[-5:])}"
-    return _examine(target / "mysqld", MYSQL)
+    return _inspect_binary(target / "mysqld", MYSQL)

@@ -1,11 +1,11 @@
-"""A server program in containers of one image, run by the engine that ``docker`` finds.
+"""Runs sandbox servers in Docker containers.
 
-A container uses the host's network, mounts the server's folders under the same paths, and runs as our user.
-So its server listens on loopback, and its process can be seen and signalled, as if it had been started
-directly. The container is removed when it ends.
+A container uses the host's network, mounts the server's directories at the same paths, and runs as the
+current user. Its server therefore listens on loopback, and can be inspected and signalled like a local
+process. The container is removed when it exits.
 
-A server that must die with this process gets its standard input from this process: at the end of that input a
-shell in the container kills the server.
+If a server must die with this process, the container's standard input is attached to this process. A shell in
+the container kills the server when that input is closed.
 """
 
 from __future__ import annotations
@@ -30,24 +30,24 @@ __all__ = ["DEFAULT_IMAGE", "ContainerMysqld", "connected_engine", "end_containe
 
 DEFAULT_IMAGE = "mysql:8.4"
 
-_LABEL = "orchestray.sandbox"  # its value is the folder of the server
-_USUAL_SOCKET = "unix:///var/run/docker.sock"
-_ENGINE_SECONDS = 60  # one answer of the engine
+_LABEL = "orchestray.sandbox"  # the label's value is the server's directory
+_DEFAULT_SOCKET = "unix:///var/run/docker.sock"
+_ENGINE_SECONDS = 60  # timeout for one Docker API call
 _START_SECONDS = 20.0
 _LOG_CHARACTERS = 2000
-_SERVE = """
+_ATTACHED_SCRIPT = """
 log=$1; shift
 exec 3<&0
 "$@" >>"$log" 2>&1 3<&- </dev/null & server=$!
 (cat <&3 >/dev/null; kill -9 $server) &
 wait $server
 """
-_DETACHED = 'log=$1; shift; exec "$@" >>"$log" 2>&1'
+_DETACHED_SCRIPT = 'log=$1; shift; exec "$@" >>"$log" 2>&1'
 
 
 @dataclass(frozen=True, slots=True)
 class ContainerMysqld(Mysqld):
-    """``path`` is the program's name inside ``image``."""
+    """A server binary in a Docker image. ``path`` is the name of the binary inside ``image``."""
 
     image: str = DEFAULT_IMAGE
 
@@ -58,25 +58,25 @@ class ContainerMysqld(Mysqld):
     def run(
         self, arguments: Sequence[str], *, folder: Path, timeout_seconds: float, script: str = ""
     ) -> subprocess.CompletedProcess[str]:
-        assert not script, "only MariaDB reads one"
+        assert not script, "only MariaDB needs a bootstrap script"
         command = [str(self.path), *arguments]
         with _engine(timeout_seconds) as engine:
             code, output = _run(engine, self.image, command, folder, timeout_seconds)
         return subprocess.CompletedProcess(command, code, "", output)
 
     def spawn(self, arguments: Sequence[str], *, log: Path, directory: Path, die_with_parent: bool) -> Child:
-        script = _SERVE if die_with_parent else _DETACHED
+        script = _ATTACHED_SCRIPT if die_with_parent else _DETACHED_SCRIPT
         command = ["-c", script, "sh", str(log), str(self.path), *arguments]
         log.touch(mode=0o600)
         try:
             return _Container(self.image, command, directory, attached=die_with_parent)
         except OSError as error:
             output = log.read_text(errors="replace")[-_LOG_CHARACTERS:]
-            raise ServerFailedError(f"no container of {self.image} runs: {error}\n{output}") from error
+            raise ServerFailedError(f"cannot start a {self.image} container: {error}\n{output}") from error
 
 
 class _Container:
-    """A ``Child`` that runs in a container of its own. Raises OSError if it does not."""
+    """A ``Child`` that runs in its own container. The constructor raises OSError if it fails to start."""
 
     def __init__(self, image: str, command: list[str], folder: Path, *, attached: bool) -> None:
         self._engine = engine = connected_engine(_ENGINE_SECONDS)
@@ -85,7 +85,7 @@ class _Container:
         import docker
 
         try:
-            made = engine.api.create_container(
+            created = engine.api.create_container(
                 image,
                 command,
                 entrypoint=["sh"],
@@ -96,22 +96,20 @@ class _Container:
                     binds=[f"{folder}:{folder}"], network_mode="host", auto_remove=True
                 ),
             )
-            self._id = made["Id"]
+            self._id = created["Id"]
             if attached:
                 self._input = engine.api.attach_socket(self._id, {"stdin": 1, "stream": 1})
             engine.api.start(self._id)
-            self.pid = self._find(command[-1])
+            self.pid = self._find_server_pid(command[-1])
             self._process = Process.of(self.pid)
         except (docker.errors.DockerException, OSError) as error:
-            with contextlib.suppress(
-                docker.errors.DockerException, OSError
-            ):  # it has ended, or was never made
+            with contextlib.suppress(docker.errors.DockerException, OSError):  # exited or never created
                 engine.api.remove_container(self._id, force=True)
             self._release()
             raise OSError(str(error)) from error
 
     def poll(self) -> int | None:
-        return None if self._process.is_alive else 1  # the code is gone with the container
+        return None if self._process.is_alive else 1  # the real exit code is removed with the container
 
     def wait(self, timeout: float | None = None) -> int:
         if not self._process.wait_gone(_ENGINE_SECONDS if timeout is None else timeout):
@@ -121,27 +119,27 @@ class _Container:
 
     def _release(self) -> None:
         if self._input is not None:
-            raw = self._input._sock  # closing the stream does not close it
+            raw = self._input._sock  # closing the stream does not close the socket
             self._input.close()
             raw.close()
             self._input = None
         self._engine.close()
 
-    def _find(self, last_argument: str) -> int:
-        """The server's pid on this host: not the shell's, which has the same arguments."""
+    def _find_server_pid(self, last_argument: str) -> int:
+        """Return the server's pid on the host, skipping the wrapper shell, which has the same arguments."""
         deadline = time.monotonic() + _START_SECONDS
         while time.monotonic() < deadline:
             for pid, command in self._engine.api.top(self._id, "-eo pid,args")["Processes"]:
                 if command.endswith(last_argument) and not command.startswith("sh "):
                     return int(pid)
             time.sleep(0.02)
-        raise OSError(f"no server runs in it after {_START_SECONDS} s")
+        raise OSError(f"the server process did not appear within {_START_SECONDS} s")
 
 
 def find_in_image(image: str) -> Mysqld:
-    """The MySQL server of an image, which is pulled if it is not there.
+    """Find the MySQL server in an image, pulling the image if necessary.
 
-    Raises BinaryNotFoundError: no engine, no such image, or no MySQL 8.4 or newer in it.
+    Raises BinaryNotFoundError if Docker is unreachable, or the image is missing or lacks MySQL 8.4 or newer.
     """
     with _engine(_ENGINE_SECONDS) as engine:
         import docker
@@ -153,37 +151,37 @@ def find_in_image(image: str) -> Mysqld:
                 engine.images.pull(image)
             except (docker.errors.DockerException, OSError) as error:
                 text = (
-                    f"the image {image} is not there and could not be pulled ({error}); name one with --image"
+                    f"the image {image} is missing and could not be pulled ({error}); choose one with --image"
                 )
                 raise BinaryNotFoundError(text) from error
         try:
             command = ["mysqld", "--no-defaults", "--version"]
             code, output = _run(engine, image, command, None, _ENGINE_SECONDS)
         except OSError as error:
-            raise BinaryNotFoundError(f"the image {image} has no mysqld that runs: {error}") from error
+            raise BinaryNotFoundError(f"the image {image} has no working mysqld: {error}") from error
     match = re.search(r"Ver (\d+)\.(\d+)(\.[\w.-]+)?", output)
     if code != 0 or match is None:
-        raise BinaryNotFoundError(f"the image {image} has no mysqld that runs: {output.strip()[-300:]}")
+        raise BinaryNotFoundError(f"the image {image} has no working mysqld: {output.strip()[-300:]}")
     if MARIADB.name in output.lower() or (int(match[1]), int(match[2])) < MYSQL.minimum_version:
         raise BinaryNotFoundError(f"the image {image} has {match[0]}; MySQL 8.4 or newer is needed")
     return ContainerMysqld(Path("mysqld"), match[0].removeprefix("Ver "), image=image)
 
 
 def end_containers(folder: Path) -> None:
-    """Kill the containers of all servers below ``folder``. Raises BinaryNotFoundError."""
+    """Kill the containers of all servers under ``folder``. Raises BinaryNotFoundError."""
     with _engine(_ENGINE_SECONDS) as engine:
         import docker
 
         for container in engine.containers.list(filters={"label": _LABEL}, ignore_removed=True):
             if Path(container.labels[_LABEL]).is_relative_to(folder):
-                with contextlib.suppress(docker.errors.APIError):  # it has ended by itself
+                with contextlib.suppress(docker.errors.APIError):  # the container has already exited
                     container.kill()
 
 
 def _run(
     engine: Any, image: str, command: list[str], folder: Path | None, timeout_seconds: float
 ) -> tuple[int, str]:
-    """Exit code and output. Raises OSError or subprocess.TimeoutExpired."""
+    """Run a command in a container; return its exit code and output. Raises OSError or TimeoutExpired."""
     import docker
 
     try:
@@ -214,7 +212,7 @@ def _engine(timeout_seconds: float) -> contextlib.closing[Any]:
 
 
 def connected_engine(timeout_seconds: float) -> Any:
-    """A client of the engine that DOCKER_HOST names, or the usual one; the caller closes it.
+    """Connect to the Docker engine at DOCKER_HOST or the default socket. The caller must close the client.
 
     Raises BinaryNotFoundError.
     """
@@ -224,17 +222,17 @@ def connected_engine(timeout_seconds: float) -> Any:
         command = "pip install 'orchestray[docker]'"
         raise BinaryNotFoundError(f"the Python package docker is missing; install it: {command}") from None
     try:
-        _dial(os.environ.get("DOCKER_HOST") or _USUAL_SOCKET, timeout_seconds)
+        _check_socket(os.environ.get("DOCKER_HOST") or _DEFAULT_SOCKET, timeout_seconds)
         return docker.from_env(timeout=timeout_seconds)
     except (docker.errors.DockerException, OSError) as error:
         text = f"no Docker engine is reachable ({error}); start one, or set DOCKER_HOST to its address"
         raise BinaryNotFoundError(text) from error
 
 
-def _dial(address: str, timeout_seconds: float) -> None:
-    """Raises OSError if nothing listens on the socket; the package would leak a socket of its own then."""
+def _check_socket(address: str, timeout_seconds: float) -> None:
+    """Raise OSError if the Unix socket is unreachable. In that case docker would leak its own socket."""
     scheme, _, path = address.partition("://")
     if scheme == "unix":
-        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as dialled:
-            dialled.settimeout(timeout_seconds)
-            dialled.connect(path)
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
+            probe.settimeout(timeout_seconds)
+            probe.connect(path)

@@ -1,4 +1,4 @@
-"""A few lines for a terminal that describe a sandbox."""
+"""Formats the status of a sandbox for the terminal."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ __all__ = ["ServerView", "server_lines", "usage_lines"]
 
 @dataclass(frozen=True, slots=True)
 class ServerView:
-    """The state of one server: ``pid`` is None if it does not run, ``answers`` False if a query failed.
+    """The state of one server. ``pid`` is None if it is not running; ``answers`` is False if a query failed.
 
-    ``source`` is what it replicates from, ``replicating`` whether both threads of that run.
+    ``source`` is its replication source, and ``replicating`` is True if its IO and SQL threads both run.
     """
 
     name: str
@@ -30,24 +30,24 @@ class ServerView:
 
     @property
     def is_master(self) -> bool:
-        """It accepts writes and is not a replica."""
+        """Whether the server is reachable, writable and not a replica."""
         return self.answers and self.writable and self.source is None
 
 
 def server_lines(views: Sequence[ServerView]) -> list[str]:
-    """One line for each server: address, process, what it does."""
+    """Return one line per server, with its address, pid and role."""
     width = max((len(str(view.key)) for view in views), default=0)
     pids = max((len(_pid(view)) for view in views), default=0)
     return [f"  {view.key!s:<{width}}  {_pid(view):<{pids}}  {_role(view)}" for view in views]
 
 
 def usage_lines(views: Sequence[ServerView], client_options: Path) -> list[str]:
-    """How to write to the present master, and the line to type to kill it; nothing if there is none."""
+    """Return the commands for connecting to the master and for killing it, or nothing without a master."""
     master = next((view for view in views if view.is_master), None)
     if master is None:
         return []
     return [
-        f"write to it:      {_client()} --defaults-extra-file={client_options} -P {master.key.port}",
+        f"connect to it:    {_client()} --defaults-extra-file={client_options} -P {master.key.port}",
         f"kill the master:  kill -9 {master.pid}",
     ]
 
@@ -58,7 +58,7 @@ def _pid(view: ServerView) -> str:
 
 def _role(view: ServerView) -> str:
     if view.pid is None:
-        return "does not run"
+        return "not running"
     if not view.answers:
         return "running, but unreachable"
     if view.source is None:
@@ -68,7 +68,7 @@ def _role(view: ServerView) -> str:
 
 
 def _client() -> str:
-    """The client on PATH, or the one that was unpacked with the server."""
+    """Return the ``mysql`` client on PATH, or else the client that was unpacked with the server."""
     cache = cache_directory()
     unpacked = (*cache.glob("mysql/mysql"), *sorted(cache.glob("mysql-*/bin/mysql"), reverse=True))
     return str(unpacked[0]) if unpacked and shutil.which("mysql") is None else "mysql"

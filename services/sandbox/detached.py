@@ -1,4 +1,4 @@
-"""The sandbox of ``orchestray sandbox``: a topology that outlives the command that started it."""
+"""Manages the sandbox of ``orchestray sandbox``, whose servers keep running after the command exits."""
 
 from __future__ import annotations
 
@@ -35,15 +35,15 @@ _QUERY_SECONDS = 3
 def bring_up(
     spec: TopologySpec, kind: str = DEFAULT_KIND, image: str = DEFAULT_IMAGE, version: str = ""
 ) -> Sandbox:
-    """Start a sandbox that stays when this process ends.
+    """Start a sandbox that keeps running after this process exits.
 
-    Raises SandboxStateError if one is up, or any SandboxError of a start that failed and left nothing.
+    Raises SandboxStateError if one is already running. A failed start cleans up and raises a SandboxError.
     """
-    with _locked() as directory:
+    with _lock_state_directory() as directory:
         earlier = load(directory)
         if earlier is not None:
             if earlier.processes():
-                raise SandboxStateError("a sandbox is up already; stop it with: orchestray sandbox down")
+                raise SandboxStateError("a sandbox is already up; stop it with: orchestray sandbox down")
             forget(earlier, directory)
         program = program_for(kind, image, version)
         topology = MySQLTopology(program, new_folder("orchestray-"), spec, die_with_parent=False)
@@ -55,7 +55,7 @@ def bring_up(
             self_healing=spec.self_healing,
             version=version,
         )
-        save(state, directory)  # first, so that `down` finds the servers of a start that was cut off
+        save(state, directory)  # save first, so that `down` finds the servers if the start is interrupted
         try:
             topology.start()
             state = replace(state, servers=tuple((server.name, server.key) for server in topology.servers))
@@ -69,17 +69,17 @@ def bring_up(
 
 
 def restart_dead() -> list[InstanceKey]:
-    """Start the servers whose process has ended, and wait for them. Raises SandboxError."""
-    with _locked() as directory:
-        state = _existing(directory)
+    """Restart the servers that are not running, and wait until they are reachable. Raises SandboxError."""
+    with _lock_state_directory() as directory:
+        state = _require_sandbox(directory)
         if state.kind == "docker":
-            raise SandboxError("containers are not restarted: use a mysql or mariadb sandbox")
+            raise SandboxError("containers cannot be restarted: use a mysql or mariadb sandbox")
         program = program_for(state.kind, version=state.version)
-        dead = [one for one in state.servers if state.process(one[0]) is None]
+        dead = [server for server in state.servers if state.process(server[0]) is None]
         for name, key in dead:
             child = launch(program, state.folder / name, die_with_parent=False)
             deadline = time.monotonic() + START_SECONDS
-            while not _view(state, name, key).answers:
+            while not _inspect_server(state, name, key).answers:
                 if child.poll() is not None or time.monotonic() > deadline:
                     raise SandboxError(f"{key} did not start: see {state.folder / name / 'error.log'}")
                 time.sleep(0.05)
@@ -88,31 +88,33 @@ def restart_dead() -> list[InstanceKey]:
 
 
 def take_down() -> int:
-    """Kill the sandbox's servers, remove their data and forget it; the number that still ran.
+    """Kill the sandbox's servers, remove its data and state, and return how many servers were running.
 
-    Only processes that the sandbox started are signalled. Raises SandboxStateError if there is none.
+    Only processes that the sandbox started are signalled. Raises SandboxStateError if there is no sandbox.
     """
-    with _locked() as directory:
-        state = _existing(directory)
+    with _lock_state_directory() as directory:
+        state = _require_sandbox(directory)
         running = state.processes()
         for process in running:
-            process.signal(signal.SIGKILL)  # their data go too: there is nothing to write back
+            process.signal(signal.SIGKILL)  # the data is deleted anyway, so no clean shutdown is needed
         for process in running:
             if not process.wait_gone(_KILL_SECONDS):
-                raise SandboxError(f"process {process.pid} outlives SIGKILL by {_KILL_SECONDS} s; try again")
+                raise SandboxError(
+                    f"process {process.pid} is alive {_KILL_SECONDS} s after SIGKILL; try again"
+                )
         if state.kind == "docker":
-            end_containers(state.folder)  # a start that was cut off may not have noted all processes
+            end_containers(state.folder)  # an interrupted start may not have recorded every process
         forget(state, directory)
         return len(running)
 
 
 def inspect() -> tuple[Sandbox, list[ServerView]]:
-    """The sandbox, and how each of its servers is now. Raises SandboxStateError if there is none."""
-    state = _existing(state_directory())
-    return state, [_view(state, name, key) for name, key in state.servers]
+    """Return the sandbox and the current state of its servers. Raises SandboxStateError if there is none."""
+    state = _require_sandbox(state_directory())
+    return state, [_inspect_server(state, name, key) for name, key in state.servers]
 
 
-def _view(state: Sandbox, name: str, key: InstanceKey) -> ServerView:
+def _inspect_server(state: Sandbox, name: str, key: InstanceKey) -> ServerView:
     process = state.process(name)
     if process is None:
         return ServerView(name, key, None)
@@ -131,7 +133,7 @@ def _view(state: Sandbox, name: str, key: InstanceKey) -> ServerView:
 
 
 def _query_state(key: InstanceKey, account: Account) -> tuple[bool, Mapping[str, Any]]:
-    """Whether a server accepts writes, and its replication status, which is empty if it is not a replica."""
+    """Return whether a server is writable, and its replica status (empty if it is not a replica)."""
     connection = pymysql.connect(
         host=key.hostname,
         port=key.port,
@@ -151,8 +153,8 @@ def _query_state(key: InstanceKey, account: Account) -> tuple[bool, Mapping[str,
 
 
 @contextmanager
-def _locked() -> Iterator[Path]:
-    """The state folder, locked against another ``up`` or ``down``."""
+def _lock_state_directory() -> Iterator[Path]:
+    """Lock the state directory against other sandbox commands, and yield its path."""
     directory = state_directory()
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     with (directory / "lock").open("w") as lock:
@@ -163,7 +165,7 @@ def _locked() -> Iterator[Path]:
         yield directory
 
 
-def _existing(directory: Path) -> Sandbox:
+def _require_sandbox(directory: Path) -> Sandbox:
     state = load(directory)
     if state is None:
         raise SandboxStateError("no sandbox is up; start one with: orchestray sandbox up")

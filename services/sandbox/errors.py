@@ -1,11 +1,4 @@
-"""The errors of a sandbox.
-
-SandboxError
-├── BinaryNotFoundError     no usable ``mysqld``, and none could be fetched
-├── ServerFailedError       a server did not start, stop or answer in time; carries its error log's end
-├── ReplicationFailedError  servers run, but replication between them does not
-└── SandboxStateError       a sandbox is up and must not be, or none is up and one must be
-"""
+"""Sandbox errors."""
 
 from __future__ import annotations
 
@@ -19,15 +12,15 @@ __all__ = [
 
 
 class SandboxError(Exception):
-    """The message says what failed, on which server, and what to do."""
+    """The base class of sandbox errors. The message says what failed, on which server, and what to do."""
 
 
 class BinaryNotFoundError(SandboxError):
-    """There is no MySQL server program to run."""
+    """No usable server binary was found, and none could be downloaded."""
 
 
 class ServerFailedError(SandboxError):
-    """A server did not start, stop or answer in time."""
+    """A server did not start, stop or respond in time. The message includes the end of its error log."""
 
 
 class ReplicationFailedError(SandboxError):
@@ -35,4 +28,4 @@ class ReplicationFailedError(SandboxError):
 
 
 class SandboxStateError(SandboxError):
-    """A sandbox is up and must not be, or none is up and one must be."""
+    """A sandbox is already running when none may be, or none is running when one is required."""

@@ -1,4 +1,4 @@
-"""What differs between MariaDB and the versions of MySQL for a sandbox: settings, words, privileges."""
+"""The settings, syntax and privileges that differ between MariaDB and MySQL versions in a sandbox."""
 
 from __future__ import annotations
 
@@ -10,56 +10,56 @@ from services.mysql.privileges import MARIADB_PRIVILEGES, MYSQL_57_PRIVILEGES, M
 
 __all__ = ["FLAVOURS", "MARIADB", "MYSQL", "Flavour", "mysql_flavour"]
 
-_LONGEST_SEMI_SYNC_TIMEOUT = 2**64 - 1  # milliseconds; the servers accept it and wait (seen on 9.7 and 10.11)
+_LONGEST_SEMI_SYNC_TIMEOUT = 2**64 - 1  # milliseconds; verified to work on MySQL 9.7 and MariaDB 10.11
 
 
 @dataclass(frozen=True, slots=True)
 class Flavour:
-    """Both kinds of semi-sync are lossless: AFTER_SYNC, one acknowledgement awaited without end.
+    """The settings and SQL for one server type. Semi-sync is lossless: AFTER_SYNC, one replica, no timeout.
 
-    ``change_source`` has places for ``host``, ``port``, ``user`` and ``password``.
+    ``change_source`` is a template with the placeholders ``host``, ``port``, ``user`` and ``password``.
     """
 
     name: str
     title: str
     minimum_version: tuple[int, int]
-    settings: Mapping[str, str | None]  # of every my.cnf
+    settings: Mapping[str, str | None]  # written to every my.cnf
     semi_sync: Mapping[str, str | None]
-    semi_sync_source: str  # the setting that is ON on the master alone
+    semi_sync_source: str  # the option that is ON only on the master
     semi_sync_clients: str
-    read_only: str  # the setting of replicas
+    read_only: str  # the option that makes replicas read-only
     change_source: str
     start_replica: str
-    net_timeout: str  # the setting of replicas: seconds without a word from the source
-    executed: str  # a global variable
+    net_timeout: str  # the option for how many seconds a replica waits for a silent source
+    executed: str  # the global variable with the executed GTID set
     grants: tuple[str, ...]
-    reads: tuple[str, ...] = ()  # tables of which SELECT is granted
+    reads: tuple[str, ...] = ()  # tables on which SELECT is granted
     healing_settings: Mapping[str, str | None] = field(default_factory=dict)
     healing_grants: tuple[str, ...] = ()
     account_table: str = ""
-    """Has the replication account, where the server keeps it in no table of its own."""
+    """The table for the replication credentials, if the server does not store them in a system table."""
     has_old_words: bool = False
-    """Its statements and variables say master and slave."""
+    """Whether statements and variables use the terms master and slave."""
 
     def worded(self, text: str) -> str:
-        """A statement or an option of MySQL 8.4, as this flavour spells it."""
-        return _in_old_words(text) if self.has_old_words else text
+        """Translate a MySQL 8.4 statement or option to this flavour's syntax."""
+        return _to_legacy_terms(text) if self.has_old_words else text
 
     @property
     def account_query(self) -> str:
-        """For ``ReplicationCredentialsQuery``."""
+        """The value for ``ReplicationCredentialsQuery``."""
         return f"SELECT user, password FROM {self.account_table}" if self.account_table else ""  # noqa: S608
 
 
-def _in_old_words(text: str) -> str:
+def _to_legacy_terms(text: str) -> str:
     words = {"source": "master", "replica": "slave", "SOURCE": "MASTER", "REPLICA": "SLAVE"}
     text = text.replace("REPLICATION SOURCE", "SOURCE")
     return re.sub(f"({'|'.join(words)})(?![a-zA-Z])", lambda word: words[word[0]], text)
 
 
-_SMALL: dict[str, str | None] = {
+_LOW_MEMORY_SETTINGS: dict[str, str | None] = {
     "relay-log": "relay",
-    "skip-name-resolve": "ON",  # also keeps root@localhost to the socket
+    "skip-name-resolve": "ON",  # also restricts root@localhost to the socket
     "event-scheduler": "OFF",
     "performance-schema": "OFF",
     "innodb-buffer-pool-size": "8M",
@@ -69,13 +69,13 @@ _SMALL: dict[str, str | None] = {
 MYSQL = Flavour(
     name="mysql",
     title="MySQL",
-    minimum_version=(8, 4),  # the first with all the words used here
+    minimum_version=(8, 4),  # the first version that supports all the syntax used here
     settings={
         "gtid-mode": "ON",
         "enforce-gtid-consistency": "ON",
         "secure-file-priv": "NULL",
-        # without what replication does not need: 210 MB of memory each, and up in 0.6 s
-        **_SMALL,
+        # With everything off that replication does not need, a server uses 210 MB and starts in 0.6 s.
+        **_LOW_MEMORY_SETTINGS,
         "mysqlx": "OFF",
         "innodb-log-buffer-size": "256K",
     },
@@ -97,7 +97,7 @@ MYSQL = Flavour(
     start_replica="START REPLICA",
     net_timeout="replica-net-timeout",
     executed="gtid_executed",
-    grants=tuple(each.name for each in MYSQL_PRIVILEGES),
+    grants=tuple(privilege.name for privilege in MYSQL_PRIVILEGES),
     healing_settings={"plugin-load-add": "semisync_source.so;semisync_replica.so;mysql_clone.so"},
     healing_grants=("CLONE_ADMIN", "BACKUP_ADMIN", "SHOW VIEW"),
     reads=(MYSQL_READS, "mysql.slave_master_info"),
@@ -106,14 +106,14 @@ MYSQL = Flavour(
 MARIADB = Flavour(
     name="mariadb",
     title="MariaDB",
-    minimum_version=(10, 5),  # the first with the privileges that are granted
+    minimum_version=(10, 5),  # the first version that has the granted privileges
     settings={
         "log-bin": "binlog",
         "log-slave-updates": "ON",
         "gtid-strict-mode": "ON",
         "binlog-format": "ROW",
-        # 70 MB of memory each
-        **_SMALL,
+        # With these settings, a server uses 70 MB of memory.
+        **_LOW_MEMORY_SETTINGS,
         "innodb-log-file-size": "8M",
         "innodb-use-native-aio": "OFF",
         "key-buffer-size": "1M",
@@ -134,20 +134,22 @@ MARIADB = Flavour(
     start_replica="START SLAVE",
     net_timeout="slave-net-timeout",
     executed="gtid_current_pos",
-    grants=tuple(each.name for each in MARIADB_PRIVILEGES),
+    grants=tuple(privilege.name for privilege in MARIADB_PRIVILEGES),
     healing_grants=("SHOW VIEW",),
     account_table="sandbox.replication_account",
     has_old_words=True,
 )
 
-# With the older semi-sync plugins, as most servers of this series have them.
+# MySQL 8.0 uses the older semi-sync plugins here, as most 8.0 installations do.
 _MYSQL_80 = replace(
     MYSQL,
     minimum_version=(8, 0),
-    semi_sync={_in_old_words(name): _in_old_words(value or "") for name, value in MYSQL.semi_sync.items()},
+    semi_sync={
+        _to_legacy_terms(name): _to_legacy_terms(value or "") for name, value in MYSQL.semi_sync.items()
+    },
     semi_sync_source=MARIADB.semi_sync_source,
     semi_sync_clients=MARIADB.semi_sync_clients,
-    change_source=_in_old_words(MYSQL.change_source),
+    change_source=_to_legacy_terms(MYSQL.change_source),
     start_replica=MARIADB.start_replica,
     net_timeout=MARIADB.net_timeout,
     healing_settings={"plugin-load-add": "semisync_master.so;semisync_slave.so;mysql_clone.so"},
@@ -167,7 +169,7 @@ _MYSQL_57 = replace(
         "innodb-use-native-aio": "OFF",
     },
     change_source=_MYSQL_80.change_source.replace(" GET_MASTER_PUBLIC_KEY = 1,", ""),
-    grants=tuple(each.name for each in MYSQL_57_PRIVILEGES),
+    grants=tuple(privilege.name for privilege in MYSQL_57_PRIVILEGES),
     healing_settings={"plugin-load-add": "semisync_master.so;semisync_slave.so"},
     healing_grants=("SHOW VIEW",),
 )
@@ -176,4 +178,4 @@ FLAVOURS: Mapping[str, Flavour] = {flavour.name: flavour for flavour in (MYSQL, 
 
 
 def mysql_flavour(series: tuple[int, int]) -> Flavour:
-    return next((one for one in (MYSQL, _MYSQL_80) if series >= one.minimum_version), _MYSQL_57)
+    return next((flavour for flavour in (MYSQL, _MYSQL_80) if series >= flavour.minimum_version), _MYSQL_57)

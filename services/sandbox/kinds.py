@@ -1,4 +1,4 @@
-"""The kinds of sandbox: which server program each runs."""
+"""Selects the server binary for each kind of sandbox."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ DEFAULT_KIND = "mysql"
 
 
 def program_for(kind: str, image: str = DEFAULT_IMAGE, version: str = "") -> Mysqld:
-    """``image`` is for docker, ``version`` for the others. Raises BinaryNotFoundError."""
+    """Find the server binary, by ``image`` for docker or else by ``version``. Raises BinaryNotFoundError."""
     if kind == "docker" and version:
-        raise BinaryNotFoundError("with docker, --image chooses the version")
+        raise BinaryNotFoundError("with docker, use --image to choose the version")
     if kind == "docker":
         return find_in_image(image)
     return find_mariadbd(version) if kind == "mariadb" else find_mysqld(version)

@@ -1,8 +1,8 @@
-"""Processes that a sandbox started: identified, signalled, awaited.
+"""Starts, identifies, signals and waits for the processes of a sandbox.
 
-A pid may have been reused for another process. So a process is identified by its pid and its start time
-(field 22 of ``/proc/<pid>/stat``, clock ticks since boot). Signals go through a pidfd that is opened before
-the start time is compared, so they reach the process that was compared.
+Because pids are reused, a process is identified by its pid and its start time (field 22 of
+``/proc/<pid>/stat``, in clock ticks since boot). Signals are sent through a pidfd that is opened before the
+start time is checked, so they cannot reach a different process.
 """
 
 from __future__ import annotations
@@ -30,17 +30,17 @@ _STOPPED_STATE = "T"
 
 
 class Child(Protocol):
-    """The part of ``subprocess.Popen`` that is used of a started server."""
+    """The subset of ``subprocess.Popen`` that the sandbox uses for a running server."""
 
     @property
     def pid(self) -> int: ...
 
     def poll(self) -> int | None:
-        """Its exit code; None while it runs."""
+        """Return the exit code, or None if the process is still running."""
         ...
 
     def wait(self, timeout: float | None = None) -> int:
-        """Its exit code, once it has ended. Raises subprocess.TimeoutExpired."""
+        """Wait for the process to exit and return its exit code. Raises subprocess.TimeoutExpired."""
         ...
 
 
@@ -53,12 +53,12 @@ class Process:
 
     @classmethod
     def of(cls, pid: int) -> Process:
-        """The process that has this pid now. Raises ProcessLookupError if there is none."""
+        """Identify the process that currently has this pid. Raises ProcessLookupError if there is none."""
         return cls(pid, _stat(pid)[2])
 
     @classmethod
     def read(cls, file: Path) -> Process | None:
-        """What ``write`` wrote; None if there is no such file, or not all of it."""
+        """Read a process identity saved by ``write``. Return None if the file is missing or incomplete."""
         try:
             pid, start_ticks = file.read_text().split()
             return cls(int(pid), int(start_ticks))
@@ -67,48 +67,48 @@ class Process:
 
     @classmethod
     def with_argument(cls, argument: str) -> Process | None:
-        """The first process found that was started with exactly this argument."""
+        """Return the first process whose command line has exactly this argument, or None."""
         for entry in Path("/proc").glob("[0-9]*"):
             try:
                 if os.fsencode(argument) in (entry / "cmdline").read_bytes().split(b"\0"):
                     return cls.of(int(entry.name))
-            except OSError:  # it has ended meanwhile
+            except OSError:  # the process has exited in the meantime
                 continue
         return None
 
     def write(self, file: Path) -> None:
-        """Write it to a file, for another program."""
+        """Save the process identity to a file, so that another program can find the process."""
         file.write_text(f"{self.pid} {self.start_ticks}\n")
 
     @property
     def is_alive(self) -> bool:
-        """It exists and is not a mere zombie, which keeps its pid but runs no more.
+        """Whether the process exists and is not a zombie.
 
-        While a killed process is torn down its first thread is a zombie already, and the others still
-        hold its files and sockets: that is alive.
+        While a killed process is being torn down, its main thread is already a zombie but the other threads
+        still hold its files and sockets. Such a process counts as alive.
         """
         state, threads = self._state()
         return threads > 1 or state not in _DEAD_STATES
 
     @property
     def is_paused(self) -> bool:
-        """It was stopped by SIGSTOP."""
+        """Whether the process is stopped by SIGSTOP."""
         return self._state()[0] == _STOPPED_STATE
 
     def signal(self, number: signal.Signals) -> bool:
-        """Send a signal; False if the process has ended, even if its pid is in use again."""
+        """Send a signal. Return False if the process has exited, even if its pid has been reused."""
         return signal_if(self.pid, number, lambda: self.is_alive)
 
     def wait_gone(self, timeout_seconds: float) -> bool:
-        """True once it has ended. The caller must still reap it if it is a child of this process."""
+        """Wait for the process to exit; return False on timeout. The caller must still reap its own child."""
         return _wait(lambda: not self.is_alive, timeout_seconds)
 
     def wait_paused(self, timeout_seconds: float) -> bool:
-        """True once a SIGSTOP that was sent has taken effect."""
+        """Wait for a SIGSTOP to take effect; return False on timeout."""
         return _wait(lambda: self.is_paused, timeout_seconds)
 
     def _state(self) -> tuple[str, int]:
-        """State letter and number of threads; dead if the pid is free or belongs to another process."""
+        """Return the state letter and thread count. The state is dead if the pid is unused or reused."""
         try:
             state, threads, start_ticks = _stat(self.pid)
         except ProcessLookupError:
@@ -124,13 +124,13 @@ def spawn(
     die_with_parent: bool,
     environment: Mapping[str, str] | None = None,
 ) -> subprocess.Popen[bytes]:
-    """Start a program in a session of its own, so that it does not receive a terminal's Ctrl-C.
+    """Start a program in its own session, so that it does not receive Ctrl-C from the terminal.
 
-    Output is appended to ``log``. With ``die_with_parent`` the kernel kills it when this process ends,
-    however it ends. Without ``environment`` it inherits ours.
+    Output is appended to ``log``. With ``die_with_parent``, the kernel kills the program when this process
+    exits for any reason. Without ``environment``, the program inherits the current environment.
     """
     if die_with_parent:
-        # The kernel counts the death of the *thread* that started it: hence one that lives as long as we do.
+        # The kernel sends the signal when the parent *thread* exits, so use a thread that never does.
         command = dying_with_us(signal.SIGKILL, *map(str, arguments))
         return _SPAWNER.run(lambda: _popen(command, log, directory, environment))
     return _popen(arguments, log, directory, environment)
@@ -152,7 +152,7 @@ def _popen(
 
 
 class _Spawner:
-    """One thread that is started at first use and never ends. It starts what must die with this process."""
+    """A permanent thread, created on first use, that starts the children that must die with this process."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -169,7 +169,7 @@ class _Spawner:
                 started.set_exception(error)
 
         with self._lock:
-            if self._thread is None or not self._thread.is_alive():  # not alive: we are a fork
+            if self._thread is None or not self._thread.is_alive():  # threads do not survive a fork
                 self._work = queue.SimpleQueue()
                 self._thread = threading.Thread(target=self._loop, name="sandbox-spawner", daemon=True)
                 self._thread.start()
@@ -194,10 +194,10 @@ def _wait(condition: Callable[[], bool], timeout_seconds: float) -> bool:
 
 
 def _stat(pid: int) -> tuple[str, int, int]:
-    """State letter, number of threads, and start of a process. Raises ProcessLookupError if it is gone."""
+    """Return a process's state letter, thread count and start time. Raises ProcessLookupError."""
     try:
         text = Path(f"/proc/{pid}/stat").read_text()
     except (FileNotFoundError, ProcessLookupError):
         raise ProcessLookupError(f"no process {pid}") from None
-    fields = text.rpartition(")")[2].split()  # the name before may hold anything, ")" included
+    fields = text.rpartition(")")[2].split()  # the preceding process name may itself contain ")"
     return fields[0], int(fields[17]), int(fields[19])

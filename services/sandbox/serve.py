@@ -1,4 +1,4 @@
-"""The sandbox of ``orchestray serve --sandbox``: it lives and dies with that process."""
+"""Manages the sandbox of ``orchestray serve --sandbox``, whose servers stop when that process exits."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _RESTART_SECONDS = 3.0
 
 
 class ServeSandbox:
-    """A running topology; ``stop`` ends it. If this process is killed, the kernel kills the servers."""
+    """A running sandbox topology. If this process is killed before ``stop``, the kernel kills the servers."""
 
     def __init__(self, topology: MySQLTopology, client_options: Path) -> None:
         self.topology = topology
@@ -33,22 +33,22 @@ class ServeSandbox:
 
     @property
     def seed(self) -> InstanceKey:
-        """The server from which the others are found."""
+        """The server from which discovery starts."""
         return self.topology.master.key
 
     def settings_overrides(self) -> dict[str, Any]:
-        """Configuration keys with which orchestray finds, watches and recovers it. Holds a password."""
+        """Return the settings for discovering and recovering the sandbox. They include a password."""
         topology = self.topology
         settings = settings_for(topology.accounts.orchestray, self.seed, topology.account_query)
         return settings | healing_settings(topology.flavour.name) if topology.spec.self_healing else settings
 
     def describe(self) -> list[str]:
-        """Lines for the terminal: what runs where, how to write to it, how to kill its master."""
+        """Return terminal output that lists the servers and shows how to connect to or kill the master."""
         spec = self.topology.spec
-        how = "lossless semi-sync" if spec.semi_sync or spec.self_healing else "asynchronous"
-        views = [_view(server, source) for server, source in self.topology.links()]
+        mode = "lossless semi-sync" if spec.semi_sync or spec.self_healing else "asynchronous"
+        views = [_initial_view(server, source) for server, source in self.topology.links()]
         title = self.topology.flavour.title
-        head = f"sandbox: {spec.servers} {title} servers, {how} replication with GTID"
+        head = f"sandbox: {spec.servers} {title} servers, {mode} replication with GTID"
         if spec.self_healing:
             head += f"; a killed server restarts after {_RESTART_SECONDS:g} s"
         return [head, *server_lines(views), *usage_lines(views, self._client_options)]
@@ -65,8 +65,8 @@ def start_for_serve(
 ) -> ServeSandbox:
     """Start a sandbox, by default one MySQL master and three replicas with lossless semi-sync.
 
-    Its servers live under ``directory`` (made if missing; what a killed predecessor left is removed), or in
-    a temporary folder if that path is too long for sockets. Raises SandboxError; then nothing is left.
+    The servers are created under ``directory``, or in a temporary directory if that path is too long for
+    sockets. Leftovers of a killed run are removed first. On failure, it cleans up and raises SandboxError.
     """
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     folder = directory.resolve() / "servers"
@@ -81,8 +81,8 @@ def start_for_serve(
     return ServeSandbox(topology, write_client_options(topology.accounts.application, directory))
 
 
-def _view(server: MySQLServer, source: MySQLServer | None) -> ServerView:
-    """A server as it was set up just now."""
+def _initial_view(server: MySQLServer, source: MySQLServer | None) -> ServerView:
+    """Describe a newly set up server, without querying it."""
     if source is None:
         return ServerView(server.name, server.key, server.pid, answers=True, writable=True)
     return ServerView(server.name, server.key, server.pid, answers=True, source=source.key, replicating=True)

@@ -1,8 +1,8 @@
-"""One MySQL or MariaDB server on loopback: start, stop, kill, pause, restart, query.
+"""Starts, stops, kills, pauses and queries one MySQL or MariaDB server on the loopback interface.
 
-Its folder holds ``my.cnf``, ``data/``, ``mysql.sock`` and ``error.log``. ``my.cnf`` is written from
-``options`` at each start: to change a setting, change the option and restart. The ``root`` account has no
-password and can log in through the socket only, which only our user can reach.
+The server's directory contains ``my.cnf``, ``data/``, ``mysql.sock`` and ``error.log``. ``my.cnf`` is written
+from ``options`` at each start, so to change a setting, change the option and restart. The ``root`` account
+has no password and can log in only through the socket, which only the current user can access.
 """
 
 from __future__ import annotations
@@ -42,11 +42,11 @@ __all__ = [
 ]
 
 LONGEST_FOLDER = 95
-"""Bytes: a socket path has a limit of 107, and ``/mysql.sock`` comes after the folder."""
+"""The maximum directory path length in bytes: a socket path is limited to 107, including ``/mysql.sock``."""
 
 OPTIONS_FILE = "my.cnf"
 PROCESS_FILE = "process"
-"""A file in the server's folder that identifies its process, so that another program can end it."""
+"""The file in the server's directory that identifies its process, so that another program can kill it."""
 
 START_SECONDS = 60.0
 STOP_SECONDS = 30.0
@@ -57,20 +57,20 @@ _LOG_LINES = 40
 
 Rows = list[dict[str, Any]]
 Options = Mapping[str, str | None]
-"""Settings of ``my.cnf``; a value of None is a setting without a value."""
+"""Options for ``my.cnf``. None writes the option without a value."""
 
 
 def launch(mysqld: Mysqld, folder: Path, *, die_with_parent: bool) -> Child:
-    """Start a server on its folder, without waiting for it."""
+    """Start the server in ``folder`` without waiting for it to accept connections."""
     for leftover in ("mysql.sock", "mysql.sock.lock"):
-        (folder / leftover).unlink(missing_ok=True)  # a killed server's pid may be another process's by now
+        (folder / leftover).unlink(missing_ok=True)  # the pid in a stale lock file may have been reused
     child = mysqld.spawn(
         [f"--defaults-file={folder / OPTIONS_FILE}"],
         log=folder / "error.log",
         directory=folder,
         die_with_parent=die_with_parent,
     )
-    Process.of(child.pid).write(folder / PROCESS_FILE)  # not reaped yet: it is there even if it has ended
+    Process.of(child.pid).write(folder / PROCESS_FILE)  # the pid exists until it is reaped, even after exit
     return child
 
 
@@ -80,10 +80,10 @@ def disown(child: Child | None) -> None:
 
 
 class MySQLServer:
-    """One server; its data directory is made at construction, its process by ``start``.
+    """One database server. The constructor creates its data directory, and ``start`` starts its process.
 
-    Every call blocks and is bounded; what fails raises ServerFailedError with the end of the error log.
-    Only processes that this object started are ever signalled.
+    Every call blocks and has a timeout. Failures raise ServerFailedError with the end of the error log.
+    Only processes that this object started are signalled.
     """
 
     host = LOOPBACK
@@ -93,7 +93,7 @@ class MySQLServer:
     ) -> None:
         if len(os.fsencode(folder)) > LONGEST_FOLDER:
             raise ServerFailedError(
-                f"{folder} is too long for a socket in it: at most {LONGEST_FOLDER} bytes; shorten TMPDIR"
+                f"{folder} is too long for a socket path (at most {LONGEST_FOLDER} bytes); shorten TMPDIR"
             )
         self.folder = folder
         self.data_directory = folder / "data"
@@ -116,31 +116,30 @@ class MySQLServer:
 
     @property
     def key(self) -> InstanceKey:
-        """Its address, as the other servers and orchestray use it."""
+        """The address at which orchestray and the other servers reach this server."""
         return InstanceKey(self.host, self.port)
 
     @property
     def name(self) -> str:
-        """The name of its folder."""
         return self.folder.name
 
     @property
     def pid(self) -> int:
-        """The pid of the running server. Raises ServerFailedError if it does not run."""
-        return self._running().pid
+        """The pid of the server. Raises ServerFailedError if the server is not running."""
+        return self._require_process().pid
 
     @property
     def is_running(self) -> bool:
-        """The process lives, paused or not."""
+        """Whether the server process is alive, even if it is paused."""
         return self.process is not None and self.process.is_alive
 
-    # ---- the process
+    # ---- process control
 
     def start(self, timeout_seconds: float = START_SECONDS) -> None:
-        """Start it and wait until it answers. At its first start it moves on if its port was taken."""
+        """Start the server and wait until it is reachable. The first start changes port if that is taken."""
         if self.is_running:
-            raise ServerFailedError(f"{self.key} runs already")
-        self._gone(timeout_seconds)  # reap one that was killed from outside
+            raise ServerFailedError(f"{self.key} is already running")
+        self._wait_for_exit(timeout_seconds)  # reap a process that was killed externally
         tries = 1 if self._started_once else _PORT_TRIES
         for remaining in reversed(range(tries)):
             try:
@@ -154,40 +153,44 @@ class MySQLServer:
                 return
 
     def stop(self, timeout_seconds: float = STOP_SECONDS) -> None:
-        """Shut it down; kill it if that takes too long. Does nothing if it does not run."""
-        if self._signal(signal.SIGCONT) and self._signal(signal.SIGTERM) and self._gone(timeout_seconds):
+        """Shut down the server if it is running, and kill it if the shutdown times out."""
+        if (
+            self._signal(signal.SIGCONT)
+            and self._signal(signal.SIGTERM)
+            and self._wait_for_exit(timeout_seconds)
+        ):
             return
         self.kill()
 
     def signal_kill(self) -> None:
-        """``kill -9`` without waiting: what ``kill`` does first."""
+        """Send SIGKILL without waiting for the process to exit."""
         self._signal(signal.SIGKILL)
 
     def kill(self, timeout_seconds: float = STOP_SECONDS) -> None:
-        """``kill -9``, and wait until it is gone. Does nothing if it does not run."""
+        """Send SIGKILL if the server is running, and wait for the process to exit."""
         self.signal_kill()
-        if not self._gone(timeout_seconds):
-            raise ServerFailedError(f"{self.key} ({self.process}) outlives SIGKILL by {timeout_seconds} s")
+        if not self._wait_for_exit(timeout_seconds):
+            raise ServerFailedError(f"{self.key} ({self.process}) is alive {timeout_seconds} s after SIGKILL")
 
     def pause(self) -> None:
-        """SIGSTOP, and wait until it has stopped: it keeps its connections and answers nothing."""
-        process = self._running()
+        """Send SIGSTOP and wait for it to take effect. Connections stay open, but get no response."""
+        process = self._require_process()
         self._signal(signal.SIGSTOP)
         if not process.wait_paused(STOP_SECONDS):
-            raise ServerFailedError(f"{self.key} (pid {process.pid}) did not stop at SIGSTOP")
+            raise ServerFailedError(f"{self.key} (pid {process.pid}) did not pause after SIGSTOP")
 
     def resume(self) -> None:
-        """SIGCONT after ``pause``."""
-        self._running()
+        """Resume a paused server with SIGCONT."""
+        self._require_process()
         self._signal(signal.SIGCONT)
 
     def restart(self, timeout_seconds: float = START_SECONDS) -> None:
-        """Stop it if it runs, and start it on the same data and port with ``options`` as they are now."""
+        """Restart the server with the same data and port, and the current ``options``."""
         self.stop()
         self.start(timeout_seconds)
 
     def use(self, mysqld: Mysqld) -> None:
-        """Run this program from the next start on, which upgrades the data directory."""
+        """Switch to another server binary at the next start, which upgrades the data directory."""
         self._mysqld = mysqld
 
     @property
@@ -196,18 +199,18 @@ class MySQLServer:
 
     def write_configuration(self) -> None:
         """Write ``my.cnf`` from ``options``; a running server reads it at its next start."""
-        self.configuration_file.write_text(self._configuration())
+        self.configuration_file.write_text(self._render_configuration())
         self.configuration_file.chmod(0o600)
 
     def abandon(self) -> None:
-        """Let it run on when this process ends, without a warning about it."""
+        """Let the server keep running after this process exits, without a ResourceWarning."""
         disown(self._child)
 
     # ---- queries
 
     @contextmanager
     def root(self, timeout_seconds: float = QUERY_SECONDS) -> Iterator[Connection[DictCursor]]:
-        """A connection with all privileges through the socket; each answer is awaited that long."""
+        """Open a root connection through the socket. The timeout applies to each response."""
         connection = pymysql.connect(
             user="root",
             autocommit=True,
@@ -215,10 +218,10 @@ class MySQLServer:
             cursorclass=DictCursor,
             read_timeout=timeout_seconds,
             write_timeout=timeout_seconds,
-            ssl_disabled=True,  # it takes 40 ms
+            ssl_disabled=True,  # TLS would add 40 ms
             defer_connect=True,
         )
-        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as stream:  # PyMySQL leaks its own if refused
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as stream:  # PyMySQL's would leak if refused
             stream.settimeout(_CONNECT_SECONDS)
             stream.connect(str(self.socket_path))
             connection.connect(stream)
@@ -228,7 +231,7 @@ class MySQLServer:
                 connection.close()
 
     def query(self, sql: str, arguments: Any = None, *, timeout_seconds: float = QUERY_SECONDS) -> Rows:
-        """The rows of one statement, as root. Errors are those of PyMySQL."""
+        """Run one statement as root and return its rows. PyMySQL errors are passed on."""
         with self.root(timeout_seconds) as connection, connection.cursor() as cursor:
             cursor.execute(sql, arguments)
             return list(cursor.fetchall())
@@ -240,54 +243,54 @@ class MySQLServer:
                 cursor.execute(statement)
 
     def variable(self, name: str) -> str:
-        """A global variable as text: ``variable("read_only") == "0"``."""
+        """Return a global variable as a string, such as ``"0"`` for ``read_only``."""
         with self.root() as connection, connection.cursor() as cursor:
             cursor.execute(f"SELECT @@GLOBAL.{name} AS value")
             row = cursor.fetchone()
         return str(row["value"] if row else "")
 
     def status(self, name: str) -> str:
-        """A global status counter as text; empty if there is none of that name."""
+        """Return a global status variable as a string, or "" if it does not exist."""
         rows = self.query("SHOW GLOBAL STATUS WHERE Variable_name = %s", (name,))
         return str(rows[0]["Value"]) if rows else ""
 
     def log_tail(self, lines: int = _LOG_LINES) -> str:
-        """The end of the error log."""
+        """Return the last lines of the error log."""
         try:
             text = self.error_log.read_text(errors="replace")
         except FileNotFoundError:
             return "(no error log)"
         return "\n".join(text.splitlines()[-lines:])
 
-    # ---- inside
+    # ---- internals
 
     def _start(self, timeout_seconds: float) -> None:
         self.write_configuration()
         self._child = launch(self._mysqld, self.folder, die_with_parent=self._die_with_parent)
         self.process = Process.of(self._child.pid)
         deadline = time.monotonic() + timeout_seconds
-        while not self._answers():
+        while not self._is_reachable():
             code = self._child.poll()
             if code is not None:
-                raise ServerFailedError(f"{self.key} ended with {code} at its start:\n{self.log_tail()}")
+                raise ServerFailedError(f"{self.key} exited with code {code} at startup:\n{self.log_tail()}")
             if time.monotonic() > deadline:
                 self.kill()
-                raise ServerFailedError(f"{self.key} is silent after {timeout_seconds} s:\n{self.log_tail()}")
+                raise ServerFailedError(f"{self.key} is not up after {timeout_seconds} s:\n{self.log_tail()}")
             time.sleep(0.02)
 
-    def _answers(self) -> bool:
+    def _is_reachable(self) -> bool:
         try:
             self.query("SELECT 1", timeout_seconds=_CONNECT_SECONDS)
         except (pymysql.MySQLError, OSError):
             return False
         return True
 
-    def _configuration(self) -> str:
+    def _render_configuration(self) -> str:
         settings: dict[str, str | None] = {
             **self._mysqld.settings,
             **({"user": "root"} if os.geteuid() == 0 else {}),
             "datadir": str(self.data_directory),
-            "tmpdir": str(self.folder),  # a starting server deletes the temporary tables there
+            "tmpdir": str(self.folder),  # not shared: at startup, a server deletes all temporary tables in it
             "socket": str(self.socket_path),
             "pid-file": str(self.folder / "mysqld.pid"),
             "general-log-file": str(self.general_log_file),
@@ -302,15 +305,15 @@ class MySQLServer:
         lines = (name if value is None else f'{name} = "{value}"' for name, value in settings.items())
         return "\n".join(["[mysqld]", *lines, ""])
 
-    def _running(self) -> Process:
+    def _require_process(self) -> Process:
         if self.process is None or not self.process.is_alive:
-            raise ServerFailedError(f"{self.key} does not run:\n{self.log_tail()}")
+            raise ServerFailedError(f"{self.key} is not running:\n{self.log_tail()}")
         return self.process
 
     def _signal(self, number: signal.Signals) -> bool:
         return self.process is not None and self.process.signal(number)
 
-    def _gone(self, timeout_seconds: float) -> bool:
+    def _wait_for_exit(self, timeout_seconds: float) -> bool:
         if self._child is None:
             return True
         try:

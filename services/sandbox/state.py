@@ -1,10 +1,10 @@
-"""The files in which ``orchestray sandbox`` keeps its sandbox from one command to the next.
+"""Stores the state of ``orchestray sandbox`` between commands.
 
-At most one sandbox per user. The files are readable by that user only:
+Each user has at most one sandbox. Its files are readable only by that user:
 
-    sandbox.json            where the servers' folders are, their names, their accounts
-    orchestray.conf.json    configuration with which orchestray watches it
-    app.cnf                 options with which a MySQL client logs in as the application
+    sandbox.json            the servers' location, names and accounts
+    orchestray.conf.json    an orchestray configuration for monitoring the sandbox
+    app.cnf                 MySQL client options for the application account
 
 Each server's folder has a file that identifies its process (see ``Process.write``).
 """
@@ -49,9 +49,9 @@ _COPYING_SECONDS = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Sandbox:
-    """A sandbox that is up: names of servers in the order of their making, the first master first.
+    """The saved state of a sandbox. ``servers`` is in the order of creation, with the initial master first.
 
-    While it is being started, and after a start that was cut off, ``servers`` is empty.
+    ``servers`` is empty during startup and after an interrupted start.
     """
 
     folder: Path
@@ -63,30 +63,30 @@ class Sandbox:
     version: str = ""
 
     def process(self, name: str) -> Process | None:
-        """The process last started on a server's folder, if it still runs."""
+        """Return the most recently started process of the named server, or None if it is not running."""
         process = Process.read(self.folder / name / PROCESS_FILE)
         return process if process is not None and process.is_alive else None
 
     def processes(self) -> list[Process]:
-        """All that run, those of a start that was cut off included: it may not have noted each. Containers
-        that it did not note are found by their labels."""
-        found = []
+        """Return all running server processes, including those that an interrupted start did not record.
+        Unrecorded containers are not included; ``end_containers`` finds them by label."""
+        running = []
         for file in sorted(self.folder.glob(f"*/{OPTIONS_FILE}")):
             process = self.process(file.parent.name)
             if process is None and self.kind != "docker":
                 process = Process.with_argument(f"--defaults-file={file}")
-            found += [process] if process is not None else []
-        return found
+            running += [process] if process is not None else []
+        return running
 
 
 def state_directory() -> Path:
-    """The folder of these files (XDG base directory specification)."""
+    """Return the directory for the sandbox's state files, following the XDG base directory specification."""
     base = os.environ.get("XDG_STATE_HOME") or str(Path.home() / ".local" / "state")
     return Path(base) / "orchestray" / "sandbox"
 
 
 def settings_for(account: Account, seed: InstanceKey, account_query: str) -> dict[str, Any]:
-    """The configuration keys with which orchestray watches a sandbox and changes its master."""
+    """Return the settings that orchestray needs to monitor a sandbox and fail over its master."""
     return {
         "MySQLTopologyUser": account.user,
         "MySQLTopologyPassword": account.password,
@@ -99,7 +99,7 @@ def settings_for(account: Account, seed: InstanceKey, account_query: str) -> dic
 
 
 def healing_settings(kind: str) -> dict[str, Any]:
-    """Further keys for ``--self-healing``. MariaDB has no CLONE."""
+    """Return the extra settings for ``--self-healing``. MariaDB has no CLONE, so it is not rebuilt."""
     return {
         "DurabilityPolicy": "lossless",
         "OnLastReplicaLost": "continue",
@@ -118,7 +118,7 @@ def save(state: Sandbox, directory: Path) -> None:
         "self_healing": state.self_healing,
         "version": state.version,
         "semi_sync": state.semi_sync,
-        "accounts": {name: _account(getattr(state.accounts, name)) for name in Accounts.__slots__},
+        "accounts": {name: _account_to_dict(getattr(state.accounts, name)) for name in Accounts.__slots__},
         "servers": [{"name": name, "host": key.hostname, "port": key.port} for name, key in state.servers],
     }
     _write_private(directory / _STATE_FILE, _json(content))
@@ -131,7 +131,7 @@ def save(state: Sandbox, directory: Path) -> None:
 
 
 def write_client_options(account: Account, directory: Path) -> Path:
-    """Options with which a MySQL client logs in, so that no password is shown."""
+    """Write a MySQL client option file and return its path, so that no password has to be printed."""
     file = directory / CLIENT_FILE
     client = f"[client]\nuser={account.user}\npassword={account.password}\nhost={LOOPBACK}\n"
     _write_private(file, f"{client}[mysql]\ndatabase={SCHEMA}\n")
@@ -139,7 +139,7 @@ def write_client_options(account: Account, directory: Path) -> Path:
 
 
 def load(directory: Path) -> Sandbox | None:
-    """What was saved, if anything. Raises SandboxStateError for a file that is not ours."""
+    """Load the saved sandbox, if any. Raises SandboxStateError if the file is invalid or incompatible."""
     file = directory / _STATE_FILE
     try:
         content = json.loads(file.read_text())
@@ -165,15 +165,15 @@ def load(directory: Path) -> Sandbox | None:
 
 
 def forget(state: Sandbox, directory: Path) -> None:
-    """Remove the servers' data and these files. No server may run."""
+    """Remove the servers' data and the state files. All servers must be stopped first."""
     deadline = time.monotonic() + _COPYING_SECONDS
     while state.folder.exists() and time.monotonic() < deadline:
-        shutil.rmtree(state.folder, ignore_errors=True)  # a start that was cut off may still be copying data
+        shutil.rmtree(state.folder, ignore_errors=True)  # an interrupted start may still be copying data
     for file in (_STATE_FILE, CONFIGURATION_FILE, CLIENT_FILE):
         (directory / file).unlink(missing_ok=True)
 
 
-def _account(account: Account) -> dict[str, str]:
+def _account_to_dict(account: Account) -> dict[str, str]:
     return {"user": account.user, "password": account.password}
 
 
@@ -182,7 +182,7 @@ def _json(content: object) -> str:
 
 
 def _write_private(file: Path, text: str) -> None:
-    """Replace a file at once by one that only its user may read."""
+    """Atomically replace a file with one that only the current user can read."""
     descriptor, partial = tempfile.mkstemp(dir=file.parent, prefix=f".{file.name}.")  # mode 0600
     try:
         with os.fdopen(descriptor, "w") as stream:

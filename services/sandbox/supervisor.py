@@ -1,4 +1,4 @@
-"""Restarts servers whose process has ended, as systemd would, and does nothing else."""
+"""Restarts servers whose process has exited, as systemd would."""
 
 from __future__ import annotations
 
@@ -12,17 +12,19 @@ from services.sandbox.server import START_SECONDS, MySQLServer
 __all__ = ["STOPPED_FILE", "Supervisor"]
 
 STOPPED_FILE = "stopped"
-"""While a server's folder has a file of this name, the server is not restarted."""
-_LOOK_SECONDS = 0.05
+"""A server is not restarted while its directory contains a file with this name."""
+_POLL_SECONDS = 0.05
 
 
 class Supervisor:
-    """Runs from its construction until ``stop``."""
+    """Watches servers in background threads, from construction until ``stop`` is called."""
 
     def __init__(self, servers: Iterable[MySQLServer], *, delay_seconds: float) -> None:
         self._delay_seconds = delay_seconds
         self._stopping = threading.Event()
-        self._threads = [threading.Thread(target=self._watch, args=(one,), daemon=True) for one in servers]
+        self._threads = [
+            threading.Thread(target=self._watch, args=(server,), daemon=True) for server in servers
+        ]
         for thread in self._threads:
             thread.start()
 
@@ -32,9 +34,9 @@ class Supervisor:
             thread.join(START_SECONDS)
 
     def _watch(self, server: MySQLServer) -> None:
-        while not self._stopping.wait(_LOOK_SECONDS):
+        while not self._stopping.wait(_POLL_SECONDS):
             if server.is_running or self._stopping.wait(self._delay_seconds):
                 continue
             if not (server.folder / STOPPED_FILE).exists():
-                with suppress(ServerFailedError):  # its error log has the cause
+                with suppress(ServerFailedError):  # the cause is in the server's error log
                     server.start()

@@ -1,8 +1,8 @@
-"""A replication topology of real servers: one master, its replicas, and replicas below the last of them.
+"""Sets up a replication topology: a master, its replicas, and optional replicas of the last replica.
 
-As an administrator would set it up: GTID, the master writable, replicas read-only (MySQL: super), the
-replica side of semi-sync prepared everywhere and its source side enabled on the master alone, all of it
-also in each ``my.cnf``. A server that is started again after a crash has the same settings.
+The setup is a typical one, with GTID, a writable master and read-only replicas (``super_read_only`` on
+MySQL). Replica-side semi-sync is enabled on all servers, and source-side semi-sync only on the master. The
+settings are also written to each ``my.cnf``, so they survive a crash and restart.
 """
 
 from __future__ import annotations
@@ -31,20 +31,20 @@ R = TypeVar("R")
 __all__ = ["LONGEST_TOPOLOGY_FOLDER", "MySQLTopology", "TopologySpec", "new_folder"]
 
 LONGEST_TOPOLOGY_FOLDER = 84
-"""Bytes: what a folder of servers may have, so that each has room for its socket."""
+"""The maximum length in bytes of a topology's directory path, leaving room for each server's socket."""
 
 REPLICATION_SECONDS = 60.0
-_MOST_SERVERS = 16
-_RANDOM_NAME = 10
+_MAX_SERVERS = 16
+_RANDOM_SUFFIX_LENGTH = 10
 
 
 @dataclass(frozen=True, slots=True)
 class TopologySpec:
-    """What to set up. ``replicas`` replicate from the master, ``below_last`` from the last of those.
+    """The layout of a topology: ``replicas`` replicate from the master, ``below_last`` from the last replica.
 
-    ``semi_sync="lossless"``: AFTER_SYNC, one acknowledgement awaited without end. ``options`` go into every
-    ``my.cnf``; ``replica_net_timeout`` is in seconds (None: the server's default, 60).
-    ``self_healing``: every server boots read-only and without semi-sync, for a ``DurabilityPolicy``.
+    ``semi_sync="lossless"`` means AFTER_SYNC with one acknowledgement and no timeout. ``options`` are added
+    to every ``my.cnf``. ``replica_net_timeout`` is in seconds; None keeps the server's default of 60.
+    With ``self_healing``, every server boots read-only and without semi-sync, for a ``DurabilityPolicy``.
     """
 
     replicas: int = 3
@@ -55,10 +55,10 @@ class TopologySpec:
     self_healing: bool = False
 
     def __post_init__(self) -> None:
-        if self.replicas < 0 or self.below_last < 0 or self.servers > _MOST_SERVERS:
-            raise SandboxError(f"{self.servers} servers are too many or too few: 1 to {_MOST_SERVERS}")
+        if self.replicas < 0 or self.below_last < 0 or self.servers > _MAX_SERVERS:
+            raise SandboxError(f"cannot create {self.servers} servers: a sandbox has 1 to {_MAX_SERVERS}")
         if not self.replicas and (self.below_last or self.semi_sync):
-            raise SandboxError("without a replica there is none to replicate from, and none to acknowledge")
+            raise SandboxError("semi-sync and an intermediate master each need at least one replica")
 
     @property
     def servers(self) -> int:
@@ -66,9 +66,9 @@ class TopologySpec:
 
 
 class MySQLTopology:
-    """Servers in sub-folders of ``folder``; ``start`` makes them, ``stop`` ends them and removes the folder.
+    """A set of replicating servers in subdirectories of ``folder``, created by ``start``.
 
-    ``master``, ``replicas`` and ``below`` are as they were set up, whatever has changed since.
+    ``master``, ``replicas`` and ``below`` reflect the initial setup, not later topology changes.
     """
 
     def __init__(self, mysqld: Mysqld, folder: Path, spec: TopologySpec, *, die_with_parent: bool) -> None:
@@ -86,37 +86,37 @@ class MySQLTopology:
 
     @property
     def servers(self) -> tuple[MySQLServer, ...]:
-        """All of them, the master first."""
+        """All servers, starting with the master."""
         return (self.master, *self.replicas, *self.below)
 
     @property
     def account_query(self) -> str:
-        """For ``ReplicationCredentialsQuery``."""
+        """The value for ``ReplicationCredentialsQuery``."""
         return (MARIADB if self.spec.self_healing else self.flavour).account_query
 
     def links(self) -> list[tuple[MySQLServer, MySQLServer | None]]:
-        """Each server with the one it was made to replicate from."""
+        """Return each server with its initial replication source (None for the master)."""
         direct = [(replica, self.master) for replica in self.replicas]
         return [(self.master, None), *direct, *((leaf, self.replicas[-1]) for leaf in self.below)]
 
     def server(self, key: InstanceKey) -> MySQLServer:
-        """The one of that name. Raises KeyError."""
+        """Return the server with this instance key. Raises KeyError."""
         return {server.key: server for server in self.servers}[key]
 
     def start(self) -> MySQLTopology:
-        """Make and start everything, side by side, and wait until all replicas have what the master has.
+        """Create and start all servers in parallel, and wait until every replica has caught up.
 
-        Raises ServerFailedError or ReplicationFailedError; then, or when it is interrupted, nothing is left.
+        Raises ServerFailedError or ReplicationFailedError. A failed or interrupted start is cleaned up.
         """
         try:
             names = [
                 "master",
                 *(f"replica{n}" for n in range(1, self.spec.replicas + self.spec.below_last + 1)),
             ]
-            made = _side_by_side(self._make, names)
-            self.master, direct = made[0], 1 + self.spec.replicas
-            self.replicas, self.below = tuple(made[1:direct]), tuple(made[direct:])
-            _side_by_side(lambda link: self._replicate(*link), self.links())
+            servers = _map_in_parallel(self._make, names)
+            self.master, direct = servers[0], 1 + self.spec.replicas
+            self.replicas, self.below = tuple(servers[1:direct]), tuple(servers[direct:])
+            _map_in_parallel(lambda link: self._replicate(*link), self.links())
             self._await_replication()
         except BaseException:
             self.stop()
@@ -124,27 +124,27 @@ class MySQLTopology:
         return self
 
     def stop(self) -> None:
-        """Kill every server at once and remove the folder: the data are made to be thrown away."""
+        """Kill all servers and remove the directory. The disposable data needs no clean shutdown."""
         with self._making:
-            made = list(self._made)
-        for server in made:
+            servers = list(self._made)
+        for server in servers:
             server.signal_kill()
-        for server in made:
+        for server in servers:
             server.kill()
         shutil.rmtree(self.folder, ignore_errors=True)
 
     def abandon(self) -> None:
-        """Leave the servers running when this process ends; they are not ours from now on."""
+        """Give up ownership of the servers, so that they keep running after this process exits."""
         for server in self._made:
             server.abandon()
 
     def error_logs(self) -> str:
-        """The ends of all error logs, for a report of a failure."""
+        """Return the last lines of every server's error log, for a failure report."""
         return "\n".join(
             f"--- {server.folder.name} {server.key}\n{server.log_tail()}" for server in self._made
         )
 
-    # ---- inside
+    # ---- internals
 
     def _new_server(self, name: str, options: Options) -> MySQLServer:
         return MySQLServer(self._mysqld, self.folder / name, options, die_with_parent=self._die_with_parent)
@@ -190,41 +190,41 @@ class MySQLTopology:
         replica.write_configuration()
 
     def _await_replication(self) -> None:
-        """A first transaction, and every replica has it; the master counts all semi-sync replicas."""
+        """Wait for the semi-sync replicas to connect, then for a first transaction to reach every replica."""
         deadline = time.monotonic() + REPLICATION_SECONDS
         if self.spec.semi_sync:
             wanted = str(len(self.replicas))
-            _await(
+            _wait_until(
                 lambda: self.master.status(self.flavour.semi_sync_clients) == wanted,
                 deadline,
-                lambda: self._stuck(f"not all of {wanted} semi-sync replicas are connected"),
+                lambda: self._timeout_error(f"the master does not have all {wanted} semi-sync replicas"),
             )
         self.master.execute(f"CREATE DATABASE {SCHEMA}")
         variable = self.flavour.executed
         executed = self.master.variable(variable)
-        _await(
+        _wait_until(
             lambda: all(server.variable(variable) == executed for server in self.servers),
             deadline,
-            lambda: self._stuck(f"not every replica has executed {executed}"),
+            lambda: self._timeout_error(f"not every replica has executed {executed}"),
         )
 
-    def _stuck(self, what: str) -> ReplicationFailedError:
+    def _timeout_error(self, what: str) -> ReplicationFailedError:
         return ReplicationFailedError(f"{what} after {REPLICATION_SECONDS} s\n{self.error_logs()}")
 
 
 def new_folder(prefix: str) -> Path:
-    """A new private folder for servers: in TMPDIR, unless that is too long a path for sockets."""
+    """Create a private directory for servers in TMPDIR, or in /tmp if TMPDIR is too long for socket paths."""
     wanted = tempfile.gettempdir()
-    short_enough = len(os.fsencode(wanted)) + len(prefix) + _RANDOM_NAME < LONGEST_TOPOLOGY_FOLDER
+    short_enough = len(os.fsencode(wanted)) + len(prefix) + _RANDOM_SUFFIX_LENGTH < LONGEST_TOPOLOGY_FOLDER
     return Path(tempfile.mkdtemp(prefix=prefix, dir=wanted if short_enough else "/tmp"))  # noqa: S108
 
 
-def _side_by_side(work: Callable[[T], R], items: Iterable[T]) -> list[R]:
-    with ThreadPoolExecutor(max_workers=_MOST_SERVERS, thread_name_prefix="sandbox") as pool:
+def _map_in_parallel(work: Callable[[T], R], items: Iterable[T]) -> list[R]:
+    with ThreadPoolExecutor(max_workers=_MAX_SERVERS, thread_name_prefix="sandbox") as pool:
         return list(pool.map(work, items))
 
 
-def _await(condition: Callable[[], bool], deadline: float, failure: Callable[[], Exception]) -> None:
+def _wait_until(condition: Callable[[], bool], deadline: float, failure: Callable[[], Exception]) -> None:
     while not condition():
         if time.monotonic() > deadline:
             raise failure()
