@@ -34,7 +34,7 @@ async def session(call: ToCall) -> Response:
     found: sessions.Session = {
         "User": call.caller.user,
         "MayChange": not why_not,
-        "NoRecoveryReason": why_not,
+        "WhyNot": why_not,
         "Node": shown_names(call.node.status(), call.node.acting())[0],
         "Version": VERSION,
         "URLPrefix": call.api.url_prefix,

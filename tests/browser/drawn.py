@@ -88,7 +88,7 @@ def draw(browser: Browser, path: str, clusters: Sequence[State], servers: Sequen
         "v2/session": {
             "User": "",
             "MayChange": True,
-            "NoRecoveryReason": "",
+            "WhyNot": "",
             "Version": "1",
             "Time": _NOW,
             "Message": "",

@@ -151,7 +151,7 @@ def _call(api: Api, command: Command, path: str, *, may_be_missing: bool = False
 def _explain_unauthorized(api: Api, response: Any) -> Any:
     if response.get("Message") == "Unauthorized":
         with contextlib.suppress(ClientError, NoSuchRouteError, KeyError, TypeError):
-            if why := api.get("v2/session", may_be_missing=True)["NoRecoveryReason"]:
+            if why := api.get("v2/session", may_be_missing=True)["WhyNot"]:
                 return {**response, "Message": f"Unauthorized: {why}"}
     return response
 

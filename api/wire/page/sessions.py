@@ -11,7 +11,7 @@ class Session(TypedDict):
     User: str
     """Empty if the authentication method does not identify users."""
     MayChange: bool
-    NoRecoveryReason: str
+    WhyNot: str
     """The reason why this user is not allowed to make changes."""
     Node: str
     Version: str

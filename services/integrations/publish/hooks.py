@@ -9,7 +9,6 @@ A command that ends with ``&`` runs in the background, with a longer timeout, an
 
 from __future__ import annotations
 
-import asyncio
 import os
 import re
 from collections.abc import Awaitable, Callable, Mapping
@@ -110,12 +109,10 @@ class HookPolicy:
 class HookRunner:
     """Runs hooks on a single event loop, calling ``policy`` for each event to get the current settings."""
 
-    def __init__(
-        self, policy: Callable[[], HookPolicy], background: set[asyncio.Task[str]] | None = None
-    ) -> None:
+    def __init__(self, policy: Callable[[], HookPolicy], background: TaskSet | None = None) -> None:
         """Create a runner. ``background`` is meant to let runners share the limit on background hooks."""
         self._policy = policy
-        self._asynchronous = TaskSet()
+        self._asynchronous = TaskSet() if background is None else background
 
     def has(self, kind: HookKind) -> bool:
         return any(map(_is_runnable, self._policy().commands.get(kind, ())))

@@ -163,5 +163,5 @@ async def test_a_user_who_may_only_look_is_told_so(tmp_path: Path) -> None:
         assert (await http.get("/web/nodes")).status_code == 401
         found = (await http.get("/api/v2/session", auth=("readonly", "any"))).json()
         assert (found["User"], found["MayChange"]) == ("readonly", False)
-        assert found["NoRecoveryReason"] == "readonly has read-only access: log in as HTTPAuthUser"
+        assert found["WhyNot"] == "readonly has read-only access: log in as HTTPAuthUser"
         assert (await http.get("/api/v2/session", auth=("dba", "x"))).json()["MayChange"]
