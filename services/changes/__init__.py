@@ -1,4 +1,4 @@
 """The lifecycle that every cluster change goes through: failovers, repairs and requested operations.
 
-``runner`` is the entry point. This package knows neither when a change is due nor what its plan is.
+``runner`` is the entry point. Other packages decide when a change is needed and supply its plan.
 """

@@ -23,7 +23,7 @@ __all__ = ["AccountChecks"]
 
 
 class AccountChecks:
-    """Tries each account at most once on each server."""
+    """Checks replication accounts, with at most one login attempt per account and server."""
 
     def __init__(self, env: Environment) -> None:
         self._env = env
@@ -33,27 +33,28 @@ class AccountChecks:
     async def check(
         self, step: Step, account: ReplicationAccount, model: Instance, *, is_in_use: bool
     ) -> None:
-        """``model`` is a replica for comparison. Raises StepFailedError if ``step.source`` will refuse."""
-        refusal = await self._refusal(step.source, account)
-        if refusal == "":
+        """Raise StepFailedError if the new source rejects the account. ``model`` is a reference replica."""
+        rejection = await self._login_error(step.source, account)
+        if rejection == "":
             return
-        who = f"the replication account {account.user}"
-        if refusal and model.receiver_state is ThreadState.RUNNING and not account.certificate:
-            if await self._refusal(model.master_key, account) == "":
+        label = f"the replication account {account.user}"
+        if rejection and model.receiver_state is ThreadState.RUNNING and not account.certificate:
+            if await self._login_error(model.master_key, account) == "":
                 raise StepFailedError(
-                    step, f"{step.source} refuses {who} ({refusal}): set it up as on {model.master_key}"
+                    step,
+                    f"{step.source} refuses {label} ({rejection}): configure it as on {model.master_key}",
                 )
-            if not is_in_use and await self._is_wrong(account, model):
+            if not is_in_use and await self._has_bad_credentials(account, model):
                 raise StepFailedError(
-                    step, f"{step.source} refuses {who} ({refusal}): check ReplicationCredentialsQuery"
+                    step, f"{step.source} refuses {label} ({rejection}): check ReplicationCredentialsQuery"
                 )
-        self.notes.add(f"{who} was not checked on {step.source}: it cannot log in from this node")
+        self.notes.add(f"{label} was not checked on {step.source}: it cannot log in from this node")
 
-    async def _is_wrong(self, account: ReplicationAccount, model: Instance) -> bool:
-        """A working replica has another password, or connects from the same address as this node."""
-        kept = await read_account(await self._env.sessions.on(model.key))
-        if kept is not None and kept.user == account.user and kept.password:
-            return kept.password != account.password
+    async def _has_bad_credentials(self, account: ReplicationAccount, model: Instance) -> bool:
+        """Return whether a working replica uses a different password or connects from this node's address."""
+        in_use = await read_account(await self._env.sessions.on(model.key))
+        if in_use is not None and in_use.user == account.user and in_use.password:
+            return in_use.password != account.password
         if model.allow_tls and (model.replication_tls.certificate or self._env.login.tls is None):
             return False
         source = await self._env.sessions.on(model.master_key)
@@ -64,8 +65,8 @@ class AccountChecks:
         ]
         return len(hosts) > 1 and len(set(hosts)) == 1
 
-    async def _refusal(self, key: InstanceKey, account: ReplicationAccount) -> str | None:
-        """Why the server refuses the account: "" if it does not, None if that is unknown."""
+    async def _login_error(self, key: InstanceKey, account: ReplicationAccount) -> str | None:
+        """Return why the server rejects the account, "" if it accepts it, or None if that is unknown."""
         if (key, account) not in self._logins:
             self._logins[key, account] = asyncio.ensure_future(self._log_in(key, account))
         return await self._logins[key, account]

@@ -1,4 +1,4 @@
-"""What a kind of change supplies to the runner, and what it gets from it."""
+"""Defines the interface between the change runner and each kind of change."""
 
 from __future__ import annotations
 
@@ -28,26 +28,26 @@ __all__ = ["Change", "ChangeObserver", "ChangeRun", "Conclusion", "Registration"
 
 
 class ChangeObserver(FreshViews, Protocol):
-    """Receives what happens: the Leader actor passes it on."""
+    """Receives notifications about running changes. The Leader actor forwards them."""
 
     def event(self, kind: str, message: str, instance: InstanceKey, cluster: str) -> None: ...
 
     def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:
-        """The cluster has another master: its identity goes with it, from now on."""
+        """Report a promotion, so that the cluster id moves to the new master."""
         ...
 
     def changed(self, keys: tuple[InstanceKey, ...]) -> None:
-        """These servers were changed: poll them again."""
+        """Request a new poll of the servers that were changed."""
         ...
 
     def poll_again(self, key: InstanceKey) -> None:
-        """Poll this server and its replicas now, and have the result considered."""
+        """Poll a server and its replicas immediately, and have the result analyzed."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Registration:
-    """How the store lists a change."""
+    """The values under which a change is registered in the store."""
 
     entry: AnalysisEntry
     type: str
@@ -56,7 +56,7 @@ class Registration:
 
 @dataclass(slots=True, kw_only=True)
 class ChangeRun:
-    """A registered change while it is carried out or resumed."""
+    """The context of a registered change that is being executed or resumed."""
 
     recovery: Recovery
     settings: EffectiveSettings
@@ -78,19 +78,19 @@ class ChangeRun:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Conclusion:
-    """How a change ended."""
+    """The outcome of a change, and the follow-up work that it requires."""
 
     outcome: RecoveryOutcome
     summary: str
-    """One line, for the audit and the events."""
+    """A one-line summary for the audit log and the event log."""
     refusal: str
-    """The error for the caller; "" if the change was made."""
+    """The error message for the caller, or "" if the change succeeded."""
     for_hooks: ChangeResult | None
-    """None: no hooks follow."""
+    """The result to pass to the post-change hooks, or None to skip them."""
     afterwards: Callable[[], Awaitable[None]]
-    """Runs once the store has the outcome, while the cluster is still locked."""
+    """A callback that runs after the outcome is stored, while the cluster is still locked."""
     blocks: bool = False
-    """It blocks automatic recoveries for ``RecoveryPeriodBlockSeconds``."""
+    """Whether the change blocks automatic recoveries for ``RecoveryPeriodBlockSeconds``."""
     event: str = "recovery"
 
 
@@ -99,17 +99,17 @@ Resume = Callable[[ChangeRun, Sequence[JournalEntry]], Awaitable[Conclusion]]
 
 
 class Change(ABC):
-    """One failover, repair or operation. The methods are in the order in which the runner calls them."""
+    """A failover, repair or operation. The runner calls the methods in the order of their definition."""
 
     state: State
-    """The state in which it locks its cluster."""
+    """The state that the cluster enters when the change locks it."""
     is_automatic = False
     skips_hooks = False
     hooks_before: Sequence[HookKind] = ()
     successor = NO_KEY
-    """If it is known before the hooks run."""
+    """The new master, if it is known before the hooks run."""
     sessions: Sessions | None = None
-    """If they were opened in advance."""
+    """The MySQL sessions to use, if they were opened in advance."""
 
     def __init__(self, view: ClusterView, subject: InstanceKey, title: str) -> None:
         self.view, self.subject, self.title = view, subject, title
@@ -120,28 +120,28 @@ class Change(ABC):
 
     @abstractmethod
     def scope(self) -> AbstractAsyncContextManager[None]:
-        """Surrounds all that follows, under the lock."""
+        """Return a context manager that wraps all later calls. It is entered with the cluster locked."""
 
     @abstractmethod
     async def confirm(self) -> Registration:
-        """Check that the change is still needed. Raises ChangeRefusedError."""
+        """Check that the change is still needed, and raise ChangeRefusedError if it is not."""
 
     @abstractmethod
     def hook_facts(self, recovery: Recovery) -> HookContext | None:
-        """None if it has no hooks."""
+        """Return the context to pass to the hooks, or None if the change has no hooks."""
 
     @abstractmethod
     async def begin(self, run: ChangeRun) -> None:
-        """Note why the change is made. Raises ChangeRefusedError to veto it."""
+        """Record the reason for the change, or raise ChangeRefusedError to veto it."""
 
     @abstractmethod
     async def refresh(self, run: ChangeRun, hook_seconds: float) -> None:
-        """Read the cluster again, because hooks have run. Raises ChangeRefusedError to veto the change."""
+        """Reread the cluster after the hooks have run. Raise ChangeRefusedError to veto the change."""
 
     @abstractmethod
     async def execute(self, run: ChangeRun) -> Conclusion:
-        """Run the plan, which verifies itself and is rolled back if it fails."""
+        """Execute and verify the plan, and roll it back if it fails."""
 
     @abstractmethod
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
-        """In place of ``execute``."""
+        """Return the conclusion of a vetoed change. The runner calls this instead of ``execute``."""

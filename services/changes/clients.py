@@ -1,4 +1,4 @@
-"""The clients of a cluster, as far as a proxy can make them wait. No failure of a proxy is raised here."""
+"""Defines how a change pauses client traffic through a proxy. Proxy failures are never raised."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ __all__ = ["WITHOUT_PROXY", "Clients"]
 
 class Clients(Protocol):
     def kept_from_failed(self, cluster_id: str) -> AbstractContextManager[None]:
-        """Around a recovery: the failed master gets no new work. Nothing is waited for."""
+        """Route no new traffic to the failed master during a recovery. This does not wait for the proxy."""
         ...
 
     def held(
         self, cluster_id: str, old: InstanceKey, new: InstanceKey, note: Callable[[str], Awaitable[None]]
     ) -> AbstractAsyncContextManager[None]:
-        """Around the switch of a takeover. Entered when running transactions have ended, or their time is up.
+        """Pause clients during a takeover's switch, once running transactions have finished or timed out.
 
-        Then clients go on with ``new``; after an error with ``old``.
+        On exit, traffic resumes on ``new``, or on ``old`` after an error.
         """
         ...
 

@@ -1,4 +1,4 @@
-"""The lock that a change holds on its cluster, from its start to its end."""
+"""Provides the lock that a change holds on its cluster for as long as it runs."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ __all__ = ["ClusterLock", "ClusterLocks"]
 
 @dataclass(slots=True, eq=False)
 class ClusterLock:
-    """``what`` names the holder for operators."""
+    """A lock on one or more clusters. ``what`` describes the holder in messages for operators."""
 
     holds: Sequence[Hold]
     what: str
     since: str
     failed_master: InstanceKey = NO_KEY
-    """Set while a failover waits for this lock."""
+    """The failed master, if a failover is waiting for this lock."""
     cancelled_by: str = ""
 
     @property
@@ -31,13 +31,13 @@ class ClusterLock:
         return self.holds[0].state in (State.OPERATING, State.REPAIRING)
 
     def stop_reason(self) -> str:
-        """Why the holder has to end before its next step; "" if it may go on."""
+        """Return why the holder must stop before its next step, or "" if it may continue."""
         if self.cancelled_by:
             return f"cancelled by {self.cancelled_by}"
-        return "a recovery of the cluster is due" if self.failed_master != NO_KEY else ""
+        return "a recovery of the cluster is pending" if self.failed_master != NO_KEY else ""
 
     def advance(self, state: State) -> None:
-        """Only a failover has several states."""
+        """Move to ``state`` if the transition is allowed. Only a failover has more than one state."""
         if state in TRANSITIONS[self.holds[0].state]:
             self.holds[0].move_to(state)
 
@@ -46,7 +46,7 @@ class ClusterLock:
 
 
 class ClusterLocks:
-    """Belongs to the leader's event loop."""
+    """Manages the locks of all clusters. Use it only from the leader's event loop."""
 
     def __init__(self, states: ClusterStates, poll_again: Callable[[InstanceKey], None]) -> None:
         self._states = states
@@ -54,17 +54,17 @@ class ClusterLocks:
         self._locks: dict[str, ClusterLock] = {}
 
     def acquire(self, cluster_ids: Sequence[str], what: str, state: State) -> ClusterLock:
-        """All of the clusters, or none. Raises ClusterHeldError."""
-        assert all(cluster_ids), "a cluster without an id cannot be held"
+        """Lock all the clusters, or raise ClusterHeldError without locking any."""
+        assert all(cluster_ids), "cannot lock a cluster that has no id"
         for cluster_id in cluster_ids:
             if not self.is_free(cluster_id, state):
-                raise ClusterHeldError(self._holder_of(cluster_id))
-        lock = ClusterLock([self._states.enter(one, state) for one in cluster_ids], what, utc_now())
+                raise ClusterHeldError(self._why_locked(cluster_id))
+        lock = ClusterLock([self._states.enter(id_, state) for id_ in cluster_ids], what, utc_now())
         self._locks.update(dict.fromkeys(cluster_ids, lock))
         return lock
 
     def release(self, lock: ClusterLock) -> None:
-        """A failover that became due meanwhile is considered at once."""
+        """Release the lock. If a failover is waiting for it, poll the failed master again immediately."""
         for hold in lock.holds:
             del self._locks[hold.cluster]
             hold.end()
@@ -73,7 +73,7 @@ class ClusterLocks:
 
     @contextmanager
     def hold(self, cluster_id: str, what: str) -> Iterator[ClusterLock]:
-        """For a short intervention that needs no journal. Raises ClusterHeldError."""
+        """Lock a cluster for a short action that needs no journal. Raises ClusterHeldError."""
         lock = self.acquire([cluster_id], what, State.OPERATING)
         try:
             yield lock
@@ -81,23 +81,23 @@ class ClusterLocks:
             self.release(lock)
 
     def is_free(self, cluster_id: str, state: State) -> bool:
-        """Whether a change that begins in this state can acquire the lock."""
+        """Return whether a change that starts in ``state`` can lock the cluster."""
         return self._states.may_enter(cluster_id, state)
 
     def yielding(self, cluster_id: str) -> ClusterLock | None:
-        """The cluster's lock, if an operation or a repair holds it."""
+        """Return the cluster's lock if an operation or a repair holds it, otherwise None."""
         lock = self._locks.get(cluster_id)
         return lock if lock is not None and lock.yields_to_failover else None
 
     def preempt(self, cluster_id: str, failed: InstanceKey) -> NoRecoveryReason | None:
-        """Ask the holder to stop for a failover. Returns why that has to wait; None if it need not."""
+        """Ask the lock holder to stop for a failover. Return why the failover must wait, or None."""
         lock = self.yielding(cluster_id)
         if lock is None:
             return None
         lock.failed_master = failed
         return NoRecoveryReason("held", str(lock))
 
-    def _holder_of(self, cluster_id: str) -> str:
+    def _why_locked(self, cluster_id: str) -> str:
         if lock := self.yielding(cluster_id):
             return f"the cluster is {lock}"
         if cluster_id in self._states.recovering():

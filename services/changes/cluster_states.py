@@ -1,22 +1,21 @@
-"""What is being done about each cluster: one activity at a time, and the one record of it.
+"""Tracks the current activity of each cluster in a state machine. A cluster has one activity at a time.
 
-Theory of operation. An activity begins when it ``enter``s a state, and gets a ``Hold``. With that it moves on
-to its next states, and ends: then the cluster is WATCHED again. ``TRANSITIONS`` lists every move that is
-allowed, with its cause. Any other move fails an assertion and changes nothing. So these hold, whatever is
-interrupted where:
+An activity starts by calling ``enter``, which returns a ``Hold``. It uses the hold to advance through its
+states and to end, which returns the cluster to WATCHED. ``TRANSITIONS`` lists every allowed transition with
+its cause. Any other transition fails an assertion and has no effect. These invariants therefore survive any
+interruption:
 
-1. A cluster has at most one hold, and only that hold moves it on.
-2. The first change of a recovery comes after its registration in the store: CHANGING is reached through
-   PREPARING only.
-3. An activity yields to another one only where the table says so (HELD_DOWN, RESTORING_WITNESS). That has
-   ended its hold, so ending it again changes nothing.
-4. Every state leads back to WATCHED in one move. A recovery that was interrupted while CHANGING is open in
-   the store's journal, which outlives this process; it is taken up from there as RESUMING.
+1. A cluster has at most one hold, and only that hold can advance its state.
+2. A recovery is registered in the store before it changes a server: only PREPARING leads to CHANGING.
+3. An activity can be preempted only where the table allows it (HELD_DOWN, RESTORING_WITNESS). Preemption ends
+   its hold, so ending the hold again has no effect.
+4. Every state has a direct transition to WATCHED. A recovery that is interrupted in CHANGING stays open in
+   the store's journal, which outlives this process, and is later continued in RESUMING.
 
-What only delays a recovery (a downtime, a block, the pause after a failed attempt, a dispute among the raft
-members) is not a state: ``preconditions`` and ``member_views`` evaluate it for each new view of the cluster.
+Conditions that only delay a recovery (a downtime, a block, the backoff after a failed attempt, disagreement
+among raft members) are not states. ``preconditions`` and ``member_views`` evaluate them for each new view.
 
-Clusters are identified by their id, or by their master while they have none (``name_of``).
+A cluster is identified by its id, or by its master's address until it has an id.
 """
 
 from __future__ import annotations
@@ -46,55 +45,55 @@ class State(Enum):
 _RECOVERING = frozenset({State.CONFIRMING, State.PREPARING, State.CHANGING, State.RESUMING})
 
 _RECOVERIES = {
-    State.CONFIRMING: "its master is dead, or an operator requests it: raft members and store have to agree",
-    State.RESUMING: "the store has an open recovery: it is completed or rolled back",
+    State.CONFIRMING: "the master is dead, or a recovery was requested: raft members and store must agree",
+    State.RESUMING: "the store has an unfinished recovery, which must be completed or rolled back",
 }
-_BEGINNINGS = {
-    State.IDENTIFYING: "its master was down at the first poll: the store gives the cluster an id",
-    State.CHECKING_BY_WITNESS: "its master is unreachable: a replica's receiver is restarted to test it",
-    State.RESTORING_WITNESS: "an interrupted check left a replica's receiver changed: it is put back",
-    State.OPERATING: "an operator requests a change of the topology: a failover ends it early",
-    State.REPAIRING: "a failure calls for a change without a promotion: a failover ends it early",
+_INITIAL_STATES = {
+    State.IDENTIFYING: "the master was down at the first poll, so the store assigns the cluster an id",
+    State.CHECKING_BY_WITNESS: "the master is unreachable, so a replica's IO thread is restarted to test it",
+    State.RESTORING_WITNESS: "an interrupted test left a replica's IO thread modified, so it is restored",
+    State.OPERATING: "an operator requested a topology change, which a failover can preempt",
+    State.REPAIRING: "a failure needs a repair without a promotion, which a failover can preempt",
     **_RECOVERIES,
 }
 
 TRANSITIONS: Mapping[State, Mapping[State, str]] = {
     State.WATCHED: {
-        State.HELD_DOWN: "a failure has to last, or to be confirmed by another poll, which is scheduled",
-        **_BEGINNINGS,
+        State.HELD_DOWN: "a failure must persist or be confirmed, so another poll is scheduled",
+        **_INITIAL_STATES,
     },
-    State.HELD_DOWN: {State.WATCHED: "the scheduled poll is due", **_BEGINNINGS},
-    State.IDENTIFYING: {State.WATCHED: "the cluster has an id, or cannot get one"},
-    State.CHECKING_BY_WITNESS: {State.WATCHED: "the witness has reported"},
+    State.HELD_DOWN: {State.WATCHED: "the scheduled poll is due", **_INITIAL_STATES},
+    State.IDENTIFYING: {State.WATCHED: "the cluster was assigned an id, or the assignment failed"},
+    State.CHECKING_BY_WITNESS: {State.WATCHED: "the witness test has finished"},
     State.RESTORING_WITNESS: {
-        State.WATCHED: "the receiver is as it was, or the replica cannot be reached",
-        # These do not wait: their session on the replica ends the one that puts it back.
-        State.CHECKING_BY_WITNESS: _BEGINNINGS[State.CHECKING_BY_WITNESS],
+        State.WATCHED: "the IO thread was restored, or the replica is unreachable",
+        # These activities need not wait: their session on the replica kills the restoring session.
+        State.CHECKING_BY_WITNESS: _INITIAL_STATES[State.CHECKING_BY_WITNESS],
         **_RECOVERIES,
     },
-    State.OPERATING: {State.WATCHED: "the operation has ended; a recovery that became due is considered now"},
-    State.REPAIRING: {State.WATCHED: "the repair has ended; a failover that became due is considered now"},
+    State.OPERATING: {State.WATCHED: "the operation has finished, and any pending recovery is evaluated"},
+    State.REPAIRING: {State.WATCHED: "the repair has finished, and any pending failover is evaluated"},
     State.CONFIRMING: {
         State.PREPARING: "the store has registered the recovery",
-        State.WATCHED: "refused by the raft members or the store: nothing was done",
+        State.WATCHED: "the raft members or the store refused the recovery, and no server was changed",
     },
     State.PREPARING: {
-        State.CHANGING: "the first intent goes to the journal",
-        State.WATCHED: "vetoed or interrupted: no server was changed",
+        State.CHANGING: "the first intent is written to the journal",
+        State.WATCHED: "the recovery was vetoed or interrupted before it changed a server",
     },
-    State.CHANGING: {State.WATCHED: "promoted, rolled back, or interrupted with its journal open"},
-    State.RESUMING: {State.WATCHED: "completed, rolled back, or interrupted again"},
+    State.CHANGING: {State.WATCHED: "the recovery completed, was rolled back, or was left unfinished"},
+    State.RESUMING: {State.WATCHED: "the recovery completed, was rolled back, or was interrupted again"},
 }
-"""From each state the possible next ones, with the cause. Those that can follow WATCHED begin an activity."""
+"""Maps each state to its next states and their causes. The states that follow WATCHED start an activity."""
 
 
 def name_of(cluster: Cluster) -> str:
-    """The name under which the states of a cluster are kept."""
+    """Return the key under which a cluster's state is tracked: its id, or else its master's address."""
     return cluster.id or str(cluster.master_key)
 
 
 class Hold:
-    """One activity on a cluster, from ``ClusterStates.enter`` to ``end``."""
+    """The handle of one activity on a cluster, valid from ``ClusterStates.enter`` until ``end``."""
 
     def __init__(self, states: ClusterStates, cluster: str, state: State) -> None:
         self._states = states
@@ -102,20 +101,17 @@ class Hold:
         self.state = state
 
     def move_to(self, state: State) -> None:
-        """Go on to the next state of this activity."""
         assert self._states.hold_of(self.cluster) is self, f"{self.cluster}: {self.state.value} has ended"
-        assert state not in TRANSITIONS[State.WATCHED], f"{state.value} begins an activity"
-        _check(self.cluster, self.state, state)
+        assert state not in TRANSITIONS[State.WATCHED], f"{state.value} can only start a new activity"
+        _check_transition(self.cluster, self.state, state)
         self.state = state
 
     def end(self) -> None:
-        """The cluster is WATCHED again, unless this activity has ended before."""
+        """Return the cluster to WATCHED, unless this activity has already ended."""
         self._states.end(self)
 
 
 class ClusterStates:
-    """The state of every cluster."""
-
     def __init__(self) -> None:
         self._holds: dict[str, Hold] = {}
 
@@ -127,25 +123,24 @@ class ClusterStates:
         return State.WATCHED if hold is None else hold.state
 
     def recovering(self) -> frozenset[str]:
-        """The clusters of which a recovery is running."""
         return frozenset(cluster for cluster, hold in self._holds.items() if hold.state in _RECOVERING)
 
     def may_enter(self, cluster: str, state: State) -> bool:
-        """Whether the activity that begins with ``state`` may begin now."""
+        """Return whether an activity can start in ``state`` on the cluster."""
         return state in TRANSITIONS[State.WATCHED] and state in TRANSITIONS[self.of(cluster)]
 
     def enter(self, cluster: str, state: State) -> Hold:
-        """Begin an activity. The one that yields to it, if any, has ended."""
-        assert state in TRANSITIONS[State.WATCHED], f"{state.value} does not begin an activity"
-        _check(cluster, self.of(cluster), state)
+        """Start an activity. This ends the hold of any activity that it preempts."""
+        assert state in TRANSITIONS[State.WATCHED], f"an activity cannot start in state {state.value}"
+        _check_transition(cluster, self.of(cluster), state)
         hold = self._holds[cluster] = Hold(self, cluster, state)
         return hold
 
     def end(self, hold: Hold) -> None:
         if self._holds.get(hold.cluster) is hold:
-            _check(hold.cluster, hold.state, State.WATCHED)
+            _check_transition(hold.cluster, hold.state, State.WATCHED)
             del self._holds[hold.cluster]
 
 
-def _check(cluster: str, state: State, following: State) -> None:
-    assert following in TRANSITIONS[state], f"{cluster}: {state.value} is never followed by {following.value}"
+def _check_transition(cluster: str, state: State, target: State) -> None:
+    assert target in TRANSITIONS[state], f"{cluster}: invalid transition from {state.value} to {target.value}"

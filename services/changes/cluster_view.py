@@ -1,4 +1,4 @@
-"""A cluster at one moment, with its problems: what a decision about a recovery is based on."""
+"""Defines the cluster snapshot on which recovery decisions are based."""
 
 from __future__ import annotations
 
@@ -17,26 +17,26 @@ __all__ = ["ClusterView", "FreshViews"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterView:
-    """A cluster at one moment, with what is wrong in it."""
+    """A snapshot of a cluster's servers and of the problems found in it."""
 
     cluster: Cluster
     instances: tuple[Instance, ...]
     findings: tuple[ReplicationAnalysis, ...]
     unread: tuple[InstanceKey, ...] = ()
-    """Servers that belong to it, or may, and have not been polled since the node learned of them."""
+    """Known or possible members that have not been polled since this node discovered them."""
     relatives: tuple[InstanceKey, ...] = ()
-    """For a cluster without an id: servers outside it that have transactions of its master."""
+    """Servers outside the cluster that have its master's transactions. Set only if the cluster has no id."""
     side_replicas: tuple[Instance, ...] = ()
-    """Of its master: see ``Topology.side_replicas_of``."""
+    """Multi-source replicas of the master that the topology lists under a different source."""
 
     strays: tuple[Instance, ...] = ()
-    """Recorded members that appear in other clusters, and their sources."""
+    """Recorded members of the cluster that appear in other clusters, together with their sources."""
 
     @property
     def with_strays(self) -> tuple[Instance, ...]:
-        """All servers that the write gate has to see."""
-        inside = {one.key for one in self.instances} if self.strays else ()
-        return (*self.instances, *(one for one in self.strays if one.key not in inside))
+        """The cluster's servers plus its strays, all of which the write gate must check."""
+        inside = {server.key for server in self.instances} if self.strays else ()
+        return (*self.instances, *(server for server in self.strays if server.key not in inside))
 
     def instance(self, key: InstanceKey) -> Instance | None:
         return next((instance for instance in self.instances if instance.key == key), None)
@@ -45,17 +45,17 @@ class ClusterView:
         return tuple(instance for instance in self.instances if instance.master_key == key)
 
     def with_durability(self, records: Records) -> ClusterView:
-        """With the store's records, which can be newer than those in the topology."""
+        """Return a copy with the store's durability records, which may be newer than the topology's."""
         instances = (
-            one
-            if one.durability == (record := records.get(one.key, NO_RECORD))
-            else replace(one, durability=record)
-            for one in self.instances
+            server
+            if server.durability == (record := records.get(server.key, NO_RECORD))
+            else replace(server, durability=record)
+            for server in self.instances
         )
         return replace(self, instances=tuple(instances))
 
 
 class FreshViews(Protocol):
     async def fresh_view_of(self, key: InstanceKey, others: tuple[InstanceKey, ...] = ()) -> ClusterView:
-        """The server's cluster once it, its replicas and ``others`` were polled again."""
+        """Poll a server, its replicas and ``others``, and return a view of that server's cluster."""
         ...

@@ -1,4 +1,4 @@
-"""What a recovery needs from the world around it."""
+"""Defines the services and the state that the steps of a change depend on."""
 
 from __future__ import annotations
 
@@ -37,25 +37,25 @@ __all__ = [
 ]
 
 DECIDED_KIND = "decided"
-"""Kind of the journal entries that ``Environment.decide`` writes."""
+"""The kind of the journal entries that ``Environment.decide`` writes."""
 CHANNEL_KIND = "channel"
-"""Kind of the journal entries that ``Environment.remember_channel`` writes."""
+"""The kind of the journal entries that ``Environment.remember_channel`` writes."""
 
 
 class Journal(Protocol):
-    """Where intents and outcomes go before and after each step."""
+    """Records the intent of each step before it runs, and its outcome afterwards."""
 
     async def write(self, entries: Sequence[JournalEntry]) -> None:
-        """Durable when it returns; all or nothing. Raises if it could not be written."""
+        """Write the entries atomically and durably. Raise an error if the write fails."""
         ...
 
     async def note(self, message: str) -> None:
-        """One line in the audit of this recovery, for operators. Never fails and never waits long."""
+        """Add a line for operators to the recovery's audit log. This never fails or blocks for long."""
         ...
 
 
 class ClusterStore(Protocol):
-    """Reads and writes what the store records about the cluster of a change."""
+    """Reads and updates the stored records of the cluster that is being changed."""
 
     async def depose(self, old: InstanceKey, new: InstanceKey) -> None:
         """Record ``new`` as the master, and ``old`` as a deposed master that must stay read-only."""
@@ -79,7 +79,7 @@ class StepHooks(Protocol):
 
     @property
     def facts_text(self) -> str:
-        """The hooks' facts as JSON, journalled for a later term. Empty if hooks are skipped."""
+        """The hook context as JSON, which is journalled for a later term. It is "" if hooks are skipped."""
         ...
 
     async def fence(self, failed: InstanceKey, candidate: InstanceKey, /) -> str: ...
@@ -88,14 +88,14 @@ class StepHooks(Protocol):
 
 
 class Supervisor:
-    """Lets the code that drives a plan intervene in its steps. This base class never does."""
+    """Lets the code that drives a plan intervene in its steps. The base class never intervenes."""
 
     def stop_reason(self) -> str:
         """Return why the change must stop, or ""."""
         return ""
 
     async def reconsider(self, step: Step, waited: float) -> None:
-        """Raise StepFailedError to end the wait of a step. Steps call this repeatedly while they wait."""
+        """Raise StepFailedError to abort a waiting step. Steps call this repeatedly while they wait."""
         if reason := self.stop_reason():
             raise StepFailedError(step, reason)
 
@@ -105,16 +105,16 @@ class Supervisor:
 
 @dataclass(slots=True)
 class ChangeState:
-    """What a change learns while it runs. A later term restores the first four fields from the journal."""
+    """The state that a change collects. A later term restores the first four fields from the journal."""
 
     before: dict[InstanceKey, Instance] = field(default_factory=dict)
     """The state of each server before the change touched it, which a rollback restores."""
     channels: dict[InstanceKey, ChannelTemplate] = field(default_factory=dict)
-    """The channel that each server is to get, or that it had before its promotion."""
+    """The channel settings to apply to each server, or the settings that it had before its promotion."""
     names: dict[InstanceKey, InstanceKey] = field(default_factory=dict)
     """Maps the other names that replicas may use for a server to that server's key."""
     decided: dict[int, str] = field(default_factory=dict)
-    """What steps found before they changed a server, by step number. See ``Environment.decide``."""
+    """The values that steps saved with ``Environment.decide`` before changing a server, by step number."""
     same: dict[tuple[InstanceKey, InstanceKey], asyncio.Task[bool | None]] = field(default_factory=dict)
     """Caches whether two endpoints are the same server."""
     ahead: ReadAhead = field(default_factory=ReadAhead)
@@ -122,7 +122,7 @@ class ChangeState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Environment:
-    """Everything that the steps of one change can use."""
+    """The sessions, journal, settings and state that are available to the steps of one change."""
 
     recovery_uid: str
     mandate: Mandate
@@ -166,12 +166,12 @@ class Environment:
         )
 
     async def decide(self, step: Step, text: str) -> None:
-        """Journal what ``step`` needs to know if it is repeated after it has changed the server."""
+        """Journal a value that the step needs if it is repeated after it has changed the server."""
         await self.journal.write([self.entry(DECIDED_KIND, text, step.number, step.instance)])
         self.state.decided[step.number] = text
 
     async def remember(self, before: Instance, step: Step) -> None:
-        """Durably, before ``step`` changes a server that the plan did not expect to find alive."""
+        """Journal the state of a server that the plan did not expect to be up, before a step changes it."""
         if before.key not in self.state.before:
             await self.journal.write(
                 [self.entry(BEFORE_KIND, state_to_json([before]), step.number, before.key)]

@@ -62,8 +62,6 @@ def dry_run_environment(settings: EffectiveSettings, mandate: Mandate) -> Enviro
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _StoredCluster:
-    """Implements ``ClusterStore`` for one change."""
-
     store: Store
     observer: ChangeObserver
     journal: Journal
@@ -90,9 +88,9 @@ class _StoredCluster:
         try:
             await promote(expected=old)
         except MasterChangedError as error:
-            # The cluster was given another master a moment ago, and the store has it only now. No newer
-            # term has acted, and the promoted server is writable: it stays the master.
-            await self.journal.note(f"{error}; {new} is writable, and is now the master")
+            # The store has only just recorded a different master change. No newer term has made changes,
+            # and the promoted server is writable, so it remains the master.
+            await self.journal.note(f"{error}; {new} is writable and is now the master")
             await promote(expected=error.found)
         self.observer.promoted(self._id, old, new)
 
@@ -145,20 +143,20 @@ class Environments:
         journal: Journal,
         executed: Callable[[], str],
     ) -> Environment:
-        """``executed`` gives what the old master was last seen to have."""
+        """Build a change's environment. ``executed`` returns the old master's last known GTID set."""
         entry = recovery.analysis_entry
         key = entry.analyzed_instance_key
 
-        def report_wait(what: str) -> None:
+        def report_wait(message: str) -> None:
             is_requested = recovery.recovery_type == OPERATION or kind_of(recovery.type).is_takeover
             kind, name = ("operation", recovery.type) if is_requested else ("recovery", "recovery")
-            self.observer.event(kind, f"{name} of {key}: {what}", key, entry.cluster_name)
+            self.observer.event(kind, f"{name} of {key}: {message}", key, entry.cluster_name)
 
-        reading = dry_run_environment(settings, mandate)
+        base = dry_run_environment(settings, mandate)
         return replace(
-            reading,
+            base,
             recovery_uid=recovery.uid,
-            sessions=Sessions(reading.login, mandate, reading.timing),
+            sessions=Sessions(base.login, mandate, base.timing),
             journal=journal,
             cluster=_StoredCluster(
                 store=self.store,

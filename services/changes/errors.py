@@ -1,9 +1,4 @@
-"""Why a change was not made. The text is for the caller.
-
-ChangeRefusedError      it was not attempted, was rolled back, or was interrupted and will be resumed
-├── ClusterHeldError    another change has the cluster
-└── TryAgainError       another failover ended without a promotion: poll the cluster and repeat the request
-"""
+"""Defines the errors that report why a change was not made. Their messages are shown to the caller."""
 
 from __future__ import annotations
 
@@ -13,9 +8,10 @@ __all__ = ["ChangeRefusedError", "ClusterHeldError", "TryAgainError"]
 
 
 class ChangeRefusedError(Exception):
-    """``why`` is set if the reason is to be shown with the finding.
+    """Raised when a change was not attempted, was rolled back, or was interrupted and will be resumed.
 
-    ``retry_within`` is set if another recovery is in the way: the most seconds to back off.
+    ``why``, if set, is the reason to display with the finding. If another recovery prevents the change,
+    ``retry_within`` is the maximum backoff in seconds.
     """
 
     def __init__(
@@ -27,8 +23,8 @@ class ChangeRefusedError(Exception):
 
 
 class ClusterHeldError(ChangeRefusedError):
-    pass
+    """Raised when another change has locked the cluster."""
 
 
 class TryAgainError(ChangeRefusedError):
-    pass
+    """Raised when another failover ended without a promotion. Poll the cluster and retry the request."""

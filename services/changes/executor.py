@@ -1,10 +1,10 @@
-"""Runs the steps of a plan: journals the intents of a stage, does them side by side, journals how they went.
+"""Executes a plan stage by stage. The steps of a stage run concurrently.
 
-The order that makes a crash survivable, for each stage:
+Each stage follows this order, so that the plan can be resumed after a crash:
 
-1. the intents of the stage, with the outcomes of the stage before it, are durable in the journal;
-2. the steps run;
-3. a required step that fails ends the run; another that fails is reported to the caller.
+1. The stage's intents and the previous stage's outcomes are written durably to the journal.
+2. The steps run.
+3. A failed required step aborts the run. A failed optional step is reported to the caller.
 """
 
 from __future__ import annotations
@@ -28,53 +28,53 @@ __all__ = ["ALL_ACTIONS", "Executor"]
 
 ALL_ACTIONS = load_actions()
 
-_READS = frozenset({StepKind.VERIFY})
-"""They change nothing, so a crash in the middle of them needs no trace."""
+_READ_STEPS = frozenset({StepKind.VERIFY})
+"""Steps that change nothing, and therefore need no intent in the journal."""
 
-_REPEATABLE_AFTER_LOSS = frozenset(StepKind) - {StepKind.OPEN} - NOT_REPEATED
-"""Opening is not tried again blindly: a lost session may mean that another term has taken over."""
+_RETRIED_AFTER_DISCONNECT = frozenset(StepKind) - {StepKind.OPEN} - NOT_REPEATED
+"""OPEN (make writable) is not retried, because a lost session may mean that another term has taken over."""
 
-_NAMED_AT_MOST = 5
+_MAX_REPORTED_STEPS = 5
 
 
-def _reason(step: Step, error: StepFailedError | MySQLError) -> str:
-    """Names a server only if it is not the step's own."""
+def _error_text(step: Step, error: StepFailedError | MySQLError) -> str:
+    """Return the reason for a step's failure, naming the server only if it is not the step's target."""
     return str(error) if isinstance(error, MySQLError) and error.key != step.instance else error.reason
 
 
 class Executor:
-    """Runs stages of steps in one environment and remembers what is not journalled yet."""
+    """Executes the stages of a plan, and buffers their outcomes until the next journal write."""
 
     def __init__(self, env: Environment) -> None:
         self._env = env
         self._outcomes: list[JournalEntry] = []
         self.failures: dict[InstanceKey, str] = {}
-        """Instances whose optional steps failed in the last ``run``, with reasons; also after it raised."""
+        """The reason for each server whose optional step failed in the last ``run``, even if that raised."""
 
     async def run(self, steps: Sequence[Step]) -> dict[InstanceKey, str]:
-        """Run the steps stage by stage. Returns ``failures``. ``flush`` makes the last outcomes durable.
+        """Run the steps stage by stage and return ``failures``. Call ``flush`` to journal the last outcomes.
 
-        Raises StepFailedError, MandateOverError, or what the journal raises; then later stages did not run.
+        Raises StepFailedError, MandateOverError or a journal error, in which case later stages are not run.
         """
         self.failures = {}
         for stage in stages_of(steps):
-            await self._stage(stage)
+            await self._run_stage(stage)
         return self.failures
 
     async def run_nested(self, steps: Sequence[Step], timing: Timing) -> None:
-        """As ``run``, from within a running step and with other time limits."""
+        """Run steps from within another running step, with different timeouts."""
         nested = Executor(replace(self._env, timing=timing))
         await nested.run(steps)
         self._outcomes += nested._outcomes
 
-    async def _stage(self, steps: list[Step]) -> None:
-        intents = [self._entry(step, JournalPhase.INTENT) for step in steps if step.kind not in _READS]
+    async def _run_stage(self, steps: list[Step]) -> None:
+        intents = [self._entry(step, JournalPhase.INTENT) for step in steps if step.kind not in _READ_STEPS]
         if intents:
             await self.flush(intents)
         with self._env.waits.for_(
-            "; ".join(f"{step.instance}: {step.what}" for step in steps[:_NAMED_AT_MOST])
+            "; ".join(f"{step.instance}: {step.what}" for step in steps[:_MAX_REPORTED_STEPS])
         ):
-            results = await asyncio.gather(*(self._do(step) for step in steps), return_exceptions=True)
+            results = await asyncio.gather(*(self._run_step(step) for step in steps), return_exceptions=True)
         fatal: BaseException | None = None
         for step, result in zip(steps, results, strict=True):
             if result is None:
@@ -84,36 +84,36 @@ class Executor:
             if step.required or not isinstance(result, (StepFailedError, MySQLError)):
                 fatal = fatal or self._as_step_failure(step, result)
             else:
-                self.failures[step.instance] = _reason(step, result)
+                self.failures[step.instance] = _error_text(step, result)
         if fatal is not None:
             await self.flush()
             raise fatal
 
-    async def _do(self, step: Step) -> None:
+    async def _run_step(self, step: Step) -> None:
         with self._env.record.running(step):
-            await self._act(step)
+            await self._run_action(step)
 
-    async def _act(self, step: Step) -> None:
+    async def _run_action(self, step: Step) -> None:
         action = ALL_ACTIONS[step.kind]
         try:
             await action(step, self._env)
         except LostError:
-            # A session can be lost for reasons of its own (a starved keep-alive). Every action may be
-            # repeated, and the new session is refused if another term has taken over meanwhile.
-            if step.kind not in _REPEATABLE_AFTER_LOSS or self._env.mandate.remaining_seconds() <= 0:
+            # A session can drop for unrelated reasons, such as a delayed keep-alive. Retrying is safe:
+            # actions are idempotent, and the new session is refused if another term has taken over.
+            if step.kind not in _RETRIED_AFTER_DISCONNECT or self._env.mandate.remaining_seconds() <= 0:
                 raise
             await action(step, self._env)
 
     @staticmethod
     def _as_step_failure(step: Step, error: BaseException) -> BaseException:
-        return ServerFailedError(step, _reason(step, error)) if isinstance(error, MySQLError) else error
+        return ServerFailedError(step, _error_text(step, error)) if isinstance(error, MySQLError) else error
 
     def announce(self, entry: JournalEntry) -> None:
-        """Have ``entry`` journalled together with the intents of the next stage."""
+        """Queue an entry to be journalled with the intents of the next stage."""
         self._outcomes.append(entry)
 
     async def flush(self, more: Sequence[JournalEntry] = ()) -> None:
-        """Make the outcomes so far durable, with ``more`` in the same transaction."""
+        """Write the buffered outcomes and ``more`` to the journal in one transaction."""
         entries, self._outcomes = [*self._outcomes, *more], []
         if entries:
             await self._env.journal.write(entries)
@@ -124,13 +124,13 @@ class Executor:
     async def roll_back(
         self, begun: Sequence[Step], unreachable: Collection[InstanceKey] = ()
     ) -> dict[InstanceKey, str]:
-        """Undo these steps. Returns the servers that could not be restored, with the reasons.
+        """Undo the started steps, and return the servers that could not be restored, with the reasons.
 
-        Raises MandateOverError or a journal's error. A rollback can be repeated, so it needs no intents.
+        A rollback is idempotent, so it journals no intents. Raises MandateOverError or a journal error.
         """
         undone, failures = {step.number: step for step in begun}, dict[InstanceKey, str]()
         for steps in stages_of(plan_rollback(begun, self._env.state.before, unreachable)):
-            results = await asyncio.gather(*map(self._do, steps), return_exceptions=True)
+            results = await asyncio.gather(*map(self._run_step, steps), return_exceptions=True)
             for step, result in zip(steps, results, strict=True):
                 if isinstance(result, (StepFailedError, MySQLError)):
                     failures[step.instance] = result.reason

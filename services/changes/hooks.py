@@ -1,13 +1,12 @@
-"""Which hooks are run when, around detections and recoveries, and the facts that they receive.
+"""Runs the hooks for failure detections and recoveries, and builds the context that they receive.
 
-- Those of a detection run beside the recovery, which never waits for them.
-- ``PreFailoverProcesses`` run before the first change; a failure ends the recovery with nothing changed. They
-  may take long, and are ended early if the recovery is not to go on.
-- ``FenceProcesses`` are a step of the plan: journalled, and run again if a later term starts over.
-- Those after a recovery run when it is resolved, or earlier if the steps after the promotion are slow. They
-  run one recovery of a cluster after another, and hold nothing up.
-  That they are to be run is journalled before, so that the next term runs them if this one dies: at least
-  once.
+- Detection hooks run concurrently with the recovery, which never waits for them.
+- ``PreFailoverProcesses`` run before the first change. If one fails, the recovery is aborted with no server
+  changed. They may be slow, so they are terminated early if the recovery has to stop.
+- ``FenceProcesses`` are a journalled step of the plan, and run again if a later term restarts the recovery.
+- Post-recovery hooks start when the recovery is resolved, or earlier if the steps after the promotion are
+  slow. They run in the background, for one recovery of a cluster at a time. Their intent is journalled first,
+  so they run at least once: if this term ends, the next term runs them.
 """
 
 from __future__ import annotations
@@ -49,45 +48,45 @@ __all__ = [
 ]
 
 POST_HOOKS_KIND = "post-hooks"
-"""Kind of the journal entries for hooks after a recovery: that they are to be run, and that they were."""
+"""The kind of the journal entries that record the intent to run post-recovery hooks, and their outcome."""
 
-_SUCCESSFUL = (HookKind.POST_MASTER_FAILOVER, HookKind.POST_FAILOVER)
-_TAKEN_OVER = (*_SUCCESSFUL, HookKind.POST_GRACEFUL_TAKEOVER)
-_UNSUCCESSFUL = (HookKind.POST_UNSUCCESSFUL_FAILOVER,)
-_MOVED = (HookKind.POST_INTERMEDIATE_MASTER_FAILOVER, HookKind.POST_FAILOVER)
-_AFTER_OTHERS = {
-    "DeadIntermediateMaster": _MOVED,
-    "DeadIntermediateMasterAndSomeReplicas": _MOVED,
-    "DeadIntermediateMasterWithSingleReplicaFailingToConnect": _MOVED,
-    "AllIntermediateMasterReplicasFailingToConnectOrDead": _MOVED,
-    "DeadReplicationGroupMemberWithReplicas": _MOVED,
+_AFTER_FAILOVER = (HookKind.POST_MASTER_FAILOVER, HookKind.POST_FAILOVER)
+_AFTER_TAKEOVER = (*_AFTER_FAILOVER, HookKind.POST_GRACEFUL_TAKEOVER)
+_AFTER_FAILED_RECOVERY = (HookKind.POST_UNSUCCESSFUL_FAILOVER,)
+_AFTER_RELOCATION = (HookKind.POST_INTERMEDIATE_MASTER_FAILOVER, HookKind.POST_FAILOVER)
+_AFTER_REPAIR = {
+    "DeadIntermediateMaster": _AFTER_RELOCATION,
+    "DeadIntermediateMasterAndSomeReplicas": _AFTER_RELOCATION,
+    "DeadIntermediateMasterWithSingleReplicaFailingToConnect": _AFTER_RELOCATION,
+    "AllIntermediateMasterReplicasFailingToConnectOrDead": _AFTER_RELOCATION,
+    "DeadReplicationGroupMemberWithReplicas": _AFTER_RELOCATION,
     "LockedSemiSyncMaster": (HookKind.POST_FAILOVER,),
     "MasterWithTooManySemiSyncReplicas": (HookKind.POST_FAILOVER,),
     "NoWriteableMasterStructureWarning": (HookKind.POST_FAILOVER,),
 }
-"""After the recovery of a failure other than a dead master or co-master."""
+"""The post-recovery hooks for each failure other than a dead master or co-master."""
 GRACEFUL_TAKEOVER = "graceful-master-takeover"
-"""The command in the facts of a planned takeover; a failure has none."""
+"""The ``command`` in the hook context of a planned takeover. A failover has no command."""
 TAKE_MASTER = "take-master"
-"""The same where a replica and its source, which is a replica too, have changed places."""
+"""The ``command`` in the hook context when a replica swaps places with its intermediate master."""
 _LAPSE_SECONDS = 5.0
-"""A store that hangs for a moment interrupts a term, and does not end it."""
+"""How long a term may lapse before it counts as over. A brief stall of the store only interrupts a term."""
 _CATCH_UP_SECONDS = 3600.0
-"""Hooks that should have run longer ago than this are not run any more: they would report old news."""
+"""Hooks that are overdue by more than this are skipped, because they would report stale information."""
 
 
-def _kinds_after(facts: HookContext, *, succeeded: bool) -> tuple[HookKind, ...]:
+def _post_hook_kinds(facts: HookContext, *, succeeded: bool) -> tuple[HookKind, ...]:
     if facts.command == TAKE_MASTER:
         return (HookKind.POST_TAKE_MASTER,) if succeeded else ()
     if not succeeded:
-        return _UNSUCCESSFUL
+        return _AFTER_FAILED_RECOVERY
     if facts.command == GRACEFUL_TAKEOVER:
-        return _TAKEN_OVER
-    return _AFTER_OTHERS.get(facts.failure_type, _SUCCESSFUL)
+        return _AFTER_TAKEOVER
+    return _AFTER_REPAIR.get(facts.failure_type, _AFTER_FAILOVER)
 
 
 def facts_of(view: ClusterView, finding: ReplicationAnalysis, *, uid: str = "", hostname: str) -> HookContext:
-    """What is known before anything is done. A detection has an id of its own."""
+    """Build the hook context as it is known before any change. Without ``uid``, a new id is generated."""
     key, details = finding.analyzed_instance_key, finding.cluster_details
     kinds = (
         (finding.is_co_master, "co-master"),
@@ -96,10 +95,10 @@ def facts_of(view: ClusterView, finding: ReplicationAnalysis, *, uid: str = "", 
     )
     return HookContext(
         failure_type=finding.analysis.value,
-        instance_type=next((name for holds, name in kinds if holds), "intermediate-master"),
+        instance_type=next((name for applies, name in kinds if applies), "intermediate-master"),
         is_master=finding.is_master,
         is_co_master=finding.is_co_master,
-        # Our own text, which is safe in every shell command once it has no semicolon.
+        # The description is our own text. Without semicolons, it is safe in any shell command.
         failure_description=finding.description.replace(";", ","),
         failed_host=key.hostname,
         failed_port=key.port,
@@ -108,7 +107,9 @@ def facts_of(view: ClusterView, finding: ReplicationAnalysis, *, uid: str = "", 
         failure_cluster_domain=details.cluster_domain,
         count_replicas=finding.count_replicas,
         replica_hosts=tuple(map(str, finding.replicas)),
-        aliases={str(one.key): one.instance_alias for one in view.instances if one.instance_alias},
+        aliases={
+            str(server.key): server.instance_alias for server in view.instances if server.instance_alias
+        },
         is_downtimed=finding.is_downtimed,
         auto_master_recovery=details.has_automated_master_recovery,
         auto_intermediate_master_recovery=details.has_automated_intermediate_master_recovery,
@@ -118,7 +119,7 @@ def facts_of(view: ClusterView, finding: ReplicationAnalysis, *, uid: str = "", 
 
 
 def while_leading(mandate: Mandate, stop_reason: StopReason) -> StopReason:
-    """Also a reason: the term is over. The next one begins the recovery again, with its hooks."""
+    """Wrap ``stop_reason`` to also stop when the term ends. The next term restarts the recovery and hooks."""
     over_since = math.inf
 
     def reason() -> str:
@@ -131,16 +132,15 @@ def while_leading(mandate: Mandate, stop_reason: StopReason) -> StopReason:
 
 
 class HooksOfRecovery:
-    """The hooks of one recovery. Without ``facts`` it runs none but a fencing that is required."""
+    """Runs the hooks of one recovery. If hooks are skipped, only required fencing runs."""
 
     def __init__(self, runner: HookRunner, facts: HookContext, env: Environment, *, skipped: bool) -> None:
         self._runner = runner
         self._facts = facts
         self._env = env
         self._skipped = skipped
-        self._reported = False
+        self._post_hooks_started = False
         self.ended = asyncio.Event()
-        """Set once the recovery has ended."""
 
     @property
     def facts_text(self) -> str:
@@ -156,11 +156,11 @@ class HooksOfRecovery:
     async def run_before(
         self, kinds: Sequence[HookKind], successor: InstanceKey, stop_reason: StopReason
     ) -> str:
-        """Returns the reason for a veto, or "". As in orchestrator, only one kind gets a successor."""
+        """Run pre-change hooks and return any veto. As in orchestrator, only one kind gets the successor."""
         for kind in kinds:
             failures = await self._runner.run(
                 kind,
-                self._succeeded_by(successor) if kind is HookKind.PRE_GRACEFUL_TAKEOVER else self._facts,
+                self._with_successor(successor) if kind is HookKind.PRE_GRACEFUL_TAKEOVER else self._facts,
                 self._env.journal.note,
                 to_the_end=False,
                 stop_reason=while_leading(self._env.mandate, stop_reason),
@@ -170,8 +170,8 @@ class HooksOfRecovery:
         return ""
 
     async def fence(self, _failed: InstanceKey, candidate: InstanceKey) -> str:
-        """Run FenceProcesses; why they failed, "" if they did not."""
-        facts = self._succeeded_by(candidate)
+        """Run FenceProcesses, and return why they failed, or "" on success."""
+        facts = self._with_successor(candidate)
         to_the_end = not self._runner.fence_required
         failures = await self._runner.run(
             HookKind.FENCE, facts, self._env.journal.note, to_the_end=to_the_end
@@ -179,23 +179,23 @@ class HooksOfRecovery:
         return "; ".join(failures)
 
     async def copy(self, donor: InstanceKey, stop_reason: StopReason) -> str:
-        """The same for RebuildProcesses."""
+        """Run RebuildProcesses, and return why they failed, or "" on success."""
         facts, note = self._facts.with_donor(donor.hostname, donor.port), self._env.journal.note
         return "; ".join(
             await self._runner.run(HookKind.REBUILD, facts, note, to_the_end=False, stop_reason=stop_reason)
         )
 
     async def facts_after(self, result: ChangeResult) -> HookContext | None:
-        """The facts for the hooks after the recovery; None if there are none, or they have been started."""
-        kinds = _kinds_after(self._facts, succeeded=result.has_successor)
-        if self._skipped or self._reported or not any(map(self._runner.has, kinds)):
+        """Return the context for the post-recovery hooks, or None if there are none or they have started."""
+        kinds = _post_hook_kinds(self._facts, succeeded=result.has_successor)
+        if self._skipped or self._post_hooks_started or not any(map(self._runner.has, kinds)):
             return None
-        self._reported = True
+        self._post_hooks_started = True
         facts = replace(self._facts, lost_replicas=tuple(map(str, sorted(result.failures))))
         if not result.has_successor:
             return facts
         return replace(
-            self._succeeded_by(result.successor),
+            self._with_successor(result.successor),
             lost_replicas=facts.lost_replicas,
             successor_binlog_coordinates=await self._coordinates(result.successor),
         )
@@ -203,7 +203,7 @@ class HooksOfRecovery:
     def alias_of(self, key: InstanceKey) -> str:
         return self._facts.aliases.get(str(key), "")
 
-    def _succeeded_by(self, key: InstanceKey) -> HookContext:
+    def _with_successor(self, key: InstanceKey) -> HookContext:
         return replace(
             self._facts,
             successor_host=key.hostname,
@@ -220,31 +220,31 @@ class HooksOfRecovery:
 
 
 class RecoveryHooks:
-    """The hooks of one coordinator. Belongs to its event loop."""
+    """Runs the hooks of all of a coordinator's recoveries. Use it only from the coordinator's event loop."""
 
     def __init__(self, store: Store, policy: Callable[[str, str], HookPolicy], event: ReportEvent) -> None:
-        """``policy`` takes the name and the alias of a cluster."""
+        """Use ``policy`` to look up the hook settings by cluster name and alias."""
         self._store = store
         self._policy = policy
         self._background: set[asyncio.Task[str]] = set()
         self._event = event
-        self._turns: dict[str, asyncio.Lock] = {}
+        self._cluster_locks: dict[str, asyncio.Lock] = {}
         self._running: dict[str, asyncio.Task[None]] = {}
         self._caught_up_term = 0
 
     def has_detection(self, cluster: Cluster) -> bool:
         return HookRunner(partial(self._policy, cluster.name, cluster.alias)).has(HookKind.DETECTION)
 
-    def _about(self, facts: HookContext) -> HookRunner:
+    def _runner_for(self, facts: HookContext) -> HookRunner:
         return HookRunner(
             partial(self._policy, facts.failure_cluster, facts.failure_cluster_alias), self._background
         )
 
     def of(self, facts: HookContext, env: Environment, *, skipped: bool) -> HooksOfRecovery:
-        return HooksOfRecovery(self._about(facts), facts, env, skipped=skipped)
+        return HooksOfRecovery(self._runner_for(facts), facts, env, skipped=skipped)
 
     async def run_detection(self, facts: HookContext) -> None:
-        """Run those of a detection. Their steps are events and audit entries: a recovery may never follow."""
+        """Run the detection hooks. They log to the events and audit log, since a recovery may not follow."""
         key = InstanceKey(facts.failed_host, facts.failed_port)
 
         async def note(message: str) -> None:
@@ -253,10 +253,10 @@ class RecoveryHooks:
             with contextlib.suppress(StoreError):
                 await self._store.audit.add(entry)
 
-        await self._about(facts).run(HookKind.DETECTION, facts, note, to_the_end=False)
+        await self._runner_for(facts).run(HookKind.DETECTION, facts, note, to_the_end=False)
 
     async def intend(self, recovery: Recovery, facts: HookContext, term: int) -> None:
-        """Durably: the hooks after this recovery are to be run. Raises StoreError."""
+        """Journal the intent to run the post-recovery hooks. Raises StoreError."""
         await self._store.journal.write(self._entry(recovery, facts, term, JournalPhase.INTENT))
 
     def start(
@@ -268,56 +268,56 @@ class RecoveryHooks:
         *,
         ended: asyncio.Event | None = None,
     ) -> None:
-        """Run them, after those of earlier recoveries of the cluster. Returns at once.
+        """Start the post-recovery hooks in the background, after those of the cluster's earlier recoveries.
 
-        ``ended`` is for a recovery that is still running: a failed hook can only mark it once it has ended.
+        Pass ``ended`` if the recovery is still running: a hook can mark it as failed only after it has ended.
         """
         uid = recovery.uid
-        task = asyncio.ensure_future(self._after(recovery, facts, term, note, ended))
+        task = asyncio.ensure_future(self._run_post_hooks(recovery, facts, term, note, ended))
         self._running[uid] = task
         task.add_done_callback(lambda _: self._running.pop(uid, None))
 
-    async def _after(
+    async def _run_post_hooks(
         self, recovery: Recovery, facts: HookContext, term: int, note: Report, ended: asyncio.Event | None
     ) -> None:
-        turn = self._turns.setdefault(recovery.analysis_entry.cluster_id, asyncio.Lock())
-        async with turn:
+        lock = self._cluster_locks.setdefault(recovery.analysis_entry.cluster_id, asyncio.Lock())
+        async with lock:
             failures: list[str] = []
-            for kind in _kinds_after(facts, succeeded=bool(facts.successor_host)):
-                failures += await self._about(facts).run(kind, facts, note, to_the_end=True)
-            self._report(failures, facts)
-            if failures and facts.successor_host and self._about(facts).fails_recovery:
+            for kind in _post_hook_kinds(facts, succeeded=bool(facts.successor_host)):
+                failures += await self._runner_for(facts).run(kind, facts, note, to_the_end=True)
+            self._report_failures(failures, facts)
+            if failures and facts.successor_host and self._runner_for(facts).fails_recovery:
                 if ended is not None:
                     await ended.wait()
-                with contextlib.suppress(StoreError):  # the events have it too
+                with contextlib.suppress(StoreError):  # the failures were also reported as events
                     await self._store.recoveries.fail(recovery.uid, tuple(failures), term=term)
-        with contextlib.suppress(StoreError):  # then they may be run once more
+        with contextlib.suppress(StoreError):  # at worst, the hooks run a second time
             await self._store.journal.write(self._entry(recovery, facts, term, JournalPhase.DONE))
 
     async def catch_up(self, term: int) -> None:
-        """Once a term: run the hooks that an earlier term or process did not. Raises StoreError."""
+        """Run the hooks that an earlier term or process left unfinished, once per term. Raises StoreError."""
         if term == self._caught_up_term:
             return
         unfinished = await self._store.journal.unfinished(POST_HOOKS_KIND)
         self._caught_up_term = term
-        newest = {found.recovery.analysis_entry.cluster_id: found for found in unfinished}
-        for found in unfinished:
-            if found.recovery.uid not in self._running:
-                is_newest = newest[found.recovery.analysis_entry.cluster_id] is found
-                note = StoreJournal.of_ended(self._store, found.recovery.uid, term).note
-                await self._catch_up_with(found, term, note, is_newest=is_newest)
+        newest = {pending.recovery.analysis_entry.cluster_id: pending for pending in unfinished}
+        for pending in unfinished:
+            if pending.recovery.uid not in self._running:
+                is_newest = newest[pending.recovery.analysis_entry.cluster_id] is pending
+                note = StoreJournal.of_ended(self._store, pending.recovery.uid, term).note
+                await self._rerun_or_skip(pending, term, note, is_newest=is_newest)
 
-    async def _catch_up_with(self, found: OpenRecovery, term: int, note: Report, *, is_newest: bool) -> None:
-        entry = found.journal[-1]
+    async def _rerun_or_skip(self, item: OpenRecovery, term: int, note: Report, *, is_newest: bool) -> None:
+        entry = item.journal[-1]
         facts = HookContext.from_json(entry.detail)
         if is_newest and entry.at > shifted(utc_now(), -_CATCH_UP_SECONDS):
-            await note(f"the node stopped before the hooks had ended: term {term} runs them")
-            self.start(found.recovery, facts, term, note)
+            await note(f"the node stopped before the hooks finished: running them again in term {term}")
+            self.start(item.recovery, facts, term, note)
             return
-        await note("the hooks did not run to their end, and it is too late to run them now")
-        await self._store.journal.write(self._entry(found.recovery, facts, term, JournalPhase.FAILED))
+        await note("the hooks did not finish, and it is too late to run them again")
+        await self._store.journal.write(self._entry(item.recovery, facts, term, JournalPhase.FAILED))
 
-    def _report(self, failures: Iterable[str], facts: HookContext) -> None:
+    def _report_failures(self, failures: Iterable[str], facts: HookContext) -> None:
         key = InstanceKey(facts.failed_host, facts.failed_port)
         for failure in failures:
             self._event("hook", f"{failure} (failure of {key})", key, facts.failure_cluster)
@@ -336,7 +336,7 @@ class RecoveryHooks:
         )
 
     async def stop(self) -> None:
-        """End the hooks that run; the next term runs them again."""
+        """Cancel the running hooks. The next term runs them again."""
         tasks = list(self._running.values())
         for task in tasks:
             task.cancel()

@@ -1,8 +1,8 @@
-"""Carries out the plan of an operation or a repair, and resumes one that was interrupted.
+"""Executes the plan of an operation or a repair, and resumes it after an interruption.
 
-If a required step fails, the plan is rolled back. In a takeover that holds until the switch. From the intent
-to switch on, the servers show how far it came: if the new master is writable, the remaining steps are run
-even if some fail; otherwise the old master is made writable again.
+If a required step fails, the plan is rolled back. For a takeover, this applies only until the intent to
+switch is journalled. After that, the state of the servers decides: if the new master is writable, the
+remaining steps run even if some of them fail. Otherwise the old master is made writable again.
 """
 
 from __future__ import annotations
@@ -34,89 +34,89 @@ _ROLLBACK_KIND = "rollback"
 _NOT_ATOMIC = frozenset({StepKind.RESTART_RECEIVER, StepKind.RELEASE_WRITES, StepKind.CLOSE})
 
 
-def _never() -> str:
+def _never_stop() -> str:
     return ""
 
 
 class OperationRun(Supervisor):
-    """``stop_reason`` is read before each stage and during waits: a text rolls the operation back."""
+    """Executes a plan, and rolls it back if ``stop_reason`` is non-empty before a stage or during a wait."""
 
-    def __init__(self, env: Environment, stop_reason: Callable[[], str] = _never) -> None:
+    def __init__(self, env: Environment, stop_reason: Callable[[], str] = _never_stop) -> None:
         self._env = env
         self._executor = Executor(replace(env, supervisor=self))
         self._stop_reason = stop_reason
         self._cluster: Sequence[Instance] = ()
         self._begun: list[Step] = []
         self.plan: Plan | None = None
-        """What is carried out, once that is known."""
+        """The plan that is being executed, or None until it is known."""
 
     async def run(self, plan: Plan, cluster: Sequence[Instance]) -> ChangeResult:
-        """Raises MandateOverError, RecoveryInterruptedError or a journal's error: then it must be resumed."""
+        """Execute the plan. Resume it after MandateOverError, RecoveryInterruptedError or a journal error."""
         env, keys = self._env, set(plan.servers)
         self.plan, self._cluster = plan, cluster
-        touched = [one for one in cluster if one.key in keys]
-        keys |= {one.master_key for one in touched}
-        before = [one for one in cluster if one.key in keys]
-        env.state.before.update({one.key: one for one in before})
+        touched = [server for server in cluster if server.key in keys]
+        keys |= {server.master_key for server in touched}
+        before = [server for server in cluster if server.key in keys]
+        env.state.before.update({server.key: server for server in before})
         env.state.names.update(names_of(cluster))
-        env.sessions.know(one for one in cluster if one.key not in env.state.channels)
+        env.sessions.know(server for server in cluster if server.key not in env.state.channels)
         await env.sessions.prepare(touched)
         self._executor.announce(plan_entry(env, plan, before))
-        return await self._through(plan, plan.steps)
+        return await self._run_steps(plan, plan.steps)
 
     async def resume(self, entries: Sequence[JournalEntry]) -> ChangeResult:
-        """Do what is left of a plan, or roll back what was done of it."""
+        """Complete an interrupted plan, or roll back the steps that it had started."""
         plans = restore_environment(self._env, entries)
         if not plans:
             return ChangeResult(errors=("it was interrupted before it changed a server",))
-        plan = self.plan = plans[-1]  # of several rounds the earlier ones have ended
+        plan = self.plan = plans[-1]  # any earlier plans have already finished
         phases = {(entry.step_no, entry.kind, entry.phase) for entry in entries}
 
-        def having(phase: JournalPhase) -> list[Step]:
+        def steps_in(phase: JournalPhase) -> list[Step]:
             return [step for step in plan.steps if (step.number, step.kind.value, phase) in phases]
 
-        self._begun, done, switch = having(JournalPhase.INTENT), having(JournalPhase.DONE), plan.switch
+        self._begun, done, switch = steps_in(JournalPhase.INTENT), steps_in(JournalPhase.DONE), plan.switch
         if any(entry.kind == _ROLLBACK_KIND for entry in entries):
             return await self._roll_back("it was interrupted during its rollback")
         if kind_of(plan.name).is_policy_change:
             unfinished = [step for step in self._begun if step not in done and step.kind in _NOT_ATOMIC]
             return replace(
-                await self._through(plan, unfinished), errors=("it was interrupted, and is planned again",)
+                await self._run_steps(plan, unfinished), errors=("it was interrupted and will be replanned",)
             )
         if switch is not None:
             if switch in done or (switch in self._begun and await self._may_have_switched(switch)):
-                return await self._complete(plan, switch)
+                return await self._finish_takeover(plan, switch)
             is_gone = await self._is_read_only(switch.source) is None
             return await self._roll_back(
                 f"it was interrupted, and {switch.source} is now unreachable"
                 if is_gone
                 else "it was interrupted before the new master was writable"
             )
-        return await self._continue(plan, done)
+        return await self._run_remaining_steps(plan, done)
 
-    async def _continue(self, plan: Plan, done: Sequence[Step]) -> ChangeResult:
+    async def _run_remaining_steps(self, plan: Plan, done: Sequence[Step]) -> ChangeResult:
         if any(step.kind is StepKind.REJOIN and step not in done for step in plan.steps):
-            done = []  # the old master may have restarted meanwhile, and take writes again
-        left = [step for step in plan.steps if step not in done and step.kind not in NOT_REPEATED]
-        for step in left:  # much may have changed since the write gate granted it
+            done = []  # the old master may have restarted and become writable again
+        remaining = [step for step in plan.steps if step not in done and step.kind not in NOT_REPEATED]
+        for step in remaining:  # the write gate's earlier approval may be out of date
             if step.kind is StepKind.OPEN and (why := await self._env.cluster.why_not_reopen(step.instance)):
-                return ChangeResult(errors=(f"it was interrupted, and is no longer safe: {why}",))
-        return await self._through(plan, left)
+                return ChangeResult(errors=(f"it was interrupted and cannot be resumed safely: {why}",))
+        return await self._run_steps(plan, remaining)
 
     async def _may_have_switched(self, switch: Step) -> bool:
-        """Whether the new master takes writes, or may have taken some before it became unreachable.
+        """Return whether the new master is writable, or may have accepted writes before becoming unreachable.
 
-        Then it counts as the master, and is recovered as a dead one. The old master is among its replicas
-        by then, and so a candidate.
+        In that case it counts as the master, and is recovered like any dead master. The old master is one of
+        its replicas by then, and is therefore a candidate.
         """
         if await self._env.cluster.is_master(switch.instance):
             return True
-        is_read_only = await self._is_read_only(switch.instance)  # ends the session of the earlier term
+        is_read_only = await self._is_read_only(switch.instance)  # also kills the earlier term's session
         return bool(await self._is_read_only(switch.source)) if is_read_only is None else not is_read_only
 
     async def _is_read_only(self, key: InstanceKey) -> bool | None:
-        """None if the server is unreachable."""
-        for _ in range(2):  # a kept session may have been lost for reasons of its own
+        """Return whether the server is read-only, or None if it is unreachable."""
+        for _ in range(2):  # a cached session may have dropped although the server is up
             try:
                 return await (await self._env.sessions.on(key)).is_read_only()
             except LostError:
@@ -128,26 +128,26 @@ class OperationRun(Supervisor):
     def stop_reason(self) -> str:
         return self._stop_reason()
 
-    async def _through(self, plan: Plan, steps: Sequence[Step]) -> ChangeResult:
+    async def _run_steps(self, plan: Plan, steps: Sequence[Step]) -> ChangeResult:
         failures: dict[InstanceKey, str] = {}
         switch = plan.switch
         for stage in stages_of(steps):
             if stopped := self._stop_reason():
                 return await self._roll_back(stopped)
-            now = [switch] if switch is not None and switch in stage else stage
+            current = [switch] if switch is not None and switch in stage else stage
             if failures and switch is None:
-                effective = [step for step in (*self._begun, *now) if step.instance not in failures]
+                effective = [step for step in (*self._begun, *current) if step.instance not in failures]
                 if first_shortage(effective, self._cluster):
-                    break  # this stage relies on a replica that failed to become an acknowledging one
-            self._begun += now
+                    break  # this stage needs a replica on which semi-sync could not be enabled
+            self._begun += current
             try:
-                failures |= await self._executor.run(now)
+                failures |= await self._executor.run(current)
             except StepFailedError as error:
-                if error.step.kind in MOVING:  # it has gone back by itself, with the threads that ran before
+                if error.step.kind in MOVING:  # a failed move restores the source and the threads itself
                     self._begun = [step for step in self._begun if step != error.step]
                 return await self._roll_back(str(error))
-            if switch is not None and switch in now:
-                outcome = await self._complete(plan, switch)
+            if switch is not None and switch in current:
+                outcome = await self._finish_takeover(plan, switch)
                 return replace(outcome, failures=failures | outcome.failures)
         await self._executor.flush()
         return ChangeResult(failures=failures)
@@ -160,9 +160,9 @@ class OperationRun(Supervisor):
         timing = replace(timing, no_progress=timing.switch, connect_replica=timing.connect_in_switch)
         await self._executor.run_nested(steps, timing)
 
-    async def _complete(self, plan: Plan, switch: Step) -> ChangeResult:
-        """There is a new master: what fails from now on is reported, and the rest is done."""
-        env, old, new, self._stop_reason = self._env, switch.source, switch.instance, _never
+    async def _finish_takeover(self, plan: Plan, switch: Step) -> ChangeResult:
+        """Record the new master and run the remaining steps. Failures are reported but not rolled back."""
+        env, old, new, self._stop_reason = self._env, switch.source, switch.instance, _never_stop
         await env.journal.note(f"{new} has replaced {old}")
         await (env.cluster.depose if old in plan.left_out else env.cluster.hand_over)(old, new)
         failures: dict[InstanceKey, str] = {}
@@ -172,7 +172,7 @@ class OperationRun(Supervisor):
             except StepFailedError as error:
                 failures[error.step.instance] = error.reason
         if old in failures and not await self._is_replica(old):
-            await env.cluster.depose(old, new)  # so it is kept read-only, and can rejoin
+            await env.cluster.depose(old, new)  # keeps it read-only and lets it rejoin later
         await self._executor.flush()
         if failures and new not in failures and (warning := await why_commits_hang(env, new, plan.steps)):
             failures[new] = warning
@@ -186,12 +186,12 @@ class OperationRun(Supervisor):
 
     async def _roll_back(self, why: str) -> ChangeResult:
         if self.plan is not None and kind_of(self.plan.name).is_policy_change:
-            await self._executor.flush()  # every prefix is safe, and undoing one may not be
+            await self._executor.flush()  # stopping after any step is safe, but undoing a step may not be
             return ChangeResult(errors=(why,))
-        self._stop_reason, before = _never, self._env.state.before
+        self._stop_reason, before = _never_stop, self._env.state.before
         await self._executor.flush([self._env.entry(_ROLLBACK_KIND, why)])
         moved = (before[step.instance] for step in self._begun if step.kind in (*MOVING, StepKind.SWITCH))
-        sources = sorted({one.master_key for one in moved if one.master_key.names_a_server})
+        sources = sorted({server.master_key for server in moved if server.master_key.names_a_server})
         states = await asyncio.gather(*map(self._is_read_only, sources))
         unreachable = {key for key, state in zip(sources, states, strict=True) if state is None}
         failures = await self._executor.roll_back(self._begun, unreachable)

@@ -1,4 +1,4 @@
-"""How long a failover or a takeover kept clients from writing, and what it lost."""
+"""Computes the write outage and the data loss of a failover or a takeover."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ __all__ = ["Lost", "lost_by", "outage_seconds", "seconds_before"]
 class Lost:
     at_least: int = 0
     is_none: bool = False
-    """It is proven that no acknowledged write was lost."""
+    """Whether it is proven that no acknowledged write was lost."""
 
 
 def lost_by(decision: RecordedDecision) -> Lost:
@@ -31,7 +31,7 @@ def lost_by(decision: RecordedDecision) -> Lost:
 
 
 def seconds_before(started_at: str, explained: Explained, facts: Sequence[Fact]) -> float:
-    """From the last good contact with the master until its recovery began."""
+    """Return the seconds between the last successful contact with the master and the start of recovery."""
     for fact in facts:
         if fact.code == NoteCode.LAST_CONTACT:
             return max(0.0, float(fact.fields["seconds"]) - fact.after)
@@ -40,26 +40,28 @@ def seconds_before(started_at: str, explained: Explained, facts: Sequence[Fact])
 
 
 def outage_seconds(started_at: str, explained: Explained, facts: Sequence[Fact]) -> float | None:
-    """Until the new master could commit; of a takeover, its pause. None if no server was made writable."""
+    """Return how long writes were unavailable (a takeover's pause), or None if no server became writable."""
     done = [run for run in explained.steps if not run.error]
     for run in done:
         if run.step.kind is StepKind.SWITCH:
             return next(
-                (float(one.fields["seconds"]) for one in facts if one.code == NoteCode.PAUSE), run.took
+                (float(fact.fields["seconds"]) for fact in facts if fact.code == NoteCode.PAUSE), run.took
             )
     writable = next((run for run in reversed(done) if run.step.kind is StepKind.OPEN), None)
     if writable is None:
         return None
     attached = sorted(run.began + run.took for run in done if run.step.kind is StepKind.REPOINT)
-    awaited = attached[: _awaited_replicas(explained)]
+    awaited = attached[: _required_replica_count(explained)]
     return seconds_before(started_at, explained, facts) + max([writable.began + writable.took, *awaited])
 
 
-def _awaited_replicas(explained: Explained) -> int:
-    """How many must be re-pointed before semi-sync lets the new master commit."""
+def _required_replica_count(explained: Explained) -> int:
+    """Return how many replicas must be re-pointed before semi-sync lets the new master commit."""
     decision = explained.decisions[-1] if explained.decisions else None
     semi_sync = semi_sync_of(decision.steps) if decision is not None else None
     if decision is None or semi_sync is None or not semi_sync.wait_no_replica:
         return 0
-    own = sum(one.master_key == decision.candidate and acknowledges(one) for one in decision.frozen.below)
-    return max(0, semi_sync.wait_count - own)
+    attached = sum(
+        server.master_key == decision.candidate and acknowledges(server) for server in decision.frozen.below
+    )
+    return max(0, semi_sync.wait_count - attached)

@@ -1,4 +1,4 @@
-"""Checks a plan against the live servers without changing them: what polls cannot show."""
+"""Checks a plan against the live servers, without changing them, for problems that polls cannot detect."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ _NEED_APPLIER = frozenset(
         StepKind.STOP_REPLICATION, StepKind.SET_DELAY, StepKind.USE_GTID, StepKind.USE_POSITION,
     }
 )  # fmt: skip
-"""They stop the SQL thread, or wait for it."""
+"""Steps that stop the SQL thread or wait for it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ class Forecast:
     failures: dict[Step, str] = field(default_factory=dict)
     """The steps that would fail, with the reasons."""
     notes: tuple[str, ...] = ()
-    """What could not be checked."""
+    """Notes about the checks that could not be performed."""
 
 
 async def preflight(env: Environment, plan: Plan, cluster: Sequence[Instance], *, dry_run: bool) -> Forecast:
@@ -60,17 +60,17 @@ async def preflight(env: Environment, plan: Plan, cluster: Sequence[Instance], *
 
 class _Checks:
     def __init__(self, env: Environment, plan: Plan, cluster: Sequence[Instance], *, dry_run: bool) -> None:
-        self._env, self._servers, self._dry_run = env, {one.key: one for one in cluster}, dry_run
-        # These may catch up only in the course of the plan.
+        self._env, self._servers, self._dry_run = env, {server.key: server for server in cluster}, dry_run
+        # These servers may only catch up while the plan runs.
         self._catching_up = {step.instance for step in plan.steps if step.kind in (*MOVING, StepKind.SWITCH)}
         self._grants: dict[InstanceKey, list[Row]] = {}
         self.accounts = AccountChecks(env)
 
     async def why_it_fails(self, step: Step) -> str:
         try:
-            await self._privileges(step)
-            await self._appliers(step)
-            await self._account(step)
+            await self._check_privileges(step)
+            await self._check_appliers(step)
+            await self._check_account(step)
             if step.kind is StepKind.CHECK_TAKEOVER and self._dry_run:
                 await predict_takeover(step, self._env)
         except StepFailedError as error:
@@ -79,21 +79,21 @@ class _Checks:
             return str(error)
         return ""
 
-    async def _privileges(self, step: Step) -> None:
-        for key, abilities in _needs(step):
-            await self._require(step, key, abilities)
+    async def _check_privileges(self, step: Step) -> None:
+        for key, abilities in _required_abilities(step):
+            await self._require_abilities(step, key, abilities)
         kills = step.kind is StepKind.CHECK_TAKEOVER and step.options_as(TakeoverOptions).kills_blockers
         if kills and await blocking_sessions(await self._env.sessions.on(step.source)):
-            await self._require(step, step.source, (Ability.KILL,))
+            await self._require_abilities(step, step.source, (Ability.KILL,))
 
-    async def _require(self, step: Step, key: InstanceKey, abilities: Sequence[Ability]) -> None:
+    async def _require_abilities(self, step: Step, key: InstanceKey, abilities: Sequence[Ability]) -> None:
         if key not in self._grants:
             self._grants[key] = await (await self._env.sessions.on(key)).read(SHOW_GRANTS)
         if missing := missing_privileges(self._servers[key].version, self._grants[key], abilities):
             hint = _SCHEDULER_HINT if step.kind is StepKind.STOP_SCHEDULER else ""
             raise StepFailedError(step, f"on {key}, orchestray's account lacks {missing}{hint}")
 
-    async def _appliers(self, step: Step) -> None:
+    async def _check_appliers(self, step: Step) -> None:
         server, is_move = self._servers[step.instance], step.kind is StepKind.MOVE
         if step.kind in _NEED_APPLIER or (is_move and server.is_mariadb):
             await refuse_blocked_applier(step, await self._env.sessions.on(step.instance))
@@ -105,7 +105,7 @@ class _Checks:
         elif step.kind is StepKind.FOLLOW and server.is_mariadb and not step.by_position:
             await wait_until_source_has(step, self._env, await executed_on(session))
 
-    async def _account(self, step: Step) -> None:
+    async def _check_account(self, step: Step) -> None:
         env, session = self._env, await self._env.sessions.on(step.instance)
         if step.kind in FOLLOWING:
             model = step.options.template if isinstance(step.options, RejoinOptions) else step.source
@@ -117,7 +117,7 @@ class _Checks:
             try:
                 account = await read_account(session) or await env.replication_account(session)
             except StatementError:
-                account = None  # a move keeps its account, and so works without the query
+                account = None  # a move keeps the account, so it works without ReplicationCredentialsQuery
             if account is not None and account.user == replica.replication_user:
                 await self.accounts.check(step, account, replica, is_in_use=True)
             else:
@@ -128,7 +128,7 @@ class _Checks:
             raise StepFailedError(step, NO_ACCOUNT.format(source=step.instance))
 
 
-def _needs(step: Step) -> Iterator[tuple[InstanceKey, tuple[Ability, ...]]]:
+def _required_abilities(step: Step) -> Iterator[tuple[InstanceKey, tuple[Ability, ...]]]:
     yield step.instance, step.kind.abilities
     if step.semi_sync is not None:
         yield step.instance, (Ability.SOURCE_VARIABLES,)

@@ -1,4 +1,4 @@
-"""Reads of a failover that travel with an earlier step, or beside it. Each saves a round trip."""
+"""Saves round trips in a failover by performing some reads together with an earlier step."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ _FRESH_SECONDS = 0.1
 @dataclass(slots=True)
 class ReadAhead:
     with_stop: dict[InstanceKey, Instance] = field(default_factory=dict)
-    """Replicas, as last known, to read in the packet that stops their receiver."""
+    """The last known state of the replicas to read in the same packet that stops their IO thread."""
     with_opening: tuple[InstanceKey, ...] = ()
-    """Replicas whose channels are read while the candidate is opened."""
+    """The replicas whose channels are read while the candidate is being made writable."""
     channels: dict[InstanceKey, asyncio.Task[ChannelState | None]] = field(default_factory=dict)
     _stopped: dict[InstanceKey, tuple[float, Instance]] = field(default_factory=dict)
 
-    def put_stopped(self, read: Instance) -> None:
-        self._stopped[read.key] = time.monotonic(), read
+    def put_stopped(self, replica: Instance) -> None:
+        self._stopped[replica.key] = time.monotonic(), replica
 
     def take_stopped(self, key: InstanceKey) -> Instance | None:
-        """Only once, and not if another replica took long to stop."""
-        at, read = self._stopped.pop(key, (0.0, None))
-        return read if time.monotonic() - at < _FRESH_SECONDS else None
+        """Pop a replica's saved state. Return None if it is stale because another replica stopped slowly."""
+        at, replica = self._stopped.pop(key, (0.0, None))
+        return replica if time.monotonic() - at < _FRESH_SECONDS else None

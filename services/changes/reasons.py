@@ -1,4 +1,4 @@
-"""Reasons why a failure is not recovered, each with the key, grant or command that removes it."""
+"""Defines the reasons why a failure is not recovered, each with the setting, grant or command to fix it."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ __all__ = [
 
 @dataclass(frozen=True, slots=True)
 class NoRecoveryReason:
-    """``kind`` distinguishes reasons whose text is the same; ``fix`` is how to remove this one."""
+    """A reason for not recovering, with its ``fix``. ``kind`` distinguishes reasons with the same text."""
 
     kind: str
     text: str
     fix: str = ""
     is_news: bool = True
-    """False: no event, because it passes in a moment or was logged already."""
+    """Whether to log an event. It is False for reasons that are transient or were already logged."""
 
     def __str__(self) -> str:
         return f"{self.text}: {self.fix}" if self.fix else self.text
@@ -49,12 +49,12 @@ NOT_READ = NoRecoveryReason("disabled", "the global recovery switch has not been
 
 
 def only_observed(what: str) -> NoRecoveryReason:
-    """``what`` follows "would"."""
+    """Return the reason for an action that ObserveOnly prevents. ``what`` is a verb phrase."""
     return NoRecoveryReason(OBSERVING.kind, f"{OBSERVING.text}; otherwise this node would now {what}")
 
 
 def switched_off(off: RecoveriesOff, cluster: Cluster) -> NoRecoveryReason:
-    """Recoveries of this cluster, or of all, are switched off."""
+    """Return the reason for recoveries that are disabled, either globally or for this cluster."""
     if not off.cluster_id:
         return replace(DISABLED, text=f"{DISABLED.text}{off.details}")
     name = cluster.alias or cluster.name
@@ -66,7 +66,7 @@ def switched_off(off: RecoveriesOff, cluster: Cluster) -> NoRecoveryReason:
 
 
 def unmatched(cluster: Cluster, filters: str = "RecoverMasterClusterFilters") -> NoRecoveryReason:
-    """The configuration does not include this cluster."""
+    """Return the reason for a cluster that the recovery filters do not match."""
     alias = f" (alias {cluster.alias})" if cluster.alias != cluster.name else ""
     return NoRecoveryReason(
         "filter",
@@ -78,10 +78,10 @@ def unmatched(cluster: Cluster, filters: str = "RecoverMasterClusterFilters") ->
 def downtimed(
     finding: ReplicationAnalysis, failed: Instance | None, cluster: Cluster
 ) -> NoRecoveryReason | None:
-    """The downtime that prevents a recovery, if there is one.
+    """Return the reason if a downtime prevents the recovery, otherwise None.
 
-    A downtime that a recovery set on a lost server does not count once that server is the master of its
-    cluster again. The head of a fragment is not.
+    A downtime that a recovery set on a lost server is ignored once that server is its cluster's master again.
+    The top server of a fragment does not count as a master.
     """
     if not finding.skippable_due_to_downtime:
         return None
@@ -106,7 +106,7 @@ def downtimed(
 
 
 def blocked_by(blocking: Recovery, cluster: Cluster) -> NoRecoveryReason:
-    """``cluster`` gives the present name: the blocking recovery changed it."""
+    """Return the reason for a block by an earlier recovery, using the cluster's current name."""
     entry, name = blocking.analysis_entry, cluster.alias or cluster.name
     return NoRecoveryReason(
         "blocked",

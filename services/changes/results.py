@@ -1,4 +1,4 @@
-"""How a plan ended."""
+"""Defines the result of executing a plan."""
 
 from __future__ import annotations
 
@@ -12,26 +12,26 @@ __all__ = ["ChangeResult"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeResult:
-    """How a failover, repair or operation ended. ``successor`` is NO_KEY if no server was promoted."""
+    """The result of a failover, repair or operation. ``successor`` is NO_KEY if no server was promoted."""
 
     successor: InstanceKey = NO_KEY
     refusal: Refusal | None = None
     failures: dict[InstanceKey, str] = field(default_factory=dict)
-    """The servers that could not be changed or rolled back, with the reasons. A failover has lost them."""
+    """The servers that could not be changed or restored, with the reasons. A failover reports them lost."""
     participants: tuple[InstanceKey, ...] = ()
     errors: tuple[str, ...] = ()
     verified: bool = False
-    """The successor was seen to be writable in the end, if it was to be opened."""
+    """Whether the final check found the successor writable, if the plan was to make it writable."""
     opened: bool = True
-    """False: the successor was left read-only, as configured."""
+    """Whether the successor was made writable. The configuration can leave it read-only."""
     warning: str = ""
-    """Why the successor cannot commit, and what to do about it."""
+    """A warning that explains why the successor cannot commit, and how to fix it."""
     abandoned: str = ""
     """Transactions that the successor lacks although they may have been acknowledged."""
 
     @property
     def error(self) -> str:
-        """All errors in one line. An operation was done if this is empty."""
+        """All errors joined into one line. It is empty if the operation succeeded."""
         return "; ".join(self.errors)
 
     @property

@@ -1,13 +1,13 @@
-"""Takes every change of a cluster through the same lifecycle.
+"""Runs every cluster change through the same lifecycle.
 
 1. Lock the cluster, and confirm that the change is still needed.
 2. Register it in the store, which enforces the lock across nodes and restarts.
 3. Wait until statements of an earlier term can no longer take effect.
-4. Run the hooks before it, which may veto it, and read the cluster again.
+4. Run the pre-change hooks, which may veto it, and reread the cluster.
 5. Execute its plan. The executor journals and verifies each step, and rolls back a plan that fails.
-6. Record it for ``explain``, store its outcome, and start the hooks after it.
+6. Record it for ``explain``, store its outcome, and start the post-change hooks.
 
-A change that is interrupted after step 2 stays open in the store. ``resume`` enters at step 5.
+A change that is interrupted after step 2 stays open in the store, and ``resume`` continues it at step 5.
 """
 
 from __future__ import annotations
@@ -50,24 +50,24 @@ from services.store.store import Store
 __all__ = ["ActiveChange", "ChangeRunner"]
 
 _SETTLE_SECONDS = 1.2
-"""A new term waits so long before it acts, if any server neither answers nor refuses: a session of an
-earlier, paused Leader there ends after 1 s (``wait_timeout``)."""
+"""How long a new term delays its first change if any server neither responds nor refuses connections. A
+paused earlier Leader's session on that server expires after 1 s (``wait_timeout``)."""
 _INTERRUPTIONS = (ExecutionError, MandateOverError, StoreError)
 
 
 @dataclass(slots=True, eq=False)
 class ActiveChange:
     change: Change | None
-    """None if an earlier one is resumed."""
+    """The change, or None if an interrupted change is being resumed."""
     lock: ClusterLock
     run: ChangeRun | None = None
-    """From its registration on."""
+    """The run context, which is set once the change is registered."""
     has_changed: bool = False
-    """An intent has gone to the journal."""
+    """Whether an intent has been written to the journal."""
     task: asyncio.Task[Recovery] = field(init=False)
 
     async def result(self) -> Recovery:
-        """The stored outcome. The change goes on if the caller is cancelled. Raises ChangeRefusedError."""
+        """Return the stored outcome, or raise ChangeRefusedError. Cancellation does not stop the change."""
         try:
             return await asyncio.shield(self.task)
         except _INTERRUPTIONS as error:
@@ -79,7 +79,7 @@ class ActiveChange:
 
 
 class ChangeRunner:
-    """Belongs to the leader's event loop. ``node`` is host and token of this one."""
+    """Runs changes on the leader's event loop. ``node`` is this node's hostname and token."""
 
     def __init__(
         self,
@@ -109,39 +109,39 @@ class ChangeRunner:
         return settings_for(self._settings(), view.cluster.name, view.cluster.alias)
 
     async def deposed_masters(self) -> frozenset[InstanceKey]:
-        """Raises ChangeRefusedError."""
+        """Read the deposed masters from the store. Raises ChangeRefusedError if the store fails."""
         try:
-            return frozenset(one.key for one in await self.store.clusters.deposed_masters())
+            return frozenset(deposed.key for deposed in await self.store.clusters.deposed_masters())
         except StoreError as error:
             raise ChangeRefusedError(f"nothing was done: {error}") from None
 
     def elected(self, earlier_for: float) -> None:
-        """For ``earlier_for`` seconds a server that hangs may still execute statements of an earlier term."""
+        """Start a term. A hung server may run an earlier term's statements for ``earlier_for`` seconds."""
         self._settled_at = time.monotonic() + max(_SETTLE_SECONDS, earlier_for)
 
     def active(self, cluster_id: str) -> ActiveChange | None:
         return self._active.get(cluster_id)
 
     def cancellable(self, uid: str) -> ChangeRun | None:
-        runs = (one.run for one in self._active.values() if one.run is not None)
+        runs = (active.run for active in self._active.values() if active.run is not None)
         return next((run for run in runs if run.recovery.uid == uid and run.is_cancellable), None)
 
     def start(self, change: Change, mandate: Mandate) -> ActiveChange:
-        """Returns at once, with the cluster locked. Raises ClusterHeldError, or ChangeRefusedError."""
+        """Lock the cluster and start a background change. Raises ClusterHeldError or ChangeRefusedError."""
         if self.observes_only:
             raise ChangeRefusedError(f"nothing was done: {OBSERVING}")
         active = ActiveChange(change, self.locks.acquire(change.cluster_ids, change.title, change.state))
         return self._spawn(active, self._run(active, change, mandate))
 
     def resume(self, recovery: Recovery, resume: Resume, mandate: Mandate) -> ActiveChange:
-        """As ``start``, for a change that the store has as open."""
+        """Lock the cluster and resume an unfinished change from the store in the background."""
         lock = self.locks.acquire([recovery.analysis_entry.cluster_id], recovery.type, State.RESUMING)
         active = ActiveChange(None, lock)
         return self._spawn(active, self._resume(active, recovery, resume, mandate))
 
     async def stop(self) -> None:
-        """What is open is resumed by the next term."""
-        tasks = [one.task for one in self._active.values()]
+        """Cancel all running changes and hooks. The next term resumes any that are unfinished."""
+        tasks = [active.task for active in self._active.values()]
         for task in tasks:
             task.cancel()
         if tasks:
@@ -151,12 +151,12 @@ class ChangeRunner:
     def _spawn(self, active: ActiveChange, work: Coroutine[Any, Any, Recovery]) -> ActiveChange:
         cluster_id = active.lock.holds[0].cluster
 
-        def ended(_task: object) -> None:
+        def on_done(_task: object) -> None:
             del self._active[cluster_id]
             self.locks.release(active.lock)
 
         self._active[cluster_id], active.task = active, asyncio.ensure_future(work)
-        active.task.add_done_callback(ended)
+        active.task.add_done_callback(on_done)
         return active
 
     async def _run(self, active: ActiveChange, change: Change, mandate: Mandate) -> Recovery:
@@ -169,11 +169,13 @@ class ChangeRunner:
         async with change.scope():
             recovery = await self._register(change, await change.confirm(), mandate)
             active.lock.advance(State.PREPARING)
-            async with self._running(active, recovery, mandate, change.hook_facts(recovery), executed) as run:
+            async with self._open_run(
+                active, recovery, mandate, change.hook_facts(recovery), executed
+            ) as run:
                 try:
                     await change.begin(run)
                     await self.settle(change.view)
-                    await self._run_hooks_before(change, run)
+                    await self._run_pre_hooks(change, run)
                 except ChangeRefusedError as veto:
                     conclusion = change.vetoed(run, str(veto))
                 else:
@@ -186,15 +188,15 @@ class ChangeRunner:
     async def _resume(
         self, active: ActiveChange, recovery: Recovery, resume: Resume, mandate: Mandate
     ) -> Recovery:
-        # Read again under the lock: it may have ended meanwhile, and must then not be rolled back.
-        still_open = {one.recovery.uid: one.journal for one in await self.store.journal.open_recoveries()}
+        # Reread under the lock: if the recovery has finished in the meantime, it must not be rolled back.
+        still_open = {item.recovery.uid: item.journal for item in await self.store.journal.open_recoveries()}
         if recovery.uid not in still_open:
             return recovery
         entries = still_open[recovery.uid]
         plans = plans_in(entries)
-        facts = next((HookContext.from_json(one.hook_facts) for one in plans if one.hook_facts), None)
-        executed = next((one.executed for one in plans if one.executed), "")
-        async with self._running(active, recovery, mandate, facts, lambda: executed) as run:
+        facts = next((HookContext.from_json(plan.hook_facts) for plan in plans if plan.hook_facts), None)
+        executed = next((plan.executed for plan in plans if plan.executed), "")
+        async with self._open_run(active, recovery, mandate, facts, lambda: executed) as run:
             await run.journal.note(f"resumed in term {mandate.term}; it began in term {recovery.term}")
             return await self._conclude(run, await resume(run, entries))
 
@@ -230,7 +232,7 @@ class ChangeRunner:
         raise ChangeRefusedError(str(why), why, retry_within=within)
 
     @asynccontextmanager
-    async def _running(
+    async def _open_run(
         self,
         active: ActiveChange,
         recovery: Recovery,
@@ -269,11 +271,11 @@ class ChangeRunner:
     async def settle(self, view: ClusterView) -> None:
         """Wait until statements of an earlier term can no longer take effect."""
         left = self._settled_at - time.monotonic()
-        if left > 0 and not all(one.last_check_outcome.is_definite for one in view.instances):
+        if left > 0 and not all(server.last_check_outcome.is_definite for server in view.instances):
             await asyncio.sleep(left)
 
-    async def _run_hooks_before(self, change: Change, run: ChangeRun) -> None:
-        """Raises ChangeRefusedError. Nothing is changed yet, so any change can be cancelled meanwhile."""
+    async def _run_pre_hooks(self, change: Change, run: ChangeRun) -> None:
+        """Run the pre-change hooks, during which any change can be cancelled. Raises ChangeRefusedError."""
         if run.hooks is None or not run.hooks.runs_any(change.hooks_before):
             return
         names = ", ".join(kind.value for kind in change.hooks_before if run.hooks.runs_any([kind]))
@@ -284,18 +286,18 @@ class ChangeRunner:
             veto = await run.hooks.run_before(change.hooks_before, change.successor, run.lock.stop_reason)
         run.is_cancellable = was_cancellable
         if veto:
-            run.hooks = None  # none follow a change that a hook has refused
+            run.hooks = None  # post-change hooks do not run after a veto by a hook
             raise ChangeRefusedError(veto)
         run.settings = self.settings_of(change.view)
         await change.refresh(run, time.monotonic() - began)
 
     async def announce(self, run: ChangeRun, result: ChangeResult) -> None:
-        """Start the hooks early: clients must find the new master while replicas are being re-pointed."""
+        """Start the post-change hooks early, so clients find the new master while replicas are re-pointed."""
         self.observer.changed((run.subject, *run.recovery.analysis_entry.replicas))
         (await self._schedule_hooks(run, result))()
 
     async def _schedule_hooks(self, run: ChangeRun, result: ChangeResult | None) -> Callable[[], None]:
-        """Journal that the hooks after the change are due. Returns the function that starts them."""
+        """Journal the intent to run the post-change hooks, and return a function that starts them."""
         if run.hooks is None or result is None or (facts := await run.hooks.facts_after(result)) is None:
             return lambda: None
         term = run.env.mandate.term
@@ -305,13 +307,13 @@ class ChangeRunner:
     async def _conclude(self, run: ChangeRun, conclusion: Conclusion) -> Recovery:
         env, entry, outcome = run.env, run.recovery.analysis_entry, conclusion.outcome
         if env.record.steps or env.record.decisions:
-            with suppress(StoreError):  # the change must not fail for its explanation
+            with suppress(StoreError):  # failing to store the explanation must not fail the change
                 await self.store.journal.write(
                     env.entry(RECORD_KIND, record_to_json(env.record), phase=JournalPhase.DONE)
                 )
         await run.journal.note(conclusion.summary)
         start_hooks = await self._schedule_hooks(run, conclusion.for_hooks)
-        await run.journal.keep()  # so that a change that has ended has all its lines
+        await run.journal.keep()  # a finished change should have a complete audit log
         ended = await self.store.recoveries.resolve(
             run.recovery.uid,
             replace(outcome, successor_alias=run.hooks.alias_of(outcome.successor_key) if run.hooks else ""),
@@ -319,7 +321,7 @@ class ChangeRunner:
             term=env.mandate.term,
             block_seconds=float(run.settings.RecoveryPeriodBlockSeconds) if conclusion.blocks else 0.0,
         )
-        with suppress(StoreError):  # the outcome is stored: the rest is only for people
+        with suppress(StoreError):  # the outcome is stored, and the rest is only informational
             await conclusion.afterwards()
         self.observer.event(conclusion.event, conclusion.summary, run.subject, entry.cluster_name)
         self.observer.changed(

@@ -1,4 +1,4 @@
-"""Opens and keeps the fenced MySQL sessions of one change."""
+"""Opens and caches the fenced MySQL sessions of one change."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _STANDBY_SECONDS = 0.15
 
 
 class Sessions:
-    """The acting sessions of one recovery, one per server, opened when first needed."""
+    """Holds one fenced session per server for a change, and opens each on first use."""
 
     def __init__(
         self,
@@ -37,32 +37,31 @@ class Sessions:
         self._mandate = mandate
         self._timing = timing
         self._open: dict[InstanceKey, ActingSession] = {}
-        self._turns: dict[InstanceKey, asyncio.Lock] = {}
-        self._silent: dict[InstanceKey, ConnectError] = {}
+        self._connect_locks: dict[InstanceKey, asyncio.Lock] = {}
+        self._deferred_errors: dict[InstanceKey, ConnectError] = {}
         self._stopping: dict[InstanceKey, asyncio.Task[None]] = {}
         self._known: dict[InstanceKey, Instance] = {}
         self.is_connect_unanswered: Callable[[InstanceKey], bool] = lambda _key: False
-        """Whether a connection attempt that began earlier has already waited as long as `dial` would."""
+        """Returns whether a pending connection attempt has already exceeded the timeout that `dial` uses."""
 
     def know(self, instances: Iterable[Instance]) -> None:
-        """From now on statements about replication name the channels that are known of these, where they
-        must."""
+        """Register servers, so that replication statements name their channels where that is required."""
         self._known.update({instance.key: instance for instance in instances})
 
     def name_channel(self, key: InstanceKey, name: str) -> None:
-        """The same for a channel that is about to be created."""
+        """Register the name of a channel that is about to be created, for use in replication statements."""
         self._known[key] = replace(self._known.get(key) or Instance(key=key), channel_name=name)
 
     async def on(self, key: InstanceKey, *, timeout: float | None = None) -> ActingSession:
-        """The session on a server; a new one if there is none or it was lost. Raises as its ``open``."""
-        async with self._turns.setdefault(key, asyncio.Lock()):
-            silent = self._silent.pop(key, None)
-            if silent is not None:
-                raise silent
+        """Return a server's session, connecting if necessary. Raises the errors of ``ActingSession.open``."""
+        async with self._connect_locks.setdefault(key, asyncio.Lock()):
+            earlier_error = self._deferred_errors.pop(key, None)
+            if earlier_error is not None:
+                raise earlier_error
             session = self._open.get(key)
             if session is None or session.closed:
                 timeout = timeout or self._timing.statement
-                session = await self._on_standby(key)
+                session = await self._session_from_standby(key)
                 session = session or await self._connect(key, self._login, self._mandate, timeout=timeout)
                 self._open[key] = session
                 if key in self._known:
@@ -71,8 +70,8 @@ class Sessions:
                 session.use_channel_of(self._known[key])
             return session
 
-    async def _on_standby(self, key: InstanceKey) -> ActingSession | None:
-        """A connection that is silent proves nothing about its server: a firewall may have dropped it."""
+    async def _session_from_standby(self, key: InstanceKey) -> ActingSession | None:
+        """Try a standby connection. A timeout proves nothing, because a firewall may have dropped it."""
         connection = self._standby.take(key, self._login) if self._standby is not None else None
         if connection is None:
             return None
@@ -82,7 +81,7 @@ class Sessions:
             return None
 
     def at_hand(self, key: InstanceKey) -> ActingSession | None:
-        """The session on a server, if it is open and no STOP is pending there."""
+        """Return a server's session if it is open and no STOP is pending on it, otherwise None."""
         session = self._open.get(key)
         return None if session is None or session.closed or key in self._stopping else session
 
@@ -90,49 +89,49 @@ class Sessions:
         return key in self._open
 
     async def prepare(self, instances: Iterable[Instance]) -> None:
-        """Open sessions on all of them side by side. An error is raised only when the session is needed.
+        """Connect to all the servers concurrently. A connection error is deferred until the session is used.
 
-        A server that did not answer now is not waited for a second time then. One whose host was already
-        unreachable gets the short bound, because a failover waits for it.
+        That first use does not wait again for a server that failed to respond here. A server whose host was
+        already unreachable gets the short timeout, because it would delay a failover.
         """
         keys = {
-            one.key: self._timing.dial if one.last_check_outcome is CheckOutcome.UNREACHABLE else None
-            for one in instances
+            server.key: self._timing.dial if server.last_check_outcome is CheckOutcome.UNREACHABLE else None
+            for server in instances
         }
         opening = (self.on(key, timeout=timeout) for key, timeout in keys.items())
-        found = await asyncio.gather(*opening, return_exceptions=True)
-        for key, error in zip(keys, found, strict=True):
+        results = await asyncio.gather(*opening, return_exceptions=True)
+        for key, error in zip(keys, results, strict=True):
             if isinstance(error, ConnectError) and error.outcome.is_silence:
-                self._silent[key] = error
+                self._deferred_errors[key] = error
 
     async def dial(self, key: InstanceKey) -> ActingSession:
-        """A new session on a server that may be dead, within the short bound."""
-        before = self._open.pop(key, None)
-        if before is not None:
-            await before.close()
+        """Open a new session, with the short timeout, on a server that may be dead."""
+        previous = self._open.pop(key, None)
+        if previous is not None:
+            await previous.close()
         if self.is_connect_unanswered(key):
-            raise ConnectError(key, CheckOutcome.SILENT, "a connection attempt is still unanswered")
+            raise ConnectError(key, CheckOutcome.SILENT, "no response to an earlier connection attempt")
         session = await self._connect(key, self._login, self._mandate, timeout=self._timing.dial)
         self._open[key] = session
         return session
 
     def stop_beside(self, session: ActingSession, *, step: str, timeout: float) -> asyncio.Task[None]:
-        """Have the receiver stopped in a session beside this one. ``stopped`` awaits its return."""
+        """Stop the IO thread in the background, in a second session. Use ``stopped`` to wait for it."""
 
         async def stop() -> None:
-            beside = await session.second_session(timeout=self._timing.statement)
+            second = await session.second_session(timeout=self._timing.statement)
             try:
-                await beside.act(session.dialect.stop_receiver, step=step, timeout=timeout)
+                await second.act(session.dialect.stop_receiver, step=step, timeout=timeout)
             finally:
-                await beside.close()
+                await second.close()
 
         task = asyncio.ensure_future(stop())
-        task.add_done_callback(lambda done: done.cancelled() or done.exception())  # never unretrieved
+        task.add_done_callback(lambda done: done.cancelled() or done.exception())  # marks errors retrieved
         self._stopping[session.key] = task
         return task
 
     async def stopped(self, key: InstanceKey) -> None:
-        """Wait until a STOP that was issued on the server has returned; its time-out is the bound."""
+        """Wait until a pending STOP on the server has returned or timed out."""
         task = self._stopping.pop(key, None)
         if task is not None:
             await asyncio.wait({task})
@@ -143,6 +142,6 @@ class Sessions:
         sessions, self._open = list(self._open.values()), {}
         try:
             await asyncio.gather(*(session.close() for session in sessions), return_exceptions=True)
-        finally:  # after a cancellation some closes never began, and those sessions would keep their locks
+        finally:  # a cancellation can skip some close() calls, and those sessions would keep their locks
             for session in sessions:
                 session.abort()

@@ -1,11 +1,6 @@
-"""How a step can end other than well.
+"""Defines the errors that a step can raise. The rule numbers refer to docs/recovery.md.
 
-ExecutionError
-├── StepFailedError      the step's aim was not reached; what it did may have to be undone
-│   ├── ServerFailedError    the server refused a statement, or is gone
-│   ├── NoProgressError      the applier does not execute what was retrieved (rule 1: next candidate)
-│   └── MasterAnswersError   the master was dialled once more and answers (rule 12)
-└── (MandateOverError of services.mysql.session: the right to act has ended; nothing more is done)
+A step can also raise ``services.mysql.session.MandateOverError``, after which the term makes no more changes.
 """
 
 from __future__ import annotations
@@ -23,11 +18,11 @@ __all__ = [
 
 
 class ExecutionError(Exception):
-    """Base of the package's errors."""
+    """The base class of errors that occur while a plan is executed."""
 
 
 class StepFailedError(ExecutionError):
-    """A required step did not reach its aim."""
+    """Raised when a required step fails. Its changes may have to be undone."""
 
     def __init__(self, step: Step, reason: str) -> None:
         super().__init__(f"{step.title}: {reason}")
@@ -36,15 +31,18 @@ class StepFailedError(ExecutionError):
 
 
 class ServerFailedError(StepFailedError):
-    """The server refused a statement, or the connection to it failed."""
+    """Raised when the server rejects a statement, or the connection to it fails."""
 
 
 class NoProgressError(StepFailedError):
-    """A replica does not execute what it retrieved."""
+    """Raised when a replica makes no progress on its relay log. The next candidate is then tried (rule 1)."""
 
 
 class MasterAnswersError(StepFailedError):
-    """The failed master is alive. ``surplus``: it came back read-only, with these additional transactions."""
+    """Raised when the recheck before a promotion finds that the failed master is up (rule 12).
+
+    If the master came back read-only, ``surplus`` holds its additional transactions.
+    """
 
     def __init__(self, step: Step, reason: str, *, surplus: str = "") -> None:
         super().__init__(step, reason)
@@ -52,4 +50,4 @@ class MasterAnswersError(StepFailedError):
 
 
 class RecoveryInterruptedError(ExecutionError):
-    """The recovery cannot go on now; its journal has the steps that were done."""
+    """Raised when a recovery cannot continue for now. Its journal records the completed steps."""

@@ -1,4 +1,4 @@
-"""Reports what a recovery is waiting for while it takes long. Most recoveries end before the first report."""
+"""Reports what a slow recovery is waiting for. Most recoveries finish before the first report."""
 
 from __future__ import annotations
 
@@ -10,33 +10,33 @@ from itertools import chain, count
 
 __all__ = ["Waits"]
 
-_AFTER_SECONDS = (2.0, 5.0, 15.0, 60.0)
-"""Time of each report since the wait began; the last one repeats."""
+_REPORT_AFTER_SECONDS = (2.0, 5.0, 15.0, 60.0)
+"""The report times, counted from the start of the wait. The last value is also the repeat interval."""
 
 
 class Waits:
-    """The waits of one recovery. Belongs to one event loop."""
+    """Reports the long waits of one recovery. Use it from a single event loop."""
 
     def __init__(
         self,
         report: Callable[[str], None] | None = None,
         *,
-        after: tuple[float, ...] = _AFTER_SECONDS,
+        after: tuple[float, ...] = _REPORT_AFTER_SECONDS,
     ) -> None:
         self._report = report
         self._after = after
 
     @contextlib.contextmanager
     def for_(self, what: str) -> Iterator[None]:
-        """Report ``what`` from time to time while the body runs."""
-        reporting = asyncio.ensure_future(self._repeat(what)) if self._report is not None else None
+        """Periodically report that the recovery is waiting for ``what``, until the block exits."""
+        reporting = asyncio.ensure_future(self._report_loop(what)) if self._report is not None else None
         try:
             yield
         finally:
             if reporting is not None:
                 reporting.cancel()
 
-    async def _repeat(self, what: str) -> None:
+    async def _report_loop(self, what: str) -> None:
         assert self._report is not None
         began = time.monotonic()
         for due in chain(self._after, count(2 * self._after[-1], self._after[-1])):

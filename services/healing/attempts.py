@@ -1,4 +1,4 @@
-"""Background attempts at automatic operations: one at a time for each subject, with growing pauses."""
+"""Schedules automatic operations in the background, one at a time per subject, with exponential backoff."""
 
 from __future__ import annotations
 
@@ -13,25 +13,25 @@ from services.store.errors import StoreError
 
 __all__ = ["Attempts"]
 
-_FORGET_SECONDS = 15.0
-"""A subject that was not tried again this long after its pause starts with the shortest pause again."""
+_RESET_SECONDS = 15.0
+"""The backoff is reset if a subject is not retried within this time after its pause has ended."""
 _log = structlog.get_logger(__name__)
 
 
 class Attempts:
-    """``spawn`` runs a task in the background."""
+    """Tracks the running attempt and the backoff of each subject. ``spawn`` starts a background task."""
 
     def __init__(self, spawn: Callable[[Coroutine[Any, Any, None]], None]) -> None:
         self._spawn = spawn
         self._running: set[Hashable] = set()
-        self._pauses: dict[Hashable, tuple[float, float]] = {}  # end and length
+        self._pauses: dict[Hashable, tuple[float, float]] = {}  # (end time, duration)
 
     def is_due(self, subject: Hashable) -> bool:
         return subject not in self._running and time.monotonic() >= self._pauses.get(subject, (0.0, 0.0))[0]
 
     def postpone(self, subject: Hashable, longest: float) -> None:
         now = time.monotonic()
-        self._pauses = {name: one for name, one in self._pauses.items() if now < one[0] + _FORGET_SECONDS}
+        self._pauses = {key: pause for key, pause in self._pauses.items() if now < pause[0] + _RESET_SECONDS}
         length = min(2 * self._pauses.get(subject, (0.0, 0.5))[1], longest)
         self._pauses[subject] = now + length, length
 
@@ -39,7 +39,7 @@ class Attempts:
         self._pauses.pop(subject, None)
 
     def start(self, subject: Hashable, work: Callable[[], Awaitable[None]]) -> None:
-        """Does nothing unless it is due."""
+        """Start ``work`` in the background, unless the subject has a running attempt or is backing off."""
         if self.is_due(subject):
             self._running.add(subject)
             self._spawn(self._run(subject, work))
@@ -47,7 +47,7 @@ class Attempts:
     async def _run(self, subject: Hashable, work: Callable[[], Awaitable[None]]) -> None:
         try:
             await work()
-        except (NodeError, StoreError) as error:  # the subject is reported again
+        except (NodeError, StoreError) as error:  # the subject will be reported again, which retries it
             _log.warning("automatic operation postponed", subject=str(subject), reason=str(error))
         finally:
             self._running.discard(subject)

@@ -44,15 +44,15 @@ __all__ = ["BY_POLICY", "Deletion", "Deletions", "Evidence", "HeldBackError", "U
 
 BY_POLICY = "RejoinPolicy"
 """The requester of automatic rejoins and rebuilds."""
-_MEMBERS_READ = 5
+_MAX_MEMBERS_TO_READ = 5
 
 
 class HeldBackError(ChangeRefusedError):
-    """A pause or the limit on concurrent rebuilds applies. The rebuild is tried again soon."""
+    """Raised when a pause or the limit on concurrent rebuilds applies. The rebuild is retried soon."""
 
 
 class UnclonableError(ChangeRefusedError):
-    """CLONE would leave tables empty, so only a request with ``--accept-loss`` rebuilds the server."""
+    """Raised when CLONE would leave tables empty. The rebuild then needs a request with ``--accept-loss``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,12 +63,12 @@ class Deletion:
     cluster_id: str
     is_automatic: bool
     donor: InstanceKey = NO_KEY
-    """The donor that the request names."""
+    """The donor that was requested, if any."""
     accepts_loss: bool = False
     loss: Loss | None = None
-    """How the server was left behind."""
+    """How the server was separated from its cluster."""
     has_begun: bool = False
-    """An earlier attempt has passed the gate and may have deleted the data."""
+    """Whether an earlier attempt passed the delete gate and may already have deleted the data."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,17 +76,17 @@ class Evidence:
     facts: DeleteFacts
     files: tuple[str, ...] = ()
     uncloned: tuple[str, ...] | None = ()
-    """The tables that the copy will leave empty; None if that is unknown."""
+    """The tables that the copy will leave empty, or None if they are unknown."""
 
 
 class Deletions:
-    """Belongs to the leader's event loop. Its methods raise StoreError and ChangeRefusedError."""
+    """Runs the delete gate on the leader's event loop. Methods raise StoreError and ChangeRefusedError."""
 
     def __init__(self, runner: ChangeRunner) -> None:
         self._runner, self._store, self._saver = runner, runner.store, TransactionSaver()
 
     async def pauses(self, cluster_id: str, server: Instance, master: Instance) -> list[str]:
-        """Return the downtimes, maintenance and recovery switches that apply."""
+        """Return the reasons to pause a deletion: downtimes, maintenance and disabled recoveries."""
         switches = await self._store.registrations.recoveries_off(utc_now())
         is_off = any(switch.cluster_id in ("", cluster_id) for switch in switches)
         return [*operator_pauses(server, master), *(["recoveries are disabled"] if is_off else [])]
@@ -98,7 +98,7 @@ class Deletions:
             raise HeldBackError(refused[Condition.NOT_PAUSED])
 
     async def decide(self, deletion: Deletion, view: ClusterView, evidence: Evidence) -> Verdict:
-        """Run the gate on the evidence and the latest polls. Raises if it refuses."""
+        """Run the delete gate on the evidence and the latest polls. Raises ChangeRefusedError on refusal."""
         verdict = delete_gate(await self._current_facts(deletion, view, evidence.facts))
         refused = verdict.refused
         if deletion.has_begun:
@@ -113,7 +113,7 @@ class Deletions:
         if not deletion.is_automatic:
             donor = f" -d {deletion.donor}" if deletion.donor != NO_KEY else ""
             command = f"orchestray -c rebuild -i {deletion.target}{donor} --confirm --accept-loss"
-            reasons.append(f"to rebuild it regardless, add --accept-loss (?accept-loss=true): `{command}`")
+            reasons.append(f"to rebuild it anyway, add --accept-loss (?accept-loss=true): `{command}`")
         elif evidence.uncloned and Condition.COMPLETE_COPY in refused:
             raise UnclonableError("; ".join(reasons))
         raise (HeldBackError if set(refused) == {Condition.NOT_PAUSED} else ChangeRefusedError)(
@@ -129,19 +129,19 @@ class Deletions:
         *,
         dry_run: bool = False,
     ) -> Evidence:
-        """Save the extra transactions and read the servers. With NO_KEY as donor, only the relay log goes."""
+        """Save extra transactions and collect evidence. With no donor, only the relay log is deleted."""
         evidence = Evidence(facts=await self._current_facts(deletion, view))
         if not deletion.has_begun:
             failover = await read_failover(self._store, deletion.loss)
-            evidence = await self._with_history(evidence, deletion, view, failover)
-            evidence = await self._with_saved(evidence, deletion, view, failover, account, dry_run=dry_run)
+            evidence = await self._add_failover_history(evidence, deletion, view, failover)
+            evidence = await self._save_extra(evidence, deletion, view, failover, account, dry_run=dry_run)
         if donor == NO_KEY:
             facts = replace(evidence.facts, local_tables=(), has_binlog_filter=False, copy_problems=())
             return replace(evidence, facts=facts)
         try:
-            return await self._with_catalogs(evidence, deletion, view, donor)
+            return await self._compare_catalogs(evidence, deletion, view, donor)
         except MySQLError as error:
-            problem = f"it is unknown whether the copy would be complete: {error}"
+            problem = f"cannot verify that the copy would be complete: {error}"
             return Evidence(
                 facts=replace(evidence.facts, copy_problems=(problem,)), files=evidence.files, uncloned=None
             )
@@ -174,20 +174,20 @@ class Deletions:
             master_executed=facts.master_executed,
             extra=facts.extra,
             pauses=tuple(pauses),
-            running_rebuilds=0 if deletion.has_begun else await self._rebuilds_before(target.key),
+            running_rebuilds=0 if deletion.has_begun else await self._count_earlier_rebuilds(target.key),
             max_rebuilds=settings.RebuildConcurrencyMax,
         )
 
-    async def _rebuilds_before(self, key: InstanceKey) -> int:
+    async def _count_earlier_rebuilds(self, key: InstanceKey) -> int:
         """Count the running automatic rebuilds of all clusters that began before this server's."""
         running = [
-            found.recovery.analysis_entry.analyzed_instance_key
-            for found in await self._store.journal.open_recoveries()
-            if found.recovery.type == REBUILD and requested_by(found.journal) in (BY_POLICY, None)
+            item.recovery.analysis_entry.analyzed_instance_key
+            for item in await self._store.journal.open_recoveries()
+            if item.recovery.type == REBUILD and requested_by(item.journal) in (BY_POLICY, None)
         ]
         return running.index(key) if key in running else len(running)
 
-    async def _with_history(
+    async def _add_failover_history(
         self, evidence: Evidence, deletion: Deletion, view: ClusterView, failover: FailoverRecord | None
     ) -> Evidence:
         (target, master), facts = _target_and_master(deletion, view), evidence.facts
@@ -214,7 +214,7 @@ class Deletions:
         )
         return replace(evidence, facts=facts)
 
-    async def _with_saved(
+    async def _save_extra(
         self,
         evidence: Evidence,
         deletion: Deletion,
@@ -226,7 +226,7 @@ class Deletions:
     ) -> Evidence:
         (target, master), facts = _target_and_master(deletion, view), evidence.facts
         if facts.may_hide_extra:
-            facts = await _with_restore_point(facts, target, master, login(self._runner.settings_of(view)))
+            facts = await _add_reused_gtids(facts, target, master, login(self._runner.settings_of(view)))
         wanted = facts.extra | facts.reused if facts.reused else facts.extra
         uid, executed = deletion.loss.recovery_uid if deletion.loss else "", wanted & facts.server.executed
         parts, error = list[Saved](), ""
@@ -237,27 +237,27 @@ class Deletions:
             saved = await self._saver.save(
                 server, wanted, failover_uid=uid, directory=directory, login=login(settings), account=account
             )
-            await self._report(saved, target, view)
+            await self._report_saved(saved, target, view)
             return saved
 
-        async def save_own(gtids: TransactionSet) -> None:
+        async def save_from_target(gtids: TransactionSet) -> None:
             parts.append(self._saver.find(gtids, uid, target) or await save(target, gtids))
 
         try:
             if executed:
-                await save_own(executed)
+                await save_from_target(executed)
             if received := wanted - executed:
-                # A server does not send its relay log, so these come from the old master that wrote them.
+                # A relay log cannot be dumped remotely, so read these from the old master that wrote them.
                 has_author = not received & (orphaned_on(target, master) & facts.master_executed)
-                found = self._saver.find(received, uid) if uid and has_author else None
-                parts.append(found or await save(_old_master(failover if has_author else None), received))
+                existing = self._saver.find(received, uid) if uid and has_author else None
+                parts.append(existing or await save(_old_master(failover if has_author else None), received))
         except SaveError as failure:
             error = str(failure)
         if error and not parts and executed and executed > (logged := executed - purged_on(target)):
             executed = logged
             with suppress(SaveError):
                 if logged:
-                    await save_own(logged)
+                    await save_from_target(logged)
         facts = replace(facts, saved=executed if parts else None, save_error=error)
         if parts and not error:
             began = time.time() + (
@@ -271,7 +271,7 @@ class Deletions:
             facts = replace(facts, saved=wanted, writes=writes)
         return replace(evidence, facts=facts, files=tuple(str(part.path) for part in parts if part.path))
 
-    async def _report(self, saved: Saved, target: Instance, view: ClusterView) -> None:
+    async def _report_saved(self, saved: Saved, target: Instance, view: ClusterView) -> None:
         if saved.path is None:
             return
         gtids = str(saved.gtids).replace("\n", "")[:1000]
@@ -282,7 +282,7 @@ class Deletions:
         )
         self._runner.observer.event("operation", message, target.key, view.cluster.name)
 
-    async def _with_catalogs(
+    async def _compare_catalogs(
         self, evidence: Evidence, deletion: Deletion, view: ClusterView, donor_key: InstanceKey
     ) -> Evidence:
         settings = self._runner.settings_of(view)
@@ -291,7 +291,7 @@ class Deletions:
         donor = await read_catalog(donor_key, credentials, for_clone=by_clone)
         uncloned = uncloned_tables(donor) if by_clone else ()
         if uncloned is None:
-            uncloned = await _uncloned_on_others(view, {deletion.target, donor_key}, credentials)
+            uncloned = await _find_uncloned_tables(view, {deletion.target, donor_key}, credentials)
         if uncloned is None and deletion.has_begun and not deletion.accepts_loss:
             uncloned = ()  # the first attempt has checked this
         is_master = donor_key == view.cluster.master_key
@@ -306,24 +306,24 @@ class Deletions:
         return replace(evidence, facts=facts, uncloned=uncloned)
 
 
-async def _with_restore_point(
+async def _add_reused_gtids(
     facts: DeleteFacts, target: Instance, master: Instance, credentials: Login
 ) -> DeleteFacts:
-    """Find out from the master's binary logs which GTIDs it can have reused."""
+    """Determine from the master's binary logs which GTIDs it may have reused since it was restored."""
     try:
-        found = since_restore(target, master, await read_log_starts(master, credentials))
+        candidates = since_restore(target, master, await read_log_starts(master, credentials))
     except MySQLError:
         return facts
-    if found is None:
+    if candidates is None:
         return facts
-    reused = found & facts.master_executed
+    reused = candidates & facts.master_executed
     return replace(facts, reused=reused | facts.reused if facts.reused else reused, may_hide_extra=False)
 
 
-async def _uncloned_on_others(
+async def _find_uncloned_tables(
     view: ClusterView, skipped: set[InstanceKey], credentials: Login
 ) -> tuple[str, ...] | None:
-    """Ask other members that have all replicated tables, since one that has run for longer knows more."""
+    """Ask members with all replicated tables which ones CLONE skips. A longer uptime reveals more tables."""
     members = [
         server
         for server in sorted(view.instances, key=lambda server: server.replication_depth)
@@ -334,11 +334,11 @@ async def _uncloned_on_others(
         and not server.has_incomplete_copy
         and (server.replication_running or server.key == view.cluster.master_key)
     ]
-    for member in members[:_MEMBERS_READ]:
+    for member in members[:_MAX_MEMBERS_TO_READ]:
         with suppress(MySQLError):
-            found = uncloned_tables(await read_catalog(member.key, credentials, for_clone=True))
-            if found is not None:
-                return found
+            tables = uncloned_tables(await read_catalog(member.key, credentials, for_clone=True))
+            if tables is not None:
+                return tables
     return None
 
 
@@ -354,5 +354,5 @@ def _target_and_master(deletion: Deletion, view: ClusterView) -> tuple[Instance,
 
 def _old_master(failover: FailoverRecord | None) -> Instance:
     if failover is None:
-        raise SaveError("some are only in its relay log: start its SQL thread to apply them")
+        raise SaveError("some transactions are only in its relay log: start its SQL thread to apply them")
     return failover.decision.frozen.failed

@@ -14,23 +14,23 @@ from services.store.errors import StoreError
 
 __all__ = ["Donors"]
 
-_LOOK_SECONDS = 2.0
+_POLL_SECONDS = 2.0
 
 
 class Donors:
-    """Belongs to the leader's event loop."""
+    """Tracks which servers are in use as donors. Use it only from the leader's event loop."""
 
     def __init__(self, keeper: DurabilityKeeper) -> None:
         self._keeper = keeper
         self._busy: set[InstanceKey] = set()
 
     def is_busy(self, donor: InstanceKey) -> bool:
-        """MySQL serves one CLONE at a time."""
+        """Return whether the donor is already serving a copy. MySQL allows only one CLONE at a time."""
         return donor in self._busy
 
     @asynccontextmanager
     async def using(self, donor: InstanceKey, mandate: Mandate) -> AsyncIterator[None]:
-        """The donor may become the master, and a master's commits may begin to wait, during the copy."""
+        """Reserve a donor for a copy, and keep unblocking its commits in case it is or becomes the master."""
         self._busy.add(donor)
         watching = asyncio.ensure_future(self._keep_unblocked(donor, mandate))
         try:
@@ -43,8 +43,8 @@ class Donors:
         while True:
             with suppress(StoreError, NodeError):
                 await self.unblock(master, mandate)
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
 
     async def unblock(self, master: InstanceKey, mandate: Mandate) -> None:
-        """Ends commits that wait for the very replica that needs the master in order to return."""
+        """Unblock a master whose commits wait for a replica that needs the master in order to rejoin."""
         await self._keeper.make_available(master, mandate)

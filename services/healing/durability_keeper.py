@@ -1,4 +1,4 @@
-"""Runs the plans of `services.planning.semi_sync.policy_changes` as operations, one after another, until none is due."""
+"""Enforces ``DurabilityPolicy`` with the plans from `services.planning.semi_sync.policy_changes`."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ from services.recovery.reason_events import NotRecovered
 
 __all__ = ["DurabilityKeeper"]
 
-_PLANS_IN_A_ROW = 50
-_LONGEST_PAUSE_SECONDS = 10.0
+_MAX_CONSECUTIVE_PLANS = 50
+_MAX_BACKOFF_SECONDS = 10.0
 
 
 class DurabilityKeeper:
-    """Belongs to the leader's event loop."""
+    """Runs due plans as operations, one at a time, until none is left. Use it on the leader's event loop."""
 
     def __init__(self, coordinator: Coordinator, operations: OperationService, attempts: Attempts) -> None:
         self._coordinator, self._runner = coordinator, coordinator.runner
@@ -36,10 +36,10 @@ class DurabilityKeeper:
         self._observed: dict[str, str] = {}
 
     def consider(self, view: ClusterView, mandate: Mandate) -> NotRecovered:
-        """Returns at once, with the reason why a restarted master stays read-only."""
+        """Start any due plans in the background, and return why a restarted master stays read-only."""
         plan = self._next_plan(view)
         if self._runner.observes_only:
-            self._report_observed(view, plan)
+            self._report_skipped_plan(view, plan)
         elif plan is not None:
             self._attempts.start(view.cluster.id, lambda: self._converge(view, mandate))
         master = view.instance(view.cluster.master_key)
@@ -48,7 +48,7 @@ class DurabilityKeeper:
         why = write_gate(Claim.RESTARTED, master, master, view.with_strays).refusal
         return ((master.key, f"it stays read-only: {why}"),) if why else ()
 
-    def _report_observed(self, view: ClusterView, plan: Plan | None) -> None:
+    def _report_skipped_plan(self, view: ClusterView, plan: Plan | None) -> None:
         before = self._observed.pop(view.cluster.id, "")
         if plan is not None:
             self._observed[view.cluster.id] = plan.id
@@ -57,7 +57,7 @@ class DurabilityKeeper:
                 self._runner.observer.event("observe", message, plan.subject, view.cluster.name)
 
     async def make_available(self, master: InstanceKey, mandate: Mandate) -> None:
-        """Before a server copies or reads a master whose commits may be waiting for it."""
+        """Unblock a master before a server copies or reads it, as its commits may wait for that server."""
         view = await self._runner.observer.fresh_view_of(master)
         if view.cluster.master_key == master:
             await self._converge(view, mandate, is_needed=True)
@@ -84,7 +84,7 @@ class DurabilityKeeper:
         async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
             nonlocal view
             records = await store.durability.of_cluster(cluster.id)
-            # A recorded replica that has left the cluster may have been promoted by hand.
+            # Poll the recorded replicas too: one that has left the cluster may have been promoted manually.
             recorded = records[cluster.master_key].replicas if cluster.master_key in records else ()
             polled = await self._runner.observer.fresh_view_of(cluster.master_key, (*others, *recorded))
             view = polled.with_durability(records)
@@ -93,7 +93,7 @@ class DurabilityKeeper:
             return view
 
         view = view.with_durability(await store.durability.of_cluster(cluster.id))
-        for _ in range(_PLANS_IN_A_ROW):
+        for _ in range(_MAX_CONSECUTIVE_PLANS):
             plan = self._next_plan(view, is_needed=is_needed)
             if plan is None:
                 return
@@ -106,9 +106,9 @@ class DurabilityKeeper:
             )
             try:
                 await self._operations.run_planned(request, plan, view, view_of, mandate)
-            except ChangeRefusedError:  # the runner has reported it
-                self._attempts.postpone(plan.id, _LONGEST_PAUSE_SECONDS)
+            except ChangeRefusedError:  # the runner has already reported the error
+                self._attempts.postpone(plan.id, _MAX_BACKOFF_SECONDS)
             else:
-                again = self._next_plan(view, is_needed=is_needed)
-                if again is not None and again.steps == plan.steps:  # it had no effect, or none yet
-                    self._attempts.postpone(plan.id, _LONGEST_PAUSE_SECONDS)
+                next_plan = self._next_plan(view, is_needed=is_needed)
+                if next_plan is not None and next_plan.steps == plan.steps:  # the plan has had no effect yet
+                    self._attempts.postpone(plan.id, _MAX_BACKOFF_SECONDS)

@@ -1,4 +1,4 @@
-"""Reads from the store what the delete gate must know about a failover and the promotions since."""
+"""Reads the history of a failover and of later promotions from the store, for the delete gate."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from services.store.store import Store
 
 __all__ = ["FailoverRecord", "promotions_since", "read_failover"]
 
-_PAGES = 50
+_MAX_PAGES = 50
 _ROUNDING_SECONDS = 1
 
 
@@ -30,19 +30,19 @@ class FailoverRecord:
     decision: RecordedDecision
 
     def server(self, key: InstanceKey) -> Instance | None:
-        """Return the server as the failover knew it."""
+        """Return the server's state as recorded by the failover."""
         return as_known_to(self.decision.frozen, key)
 
 
 async def read_failover(store: Store, loss: Loss | None) -> FailoverRecord | None:
-    """Return None if the failover left no record, or the record has been purged."""
+    """Read the record of the failover that lost a server. Return None if it is missing or was purged."""
     if loss is None or not loss.recovery_uid:
         return None
-    found = await store.recoveries.page(RecoveryFilter(uid=loss.recovery_uid), now=utc_now())
-    return await _with_decision(store, found[0]) if found else None
+    matches = await store.recoveries.page(RecoveryFilter(uid=loss.recovery_uid), now=utc_now())
+    return await _read_record(store, matches[0]) if matches else None
 
 
-async def _with_decision(store: Store, recovery: Recovery) -> FailoverRecord | None:
+async def _read_record(store: Store, recovery: Recovery) -> FailoverRecord | None:
     decisions = record_from(await store.journal.entries(recovery.uid)).decisions
     return FailoverRecord(recovery, decisions[-1]) if decisions else None
 
@@ -51,9 +51,9 @@ async def promotions_since(
     store: Store, first: Recovery, master: InstanceKey, master_executed: TransactionSet
 ) -> tuple[Promotion, ...] | None:
     """Return the promotions from ``first`` to ``master``, or None if one of them left no record."""
-    which, later = RecoveryFilter(cluster_id=first.analysis_entry.cluster_id), list[Recovery]()
-    for number in range(_PAGES):
-        page = await store.recoveries.page(which, page=number, now=utc_now())
+    query, later = RecoveryFilter(cluster_id=first.analysis_entry.cluster_id), list[Recovery]()
+    for number in range(_MAX_PAGES):
+        page = await store.recoveries.page(query, page=number, now=utc_now())
         later += (recovery for recovery in page if recovery.id >= first.id)
         if not page or page[-1].id <= first.id:
             break
@@ -65,7 +65,7 @@ async def promotions_since(
             title = (
                 "the failover" if recovery.id == first.id else f"the promotion of {recovery.successor_key}"
             )
-            promotion = await _promotion(store, recovery, title, master_executed)
+            promotion = await _read_promotion(store, recovery, title, master_executed)
             if promotion is None:
                 return None
             current = recovery.successor_key
@@ -73,10 +73,10 @@ async def promotions_since(
     return tuple(promotions) if promotions and current == master else None
 
 
-async def _promotion(
+async def _read_promotion(
     store: Store, recovery: Recovery, title: str, master_executed: TransactionSet
 ) -> Promotion | None:
-    record = await _with_decision(store, recovery)
+    record = await _read_record(store, recovery)
     if record is None:
         if not kind_of(recovery.type).is_takeover:
             return None
@@ -93,7 +93,7 @@ async def _promotion(
 
 
 def _started_after_poll(replica: Instance, master: Instance) -> bool:
-    """Both times are from the leader's clock, because those of two servers may differ."""
+    """Return whether the replica started after the master's last poll. The leader's clock avoids skew."""
     if not master.last_seen_timestamp or not replica.last_seen_timestamp:
         return True
     between_polls = seconds_between(master.last_seen_timestamp, replica.last_seen_timestamp)

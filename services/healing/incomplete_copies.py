@@ -19,14 +19,14 @@ _COPYING, _UNVERIFIED, _EMPTY_TABLES = "copying", "unverified", "empty-tables"
 
 
 async def mark_incomplete(store: Store, key: InstanceKey, uncloned: tuple[str, ...] | None) -> None:
-    """``uncloned`` are the tables that the copy will leave empty, or None if that is unknown."""
+    """Tag a copy as incomplete. ``uncloned`` lists the tables that it leaves empty, or is None if unknown."""
     value = _UNVERIFIED if uncloned is None else _EMPTY_TABLES if uncloned else _COPYING
     await store.tags.put(InstanceTag(key=key, name=INCOMPLETE_COPY, value=value))
     await store.tags.remove(TagTerm(NEEDS_ACCEPT_LOSS), key=key)
 
 
 async def note_uncloned(store: Store, server: Instance, uncloned: tuple[str, ...] | None) -> None:
-    """Let findings, which know no tables, advise the form of the command that the delete gate accepts."""
+    """Tag whether a rebuild needs ``--accept-loss``, so that findings can suggest the right command."""
     if uncloned and not server.needs_accept_loss:
         await store.tags.put(InstanceTag(key=server.key, name=NEEDS_ACCEPT_LOSS, value=""))
     elif uncloned == () and server.needs_accept_loss:
@@ -34,7 +34,7 @@ async def note_uncloned(store: Store, server: Instance, uncloned: tuple[str, ...
 
 
 async def trust_data(store: Store, key: InstanceKey) -> None:
-    """Remove the tag of an unfinished copy. One that stands for empty tables stays."""
+    """Remove the tag of an unfinished copy, but keep a tag that indicates empty tables."""
     if any((tag.name, tag.value) == (INCOMPLETE_COPY, _COPYING) for tag in await store.tags.tags(key)):
         await store.tags.remove(TagTerm(INCOMPLETE_COPY), key=key)
 
@@ -52,6 +52,6 @@ async def verify_copy(store: Store, key: InstanceKey, login: Login, *, is_clone:
     if emptied:
         await mark_incomplete(store, key, emptied)
     return (
-        f"the tables on {key} that are not InnoDB may be empty, so it is never promoted and never a donor: "
+        f"non-InnoDB tables on {key} may be empty, so it will not be promoted or used as a donor: "
         f"reload them, then run `orchestray -c untag -i {key} --tag {INCOMPLETE_COPY}`"
     )

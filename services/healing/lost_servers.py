@@ -1,4 +1,4 @@
-"""What the store knows about a server that a failover left behind: a deposed master or its replica."""
+"""Reads and stores information about servers that a failover left behind: deposed masters and replicas."""
 
 from __future__ import annotations
 
@@ -29,16 +29,16 @@ from services.store.store import Store
 
 __all__ = ["Loss", "Proof", "find_former_cluster", "find_loss", "read_proof", "record_proof"]
 
-_RECORD_SECONDS = 10.0
+_RECORD_WAIT_SECONDS = 10.0
 _PROOF_KIND = "unacknowledged"
-"""Kind of an entry in a failover's journal. DONE has a GTID set, of which the successor has all that was
-confirmed to a client. FAILED has the reason why that cannot be proved."""
+"""The kind of an entry in a failover's journal. A DONE entry holds a GTID set from which the successor has
+every transaction that was acknowledged to a client. A FAILED entry holds why this cannot be proved."""
 _WAITING_KIND = "waiting-commits"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Proof:
-    """What the first contact with a deposed master showed. `DeleteFacts` describes the fields."""
+    """The evidence from the first contact with a deposed master. `DeleteFacts` describes the fields."""
 
     blocked: str = ""
     why_not: str = ""
@@ -50,26 +50,26 @@ class Proof:
 class Loss:
     cluster_id: str
     master: InstanceKey
-    """The cluster's master now."""
+    """The cluster's current master."""
     recovery_uid: str
-    """Empty if no failover of ours left the server behind."""
+    """The uid of the failover that left the server behind, or "" if orchestray did not run one."""
     at: str
     had: str = ""
-    """Of a deposed master: its GTID set at its last poll as the master."""
+    """For a deposed master, its executed GTID set at its last poll as the master."""
 
 
 async def find_loss(store: Store, server: Instance) -> Loss | None:
-    """None also for a replica that has since been given another source. Raises StoreError."""
-    masters = {one.id: one.master_key for one in await store.clusters.load()}
+    """Look up how a server was lost, ignoring replicas that have a new source. Raises StoreError."""
+    masters = {cluster.id: cluster.master_key for cluster in await store.clusters.load()}
     deposed = await store.clusters.deposed_masters()
-    for one in reversed(deposed):
-        if one.key == server.key and one.cluster_id in masters:
+    for record in reversed(deposed):
+        if record.key == server.key and record.cluster_id in masters:
             return Loss(
-                cluster_id=one.cluster_id,
-                master=masters[one.cluster_id],
-                recovery_uid=one.recovery_uid,
-                at=one.deposed_at,
-                had=one.executed_gtid_set,
+                cluster_id=record.cluster_id,
+                master=masters[record.cluster_id],
+                recovery_uid=record.recovery_uid,
+                at=record.deposed_at,
+                had=record.executed_gtid_set,
             )
     source = InstanceKey(server.master_key.hostname.removeprefix("//"), server.master_key.port)
     for failover in await store.recoveries.page(RecoveryFilter(instance=source), now=utc_now()):
@@ -85,22 +85,25 @@ async def find_loss(store: Store, server: Instance) -> Loss | None:
                 recovery_uid=failover.uid,
                 at=failover.recovery_start_timestamp,
             )
-    for one in deposed:  # a promotion by hand, or by another tool, lists no lost replicas
-        if one.key == source and not one.recovery_uid and one.cluster_id in masters:
+    for record in deposed:  # a promotion made manually or by another tool lists no lost replicas
+        if record.key == source and not record.recovery_uid and record.cluster_id in masters:
             return Loss(
-                cluster_id=one.cluster_id, master=masters[one.cluster_id], recovery_uid="", at=one.deposed_at
+                cluster_id=record.cluster_id,
+                master=masters[record.cluster_id],
+                recovery_uid="",
+                at=record.deposed_at,
             )
     return None
 
 
 async def find_former_cluster(store: Store, server: Instance) -> Loss | None:
-    """Like `find_loss`, but also for the servers that return only on request.
+    """Look up a server's former cluster. Unlike `find_loss`, include servers that rejoin only on request.
 
-    Those are a recorded member without a source, and a lost replica that has been given another source.
+    These are recorded members without a source, and lost replicas that were given a different source.
     """
     if (loss := await find_loss(store, server)) is not None or not server.read_only:
         return loss
-    masters = {one.id: one.master_key for one in await store.clusters.load()}
+    masters = {cluster.id: cluster.master_key for cluster in await store.clusters.load()}
     if server.is_replica:
         master = masters.get(server.cluster_id, server.key)
         if server.downtime_reason != LOST_IN_RECOVERY or master == server.key:
@@ -130,10 +133,10 @@ async def read_proof(store: Store, failover_uid: str) -> Proof:
 async def record_proof(
     store: Store, returned: Instance, term: int, session: ActingSession, uid: str, *, views: FreshViews
 ) -> None:
-    """At the first contact with a deposed master, once it is fenced. ``returned`` is the poll before that."""
-    deadline = time.monotonic() + _RECORD_SECONDS
+    """Journal the evidence from a deposed master's first fencing. ``returned`` is the poll before it."""
+    deadline = time.monotonic() + _RECORD_WAIT_SECONDS
     while time.monotonic() < deadline:
-        if all(one.recovery.uid != uid for one in await store.journal.open_recoveries()):
+        if all(item.recovery.uid != uid for item in await store.journal.open_recoveries()):
             break
         await asyncio.sleep(0.1)  # the failover writes its record last
     entries = await store.journal.entries(uid)
@@ -142,9 +145,9 @@ async def record_proof(
     proof = Proof(why_not="the failover left no record")
     if decisions := record_from(entries).decisions:
         frozen = decisions[-1].frozen
-        absent = tuple(one.key for one in frozen.unreachable if entries[0].term == term)
+        absent = tuple(replica.key for replica in frozen.unreachable if entries[0].term == term)
         polled = (await views.fresh_view_of(returned.key, absent)).instances if absent else ()
-        proof = await _examine(session, frozen, returned, polled)
+        proof = await _collect_proof(session, frozen, returned, polled)
     entry = JournalEntry(
         recovery_uid=uid,
         term=term,
@@ -160,7 +163,7 @@ async def record_proof(
     )
 
 
-async def _examine(
+async def _collect_proof(
     session: ActingSession, frozen: Frozen, returned: Instance, absent: Sequence[Instance]
 ) -> Proof:
     if why := why_not_blocked(frozen, returned, absent):
@@ -169,21 +172,21 @@ async def _examine(
         "SELECT @@global.max_connections + 1 AS connections", "SHOW GLOBAL STATUS LIKE 'Max_used_connections'"
     )
     if has_restarted_since(frozen.failed, returned):
-        gtids = await _written_until(session, frozen.failed.self_coordinates.log_file)
+        gtids = await _gtids_through_binlog(session, frozen.failed.self_coordinates.log_file)
         why = "" if gtids else "its binary log from before the restart cannot be read"
         return Proof(blocked=gtids, why_not=why, max_waiting=int(limit["connections"]))
-    # MySQL does not count a waiting commit as executed. MariaDB does, so there only the number is checked.
+    # MySQL does not count a waiting commit as executed. MariaDB does, so only the count is checked on it.
     executed = await executed_on(session)
     waiting = executed - read_text(session, returned.executed_gtid_set)
     return Proof(blocked=str(executed), waiting=str(waiting), max_waiting=int(used["Value"]))
 
 
-async def _written_until(session: ActingSession, file: str) -> str:
-    """A restart begins a new binary log, whose header has all GTIDs before it."""
+async def _gtids_through_binlog(session: ActingSession, file: str) -> str:
+    """Read the GTIDs up to the end of a binary log from the header of the next one, which a restart opens."""
     base, _, number = file.rpartition(".")
     try:
-        following = quoted_file(f"{base}.{int(number) + 1:06d}")
-        events = await session.read(f"SHOW BINLOG EVENTS IN {following} LIMIT 3")
+        next_file = quoted_file(f"{base}.{int(number) + 1:06d}")
+        events = await session.read(f"SHOW BINLOG EVENTS IN {next_file} LIMIT 3")
     except (StatementError, ValueError):
         return ""
     return next(

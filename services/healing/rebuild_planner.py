@@ -1,4 +1,4 @@
-"""Polls a server and its cluster for `services.planning.rejoin.rebuild`, whenever a rebuild needs a current plan."""
+"""Polls a server and its cluster, and plans a rebuild with `services.planning.rejoin.rebuild`."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from services.policies.operations import operation_policy
 
 __all__ = ["RebuildPlanner", "cluster_of_slot", "slot_of"]
 
-_POLLS = 20
+_MAX_POLLS = 20
 _PAUSE_SECONDS = 0.25
 
 
 def slot_of(cluster_id: str, target: InstanceKey) -> str:
-    """What a rebuild locks in place of its cluster. It fits the store's column for cluster ids."""
+    """Return the key that a rebuild locks instead of its cluster. It fits the store's cluster id column."""
     return f"{cluster_id}/{hashlib.sha256(str(target).encode()).hexdigest()[:16]}"
 
 
@@ -34,7 +34,7 @@ def cluster_of_slot(slot: str) -> str:
 
 
 class RebuildPlanner:
-    """Its methods raise ChangeRefusedError. ``is_former``: the store knows the target as a lost member."""
+    """Plans a rebuild, or raises ChangeRefusedError. ``is_former`` marks a target recorded as lost."""
 
     view: ClusterView
     account: ReplicationAccount | None = None
@@ -46,13 +46,13 @@ class RebuildPlanner:
         self._runner, self._is_former = runner, is_former
 
     async def make_plan(self) -> None:
-        self.plan = await self._plan_from(self.deletion.donor)
+        self.plan = await self._plan_with_donor(self.deletion.donor)
 
     async def confirm_plan(self) -> None:
         """Poll again, and check that the server may still be rebuilt from the plan's donor."""
-        await self._plan_from(self.plan.successor)
+        await self._plan_with_donor(self.plan.successor)
 
-    async def _plan_from(self, donor: InstanceKey) -> Plan:
+    async def _plan_with_donor(self, donor: InstanceKey) -> Plan:
         deletion = self.deletion
         self._is_former = self._is_former or deletion.has_begun
         await self.poll()
@@ -72,8 +72,8 @@ class RebuildPlanner:
         return plan
 
     async def await_poll(self) -> None:
-        """Until the target is seen again after its restart; if it is not, the next plan says so."""
-        for _ in range(_POLLS):
+        """Wait for a successful poll of the restarted target. If it stays down, the next plan reports it."""
+        for _ in range(_MAX_POLLS):
             target = (await self._runner.observer.fresh_view_of(self.target)).instance(self.target)
             if target is None or target.is_last_check_valid:
                 return
@@ -90,15 +90,15 @@ class RebuildPlanner:
             raise ChangeRefusedError(str(error)) from None
 
     async def poll(self) -> None:
-        masters = {one.id: one.master_key for one in await self._runner.store.clusters.load()}
+        masters = {cluster.id: cluster.master_key for cluster in await self._runner.store.clusters.load()}
         if self.cluster_id not in masters:
-            raise ChangeRefusedError(f"no cluster is known for {self.target}: name a donor with -d")
+            raise ChangeRefusedError(f"the cluster of {self.target} is unknown: specify a donor with -d")
         view = await self._runner.observer.fresh_view_of(masters[self.cluster_id], (self.target,))
-        # A former member that is writable, or follows another source, may be in use elsewhere.
+        # A former member that is writable or replicates from another source may be in use elsewhere.
         servers = (
-            replace(one, cluster_id=self.cluster_id)
-            if one.key == self.target and self._is_former and one.read_only and not one.replication_running
-            else one
-            for one in view.instances
+            replace(item, cluster_id=self.cluster_id)
+            if item.key == self.target and self._is_former and item.read_only and not item.replication_running
+            else item
+            for item in view.instances
         )
         self.view = replace(view, instances=tuple(servers))

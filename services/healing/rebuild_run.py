@@ -1,7 +1,7 @@
-"""Carries out a rebuild, and resumes one that was interrupted.
+"""Executes a rebuild, and resumes it after an interruption.
 
-The copy can take hours, so a rebuild is registered under a slot of its own. It holds the cluster only while
-the server leaves it and while it joins again.
+The copy can take hours, so a rebuild is registered under its own lock key. It locks the cluster only while
+the server leaves the cluster and while it rejoins.
 """
 
 from __future__ import annotations
@@ -45,14 +45,14 @@ from services.recovery.downtimes import begin_downtime, end_downtime
 __all__ = ["REPEATABLE_KIND", "RebuildRun"]
 
 REPEATABLE_KIND = "repeatable"
-"""Kind of the journal entry of a rebuild that deleted nothing, and was neither vetoed nor cancelled."""
-_EVIDENCE_SECONDS = 2.0
+"""The kind of the journal entry that marks a rebuild that deleted nothing and was not vetoed or cancelled."""
+_MAX_EVIDENCE_AGE_SECONDS = 2.0
 _ATTEMPTS = 3
 _PAUSE_SECONDS = 1.0
 _RESTART_SECONDS = 60.0
-_LOOK_SECONDS = 0.05
+_POLL_SECONDS = 0.05
 _FAILOVER_SECONDS = 1.0
-"""A failover that takes longer may be waiting for the donor, so the copy is stopped and begun again later."""
+"""A failover that takes longer may be waiting for the donor, so the copy is stopped and restarted later."""
 
 
 class RebuildRun(Supervisor):
@@ -70,18 +70,18 @@ class RebuildRun(Supervisor):
         self._executor = Executor(self._env)
         self._cluster_lock: ClusterLock | None = None
         self._term_is_over = while_leading(run.env.mandate, lambda: "")
-        self._calm_at = time.monotonic()
+        self._no_failover_at = time.monotonic()
         self._is_copied = False
         self._delay_seconds = 0
         self.remarks: list[str] = []
-        """Additions to the summary: the saved files, and whether the copy is incomplete."""
+        """Additions to the summary, which name the saved files and warn of an incomplete copy."""
 
     @property
-    def _has_left(self) -> bool:
+    def _has_begun(self) -> bool:
         return self._planner.deletion.has_begun
 
     async def run(self) -> ChangeResult:
-        """Raises MandateOverError or a journal's error: then it must be resumed."""
+        """Execute the rebuild. It must be resumed after MandateOverError or a journal error."""
         key, why = self._planner.target, ""
         for _ in range(_ATTEMPTS):
             try:
@@ -93,8 +93,8 @@ class RebuildRun(Supervisor):
                 await self._run.journal.note(why)
             else:
                 return await self._finish()
-            if not self._has_left:
-                return await self._unchanged(f"{why}; its data is unchanged")
+            if not self._has_begun:
+                return await self._fail_without_changes(f"{why}; its data is unchanged")
             await self._stop_copy()
             if self._run.lock.stop_reason():
                 break
@@ -102,17 +102,17 @@ class RebuildRun(Supervisor):
         command = rebuild_command(Instance(key=key, needs_accept_loss=self._planner.deletion.accepts_loss))
         return ChangeResult(
             errors=(
-                f"{why}; {key} may have incomplete data and stays downtimed: remove the cause, then run "
+                f"{why}; {key} may have incomplete data and stays downtimed: fix the cause, then run "
                 f"{command}",
             )
         )
 
     async def resume(self, entries: Sequence[JournalEntry]) -> ChangeResult:
-        """A copy that is not known to be complete begins again."""
+        """Resume an interrupted rebuild, and restart the copy unless it is known to be complete."""
         plans = restore_environment(self._env, entries)
         phases = {(entry.kind, entry.phase) for entry in entries}
         if (StepKind.FORGET_SOURCE, JournalPhase.INTENT) not in phases:
-            return await self._unchanged("it was interrupted before it changed any data")
+            return await self._fail_without_changes("it was interrupted before it changed any data")
         self._planner.plan = plans[-1]
         accepts_loss = self._step(StepKind.CHECK_REBUILD).options_as(CopyOptions).accepts_loss
         self._planner.deletion = replace(self._planner.deletion, has_begun=True, accepts_loss=accepts_loss)
@@ -121,7 +121,7 @@ class RebuildRun(Supervisor):
         await self._stop_copy()
         return await self.run()
 
-    async def _unchanged(self, why: str) -> ChangeResult:
+    async def _fail_without_changes(self, why: str) -> ChangeResult:
         if not self._run.lock.stop_reason():
             await self._env.journal.write([self._env.entry(REPEATABLE_KIND, why, phase=JournalPhase.DONE)])
         return ChangeResult(errors=(why,))
@@ -142,25 +142,28 @@ class RebuildRun(Supervisor):
 
     async def _attempt(self) -> None:
         if not self._is_copied:
-            if self._has_left and not self._step(StepKind.COPY_DATA).options_as(CopyOptions).by_hook:
+            if self._has_begun and not self._step(StepKind.COPY_DATA).options_as(CopyOptions).by_hook:
                 await self._await_target()
             await self._await_end_of_pause()
-            await self._await_donor()  # while it still replicates
-            async with self._holding_cluster():
+            await self._await_donor()  # wait while the target is still replicating
+            async with self._lock_cluster():
                 await self._prepare()
-            await self._await_donor()  # the plan may name another one now
+            await self._await_donor()  # the new plan may use a different donor
             async with self._donors.using(self._planner.plan.successor, self._env.mandate):
-                await self._pass_gate()
-                self._calm_at = time.monotonic()
-                await self._through([self._step(StepKind.COPY_DATA)])
+                await self._pass_delete_gate()
+                self._no_failover_at = time.monotonic()
+                await self._run_steps([self._step(StepKind.COPY_DATA)])
             self._is_copied = True
-        await self._through([self._step(StepKind.AWAIT_RESTART)])
+        await self._run_steps([self._step(StepKind.AWAIT_RESTART)])
         await self._planner.await_poll()
-        async with self._holding_cluster():
-            await self._join()
+        async with self._lock_cluster():
+            await self._rejoin_cluster()
 
     async def _await_target(self) -> None:
-        """A clone that was completed unnoticed restarts its server. If it stays down, the plan says so."""
+        """Wait until the target is reachable, because a clone that completed unnoticed restarts it.
+
+        If the target stays down, the next plan reports that.
+        """
         deadline = time.monotonic() + _RESTART_SECONDS
         while time.monotonic() < deadline:
             if why := self._run.lock.stop_reason() or self._term_is_over():
@@ -173,19 +176,19 @@ class RebuildRun(Supervisor):
             await asyncio.sleep(_PAUSE_SECONDS)
 
     async def _await_donor(self) -> None:
-        """The copy that it waits for has a time limit."""
+        """Wait until the donor is free. The wait is bounded by the other copy's timeout."""
         donor = self._planner.plan.successor
         if self._donors.is_busy(donor):
-            await self._run.journal.note(f"waiting for another copy from {donor} to end")
+            await self._run.journal.note(f"waiting for another copy from {donor} to finish")
         while self._donors.is_busy(donor):
             if why := self._run.lock.stop_reason() or self._term_is_over():
                 raise ChangeRefusedError(why)
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
 
     async def _await_end_of_pause(self) -> None:
-        """A rebuild that may have deleted data cannot just end, so its next attempt waits."""
+        """Wait until no pause applies. A rebuild that may have deleted data cannot simply be abandoned."""
         planner, deadline = self._planner, time.monotonic() + self._env.timing.copy
-        while self._has_left and time.monotonic() < deadline:
+        while self._has_begun and time.monotonic() < deadline:
             await planner.poll()
             try:
                 return await self._deletions.check_pauses(planner.deletion, planner.view)
@@ -195,17 +198,20 @@ class RebuildRun(Supervisor):
             await asyncio.sleep(_PAUSE_SECONDS)
 
     async def _prepare(self) -> None:
-        """Run the steps that delete nothing."""
+        """Plan the rebuild and run the steps that do not delete data."""
         planner = self._planner
         await planner.make_plan()
         await self._deletions.check_pauses(planner.deletion, planner.view)
         self._remember_delay(planner.plan)
-        self._announce()
+        self._announce_plan()
         steps = planner.plan.steps[: self._step(StepKind.FORGET_SOURCE).number - 1]
-        await self._through([step for step in steps if step.kind is not StepKind.CHECK_NO_EXTRA])
+        await self._run_steps([step for step in steps if step.kind is not StepKind.CHECK_NO_EXTRA])
 
-    async def _pass_gate(self) -> None:
-        """Saving can be slow, so it does not hold the cluster. It is repeated after a wait for the lock."""
+    async def _pass_delete_gate(self) -> None:
+        """Save the extra transactions, run the delete gate, and detach the server from its cluster.
+
+        Saving can be slow, so it runs without the cluster lock, and is repeated after a wait for the lock.
+        """
         planner, deletions = self._planner, self._deletions
         for _ in range(_ATTEMPTS):
             await planner.poll()
@@ -213,18 +219,18 @@ class RebuildRun(Supervisor):
                 planner.deletion, planner.view, planner.plan.successor, planner.account
             )
             examined_at = time.monotonic()
-            async with self._holding_cluster():
-                if time.monotonic() - examined_at < _EVIDENCE_SECONDS:
+            async with self._lock_cluster():
+                if time.monotonic() - examined_at < _MAX_EVIDENCE_AGE_SECONDS:
                     await planner.confirm_plan()
-                    await self._leave(
+                    await self._leave_cluster(
                         evidence, await deletions.decide(planner.deletion, planner.view, evidence)
                     )
                     return
-        raise ChangeRefusedError("its cluster stays busy")
+        raise ChangeRefusedError("timed out waiting for the cluster lock")
 
-    async def _leave(self, evidence: Evidence, verdict: Verdict) -> None:
+    async def _leave_cluster(self, evidence: Evidence, verdict: Verdict) -> None:
         store, planner, key = self._runner.store, self._planner, self._planner.target
-        if not self._has_left:
+        if not self._has_begun:
             self.remarks += (f"its extra transactions are saved in {file}" for file in evidence.files)
             for text in (*self.remarks, *verdict.stated.values()):
                 await self._run.journal.note(text)
@@ -232,45 +238,45 @@ class RebuildRun(Supervisor):
                 message = f"rebuilding {key} on request, although {'; '.join(verdict.stated.values())}"
                 await store.audit.add(AuditEntry(at=utc_now(), type=REBUILD, instance=key, message=message))
         checks = (step for step in planner.plan.steps if step.kind is StepKind.CHECK_NO_EXTRA)
-        await self._through([replace(step, gtid_set=str(evidence.facts.saved or "")) for step in checks])
+        await self._run_steps([replace(step, gtid_set=str(evidence.facts.saved or "")) for step in checks])
         await mark_incomplete(store, key, evidence.uncloned)
         await begin_downtime(store.registrations, key, self._runner.hostname, REBUILDING)
         self._runner.observer.changed((key,))
         planner.deletion = replace(planner.deletion, has_begun=True)
-        await self._through([self._step(StepKind.FORGET_SOURCE)])
+        await self._run_steps([self._step(StepKind.FORGET_SOURCE)])
 
-    async def _join(self) -> None:
+    async def _rejoin_cluster(self) -> None:
         plan, done = self._planner.plan, self._step(StepKind.AWAIT_RESTART).number
         steps = in_sequence(await self._planner.steps_after_copy(self._delay_seconds), done + 1)
         self._planner.plan = replace(plan, steps=(*plan.steps[:done], *steps))
-        self._announce()
-        await self._through(steps)
+        self._announce_plan()
+        await self._run_steps(steps)
 
-    def _announce(self) -> None:
+    def _announce_plan(self) -> None:
         servers = self._planner.view.instances
         self._env.state.names.update(names_of(servers))
         self._env.sessions.know(servers)
         self._executor.announce(plan_entry(self._env, self._planner.plan))
 
     def _step(self, kind: StepKind) -> Step:
-        return next(one for one in self._planner.plan.steps if one.kind is kind)
+        return next(step for step in self._planner.plan.steps if step.kind is kind)
 
-    async def _through(self, steps: Sequence[Step]) -> None:
+    async def _run_steps(self, steps: Sequence[Step]) -> None:
         for step in steps:
             await self.reconsider(step, 0.0)
             await self._executor.run([step])
         await self._executor.flush()
 
     @asynccontextmanager
-    async def _holding_cluster(self) -> AsyncIterator[None]:
+    async def _lock_cluster(self) -> AsyncIterator[None]:
         locks, cluster_id = self._runner.locks, self._planner.cluster_id
         deadline = time.monotonic() + self._env.timing.prepare
         while not (await self._is_cluster_idle() and locks.is_free(cluster_id, State.OPERATING)):
             if why := self._run.lock.stop_reason() or (
-                "its cluster stays busy" if time.monotonic() > deadline else ""
+                "timed out waiting for the cluster lock" if time.monotonic() > deadline else ""
             ):
                 raise ChangeRefusedError(why)
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
         with locks.hold(cluster_id, f"the rebuild of {self._planner.target}") as lock:
             self._cluster_lock = lock
             try:
@@ -281,20 +287,20 @@ class RebuildRun(Supervisor):
                 self._runner.observer.changed((self._planner.target,))
 
     async def _is_cluster_idle(self) -> bool:
-        """An interrupted change holds its cluster in the store only."""
-        found = await self._runner.store.journal.open_recoveries()
-        return all(one.recovery.analysis_entry.cluster_id != self._planner.cluster_id for one in found)
+        """Return whether the store has no open change for the cluster. An interrupted one holds no lock."""
+        unfinished = await self._runner.store.journal.open_recoveries()
+        return all(item.recovery.analysis_entry.cluster_id != self._planner.cluster_id for item in unfinished)
 
     def stop_reason(self) -> str:
         if self._is_copied or self._runner.states.of(self._planner.cluster_id) is not State.CHANGING:
-            self._calm_at = time.monotonic()
-        if time.monotonic() - self._calm_at > _FAILOVER_SECONDS:
-            return "it gives way to a failover"
-        held = self._cluster_lock.stop_reason() if self._cluster_lock is not None else ""
-        return self._run.lock.stop_reason() or held or self._term_is_over()
+            self._no_failover_at = time.monotonic()
+        if time.monotonic() - self._no_failover_at > _FAILOVER_SECONDS:
+            return "it was stopped to let a failover proceed"
+        lock_reason = self._cluster_lock.stop_reason() if self._cluster_lock is not None else ""
+        return self._run.lock.stop_reason() or lock_reason or self._term_is_over()
 
     async def _stop_copy(self) -> None:
-        """A new acting session kills the one that runs CLONE."""
+        """Stop a running CLONE by opening a new fenced session, which kills the previous one."""
         await self._env.sessions.close()
         with suppress(MySQLError):
             await self._env.sessions.on(self._planner.target)

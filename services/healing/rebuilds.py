@@ -1,4 +1,4 @@
-"""The Leader's entry point for rebuilds, and the rebuild as a change for the runner."""
+"""Provides the Leader's entry point for rebuilds, and adapts a rebuild to the change runner."""
 
 from __future__ import annotations
 
@@ -46,11 +46,11 @@ from services.recovery.downtimes import end_downtime
 
 __all__ = ["Rebuilds"]
 
-_LOOK_SECONDS = 0.01
+_POLL_SECONDS = 0.01
 
 
 class Rebuilds:
-    """Belongs to the leader's event loop."""
+    """Starts, resumes and abandons rebuilds. Use it only from the leader's event loop."""
 
     def __init__(self, coordinator: Coordinator, keeper: DurabilityKeeper) -> None:
         self._runner, self.donors = coordinator.runner, Donors(keeper)
@@ -62,7 +62,7 @@ class Rebuilds:
         return last is not None and last.is_running
 
     async def is_repeatable(self, key: InstanceKey, since: str) -> bool:
-        """Return False if a rebuild since that time was vetoed or cancelled, or failed during its copy."""
+        """Return False if a rebuild after ``since`` was vetoed or cancelled, or failed during its copy."""
         last = await self._runner.store.operations.latest(REBUILD, key)
         if last is None or last.is_successful or last.recovery_start_timestamp < since:
             return True
@@ -71,13 +71,13 @@ class Rebuilds:
         )
 
     async def abandon(self, key: InstanceKey) -> None:
-        """Lift the downtime and the tag that a failed rebuild left on a server which is the master again."""
+        """Remove the downtime and the tag that a failed rebuild left on a server that is the master again."""
         runner = self._runner
         if runner.observes_only or await self.is_running(key):
             return
         view = await runner.observer.fresh_view_of(key)
         if (master := view.instance(key)) is not None and is_master_again(master, view.instances):
-            why = f"{key} is the writable master again, so its failed rebuild no longer matters"
+            why = f"{key} is the writable master again, so its failed rebuild was abandoned"
             await trust_data(runner.store, key)
             await end_downtime(runner.store.registrations, key, why)
             runner.observer.event("downtime", why, key, view.cluster.name)
@@ -91,13 +91,13 @@ class Rebuilds:
         dry_run: bool = False,
         is_automatic: bool = False,
     ) -> OperationResult:
-        """Returns once it is registered, and goes on in the background. Raises ChangeRefusedError.
+        """Start a rebuild in the background, and return once it is registered. Raises ChangeRefusedError.
 
-        ``request.other`` is the donor, if one is named. ``request.force`` or a plan's id is the confirmation.
+        ``request.other`` is the optional donor. Either ``request.force`` or a plan id confirms the rebuild.
         """
         key = request.key
         if await self.is_running(key):
-            raise ChangeRefusedError(f"{key} is being rebuilt already: see `orchestray -c operations`")
+            raise ChangeRefusedError(f"{key} is already being rebuilt: see `orchestray -c operations`")
         planner = await self._planner(request, is_automatic=is_automatic)
         await planner.poll()
         master = planner.view.instance(planner.view.cluster.master_key)
@@ -105,8 +105,8 @@ class Rebuilds:
             await self.donors.unblock(master.key, mandate)
         await planner.make_plan()
         await self.deletions.check_pauses(planner.deletion, planner.view)
-        await self._check(planner, mandate)
-        await self._ask_gate(planner, dry_run=dry_run)
+        await self._check_prerequisites(planner, mandate)
+        await self._precheck_delete_gate(planner, dry_run=dry_run)
         if dry_run:
             return OperationResult(plan=planner.plan)
         if request.plan and request.plan != planner.plan.id:
@@ -117,13 +117,13 @@ class Rebuilds:
                 f"(?confirm=true){f'; note that {planner.plan.warning}' if planner.plan.warning else ''}"
             )
         plan, change = planner.plan, _RebuildChange(self._runner, planner, self, request)
-        async with self._registering:  # so that two rebuilds do not both take the last free place
+        async with self._registering:  # keeps concurrent requests from exceeding RebuildConcurrencyMax
             await self.deletions.check_pauses(planner.deletion, planner.view)
-            recovery = await _registration_of(self._runner.start(change, mandate))
+            recovery = await _await_registration(self._runner.start(change, mandate))
         return OperationResult(plan=plan, recovery=recovery, instances=planner.view.instances)
 
-    async def _ask_gate(self, planner: RebuildPlanner, *, dry_run: bool) -> None:
-        """Refuse early, and add to the plan what the operator must be told."""
+    async def _precheck_delete_gate(self, planner: RebuildPlanner, *, dry_run: bool) -> None:
+        """Run the delete gate early to fail fast, and add its warnings to the plan."""
         deletion, view, plan = planner.deletion, planner.view, planner.plan
         evidence = await self.deletions.examine(
             deletion, view, plan.successor, planner.account, dry_run=not deletion.is_automatic
@@ -132,9 +132,9 @@ class Rebuilds:
             await note_uncloned(self._runner.store, target, evidence.uncloned)
         stated = tuple((await self.deletions.decide(deletion, view, evidence)).stated.values())
         directory = self._runner.settings_of(view).saved_transactions_directory()
-        saving = [f"they are saved first, in {directory} on {self._runner.hostname}"] * bool(
-            evidence.facts.saved
-        )
+        saving = [
+            f"the extra transactions are saved first, in {directory} on {self._runner.hostname}"
+        ] * bool(evidence.facts.saved)
         planner.plan = replace(plan, notes=(*plan.notes, *saving, *stated), warning="; ".join(stated))
 
     async def _planner(self, request: OperationRequest, *, is_automatic: bool) -> RebuildPlanner:
@@ -161,11 +161,11 @@ class Rebuilds:
         )
         return RebuildPlanner(self._runner, deletion, is_former=former == cluster_id)
 
-    async def _check(self, planner: RebuildPlanner, mandate: Mandate) -> None:
-        """Plugins, grants and the replication account, while nothing has been changed."""
+    async def _check_prerequisites(self, planner: RebuildPlanner, mandate: Mandate) -> None:
+        """Check the plugins, the grants and the replication account before any server is changed."""
         env = dry_run_environment(self._runner.settings_of(planner.view), mandate)
         env.sessions.know(planner.view.instances)
-        join = next(one for one in planner.plan.steps if one.kind is StepKind.REJOIN)
+        join = next(step for step in planner.plan.steps if step.kind is StepKind.REJOIN)
         try:
             await check_rebuild(planner.plan.steps[0], env)
             channel = await copy_channel(join, env, join.options_as(RejoinOptions).template, planner.target)
@@ -186,10 +186,10 @@ class Rebuilds:
         return _conclusion(self._runner, run, planner, await rebuild.resume(entries), rebuild.remarks)
 
 
-async def _registration_of(active: ActiveChange) -> Recovery:
-    active.task.add_done_callback(lambda done: done.cancelled() or done.exception())  # the audit has it
-    while active.run is None and not active.task.done():  # bounded by the store's time limit
-        await asyncio.wait({active.task}, timeout=_LOOK_SECONDS)
+async def _await_registration(active: ActiveChange) -> Recovery:
+    active.task.add_done_callback(lambda done: done.cancelled() or done.exception())  # errors are audited
+    while active.run is None and not active.task.done():  # bounded by the store's timeout
+        await asyncio.wait({active.task}, timeout=_POLL_SECONDS)
     return active.run.recovery if active.run is not None else await active.result()
 
 
@@ -260,7 +260,7 @@ class _RebuildChange(Change):
         self._runner.observer.event("operation", message, self.subject, self.view.cluster.name)
 
     async def refresh(self, run: ChangeRun, hook_seconds: float) -> None:
-        """`RebuildRun` plans again in any case."""
+        """Do nothing, because `RebuildRun` always makes a new plan."""
 
     async def execute(self, run: ChangeRun) -> Conclusion:
         await recall_channels(self._runner.store, run, self._planner.cluster_id)

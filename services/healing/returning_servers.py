@@ -1,4 +1,4 @@
-"""Servers that are back after a failover: a deposed master is fenced, then ``RejoinPolicy`` applies."""
+"""Handles servers that return after a failover: fences a deposed master, then applies ``RejoinPolicy``."""
 
 from __future__ import annotations
 
@@ -46,13 +46,13 @@ from services.recovery.downtimes import end_downtime
 
 __all__ = ["ReturningServers"]
 
-_HELD_BACK_SECONDS = 4.0
+_PAUSED_RETRY_SECONDS = 4.0
 _AUTOMATIC = frozenset({"auto", "rebuild"})
-_OF_ERRANT = frozenset({"gtid-errant-inject-empty", "gtid-errant-reset-master"})
+_ERRANT_GTID_OPERATIONS = frozenset({"gtid-errant-inject-empty", "gtid-errant-reset-master"})
 
 
 class ReturningServers:
-    """Belongs to the leader's event loop. Its methods raise StoreError."""
+    """Fences and rejoins returning servers, on the leader's event loop. Its methods raise StoreError."""
 
     def __init__(
         self,
@@ -73,10 +73,10 @@ class ReturningServers:
         self._reported: dict[InstanceKey, str] = {}
 
     async def answered(self, instance: Instance, mandate: Mandate) -> None:
-        """Make a deposed master read-only, first of all (rule 12 of docs/recovery.md)."""
+        """Fence a deposed master that is reachable again, before all else (rule 12 in docs/recovery.md)."""
         key = instance.key
         if self._runner.observes_only:
-            await self._observe(instance)
+            await self._report_return(instance)
             return
         if key in self._fencing:
             return
@@ -94,49 +94,51 @@ class ReturningServers:
             self._observer.event("deposed", message, key, "")
             self._observer.changed((key,))
         elif is_fenced(instance) and not instance.is_replica and self._policies != {"none"}:
-            self._attempts.start(key, partial(self._return, instance, mandate))
+            self._attempts.start(key, partial(self._try_rejoin, instance, mandate))
 
     async def _accept_failback(self, instance: Instance, mandate: Mandate) -> bool:
-        """End the deposal after a failback by hand that no leader saw: the fence would stop all writes."""
+        """Accept a manual failback that no leader observed, because fencing would stop all writes."""
         clusters, key = self._store.clusters, instance.key
-        deposals = [one for one in await clusters.deposed_masters() if one.key == key]
+        deposals = [record for record in await clusters.deposed_masters() if record.key == key]
         if not instance.registered_replicas or len(deposals) != 1 or deposals[0].term == mandate.term:
             return False
         if (loss := await find_loss(self._store, instance)) is None:
             return False
         view = await self._observer.fresh_view_of(key, (loss.master,))
-        if not is_failed_back({one.key: one for one in view.instances}, key, loss.master):
+        if not is_failed_back({server.key: server for server in view.instances}, key, loss.master):
             return False
         await clusters.rejoined(loss.cluster_id, key)
-        await self._say(
+        await self._report_once(
             f"{key} is no longer deposed: it is writable, and {loss.master} is its replica", key, ""
         )
         self._observer.changed((key,))
         return True
 
-    async def _observe(self, instance: Instance) -> None:
-        for one in await self._store.clusters.deposed_masters():
-            if one.key == instance.key and not one.seen_again_at:
-                await self._store.clusters.seen_again(one.cluster_id, one.key, utc_now())
-                what = only_observed("make sure that it is read-only, and apply RejoinPolicy")
-                self._observer.event("observe", f"the deposed master {one.key} is back: {what}", one.key, "")
+    async def _report_return(self, instance: Instance) -> None:
+        for record in await self._store.clusters.deposed_masters():
+            if record.key == instance.key and not record.seen_again_at:
+                await self._store.clusters.seen_again(record.cluster_id, record.key, utc_now())
+                why = only_observed("make sure that it is read-only, and apply RejoinPolicy")
+                self._observer.event(
+                    "observe", f"the deposed master {record.key} is back: {why}", record.key, ""
+                )
 
     def consider(self, view: ClusterView, mandate: Mandate) -> None:
-        """For replicas that missed a failover. Returns at once."""
+        """Start background attempts to rejoin the replicas that missed a failover."""
         for replica in stranded_replicas(view.cluster, view.instances) if self._policies & _AUTOMATIC else ():
             purged = None
             if not view.cluster.is_fragment and purged_advice(replica, view.instance(replica.master_key)):
                 purged = Loss(
                     cluster_id=view.cluster.id, master=view.cluster.master_key, recovery_uid="", at=""
                 )
-            self._attempts.start(replica.key, partial(self._return, replica, mandate, purged))
+            self._attempts.start(replica.key, partial(self._try_rejoin, replica, mandate, purged))
 
     @property
     def _policies(self) -> set[str]:
         return values_in_use(self._settings(), "RejoinPolicy")
 
-    async def _return(self, seen: Instance, mandate: Mandate, purged: Loss | None = None) -> None:
-        """``purged`` stands in for the failover if the server's source has purged logs that it needs."""
+    async def _try_rejoin(self, seen: Instance, mandate: Mandate, purged: Loss | None = None) -> None:
+        """Apply RejoinPolicy. ``purged`` replaces the failover record if the source purged required logs."""
         key, loss = seen.key, await find_loss(self._store, seen) or purged
         longest_pause = float(self._settings().RecoveryRetryMaxSeconds)
         try:
@@ -144,39 +146,39 @@ class ReturningServers:
                 self._reported.pop(key, None)
         except ChangeRefusedError as error:
             if isinstance(error, HeldBackError):
-                longest_pause = min(longest_pause, _HELD_BACK_SECONDS)
+                longest_pause = min(longest_pause, _PAUSED_RETRY_SECONDS)
             now = (await self._observer.fresh_view_of(key)).instance(key)
-            if now is None or now.master_key == seen.master_key:  # else a DBA or an earlier term was faster
-                await self._say(f"{key} does not rejoin by itself: {error}", key, "")
+            if now is None or now.master_key == seen.master_key:  # else a DBA or an earlier term moved it
+                await self._report_once(f"{key} cannot rejoin automatically: {error}", key, "")
         finally:
             self._attempts.postpone(key, longest_pause)
 
     async def _apply_policy(self, seen: Instance, loss: Loss, mandate: Mandate) -> bool:
-        """Returns whether it has rejoined, or is being rebuilt."""
+        """Apply RejoinPolicy, and return whether the server has rejoined or is being rebuilt."""
         view = await self._observer.fresh_view_of(loss.master, (seen.key,))
         server, master = view.instance(seen.key), view.instance(loss.master)
         if server is None or master is None or server.master_key != seen.master_key:
             return False
         policy = self._runner.settings_of(view).RejoinPolicy
         if self._runner.observes_only:
-            await self._say(
+            await self._report_once(
                 f"{server.key}: {only_observed('apply RejoinPolicy')}", server.key, view.cluster.name
             )
             return False
         if policy in _AUTOMATIC and server.is_last_check_valid and master.may_await_acknowledgement:
-            await self._rebuilds.donors.unblock(master.key, mandate)  # the next attempt can read it
+            await self._rebuilds.donors.unblock(master.key, mandate)  # lets the next attempt read the master
         if policy == "none" or not server.is_last_check_valid or not master.is_last_check_valid:
             return False
-        return await self._bring_back(server, master, view, loss, mandate)
+        return await self._rejoin_or_advise(server, master, view, loss, mandate)
 
-    async def _bring_back(
+    async def _rejoin_or_advise(
         self, server: Instance, master: Instance, view: ClusterView, loss: Loss, mandate: Mandate
     ) -> bool:
         policy = self._runner.settings_of(view).RejoinPolicy
         purged = purged_advice(server, view.instance(server.master_key))
         advice, is_comparable = purged or way_back(server, master), not why_not_comparable(server, master)
         if not purged and server.replication_running and server.cluster_name == master.cluster_name:
-            return False  # it has been repaired meanwhile
+            return False  # the server was repaired in the meantime
         if policy in _AUTOMATIC and is_comparable:
             pauses = await self._rebuilds.deletions.pauses(loss.cluster_id, server, master)
             if pauses := [*pauses, *manual_changes(server)]:
@@ -194,18 +196,18 @@ class ReturningServers:
                 await self.rejoin(OperationRequest(name=REJOIN, key=server.key, by=BY_POLICY), mandate)
                 self._attempts.succeeded(server.key)
                 return True
-        await self._say(advice, server.key, view.cluster.name)
+        await self._report_once(advice, server.key, view.cluster.name)
         return False
 
     async def _delete_and_rejoin(
         self, server: Instance, master: Instance, view: ClusterView, loss: Loss, mandate: Mandate
     ) -> None:
-        """Rebuild the server, or only discard its relay log if that is enough. Both pass the delete gate."""
+        """Rebuild the server, or discard only its relay log if that suffices. Both need the delete gate."""
         key, deletions = server.key, self._rebuilds.deletions
         if await self._rebuilds.is_running(key):
             return
         if not await self._rebuilds.is_repeatable(key, loss.at):
-            raise ChangeRefusedError("its rebuild failed or was vetoed, and is not repeated")
+            raise ChangeRefusedError("its last rebuild failed or was vetoed, and will not be retried")
         applied = without_relay_log(server)
         if not loss.recovery_uid or extra_transactions(applied, master) or needs_purged_logs(applied, master):
             request = OperationRequest(name=REBUILD, key=key, force=True, by=BY_POLICY)
@@ -230,8 +232,8 @@ class ReturningServers:
         finally:
             await env.sessions.close()
 
-    async def _say(self, text: str, key: InstanceKey, cluster: str) -> None:
-        """Once, and again when it changes."""
+    async def _report_once(self, text: str, key: InstanceKey, cluster: str) -> None:
+        """Write an audit entry and an event, unless the message repeats the last one for this server."""
         if text == self._reported.get(key):
             return
         self._reported[key] = text
@@ -239,22 +241,22 @@ class ReturningServers:
         self._observer.event("deposed", text, key, cluster)
 
     async def is_about_one(self, request: OperationRequest) -> bool:
-        """Whether ``rejoin`` carries it out, and not ``OperationService`` alone."""
-        if request.name not in _OF_ERRANT:
+        """Return whether the request must go through ``rejoin``, not directly to ``OperationService``."""
+        if request.name not in _ERRANT_GTID_OPERATIONS:
             return request.name == REJOIN
-        return any(one.key == request.key for one in await self._store.clusters.deposed_masters())
+        return any(record.key == request.key for record in await self._store.clusters.deposed_masters())
 
     async def rejoin(
         self, request: OperationRequest, mandate: Mandate, *, dry_run: bool = False
     ) -> OperationResult:
-        """Make it a replica of its cluster's master, or fix its errant GTIDs. Raises ChangeRefusedError."""
+        """Rejoin a lost server to its cluster, or fix its errant GTIDs. Raises ChangeRefusedError."""
         key = request.key
         server = (await self._observer.fresh_view_of(key)).instance(key) or Instance(key=key)
         loss = await find_former_cluster(self._store, server)
         if loss is None:
             raise ChangeRefusedError(
                 f"{key} is neither a deposed master nor a read-only former member, and did not miss a "
-                "failover: `orchestray -c relocate` moves a replica"
+                "failover: use `orchestray -c relocate` to move a replica"
             )
 
         async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
@@ -264,8 +266,8 @@ class ReturningServers:
             master = (await self._observer.fresh_view_of(loss.master)).instance(loss.master)
             if master is not None and master.may_await_acknowledgement:
                 await self._rebuilds.donors.unblock(master.key, mandate)
-        named = replace(request, other=loss.master, argument=request.argument or loss.had)
-        result = await self._operations.run(named, mandate, view_of, dry_run=dry_run)
+        resolved = replace(request, other=loss.master, argument=request.argument or loss.had)
+        result = await self._operations.run(resolved, mandate, view_of, dry_run=dry_run)
         if request.name == REJOIN and not dry_run and server.downtime_reason == LOST_IN_RECOVERY:
             await end_downtime(self._store.registrations, key, "it has rejoined its cluster")
             self._observer.changed((key,))

@@ -28,32 +28,32 @@ _MAX_BYTES = 256 * 2**20
 _CONNECT_SECONDS = 5.0
 _SAVE_SECONDS = 600.0
 _DRY_RUN_SECONDS = 10.0
-_REMEMBERED = 200
+_MAX_REMEMBERED_FILES = 200
 
 
 class SaveError(Exception):
-    """The message says why the transactions were not saved."""
+    """Raised when transactions cannot be saved. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Saved:
     server: Instance
-    """The server from whose binary logs they were read."""
+    """The server whose binary logs the transactions were read from."""
     failover_uid: str
     gtids: TransactionSet
     dumped: Dumped
     path: Path | None
-    """None in a dry run."""
+    """The file that holds the transactions, or None in a dry run."""
 
 
 class TransactionSaver:
-    """Remembers its files, so that a rebuild that is refused again and again does not fill the disk."""
+    """Saves transactions and remembers the files, so that retried rebuilds do not fill the disk."""
 
     def __init__(self) -> None:
-        self._saved: deque[Saved] = deque(maxlen=_REMEMBERED)
+        self._saved: deque[Saved] = deque(maxlen=_MAX_REMEMBERED_FILES)
 
     def find(self, wanted: TransactionSet, failover_uid: str, server: Instance | None = None) -> Saved | None:
-        """Return an existing file with these transactions: from ``server``, or from any of that failover."""
+        """Find a file of this failover that has the wanted transactions, from ``server`` if one is given."""
         for saved in reversed(self._saved):
             is_same = server is None or (
                 saved.server.key == server.key and not has_restarted_since(saved.server, server)
@@ -79,7 +79,7 @@ class TransactionSaver:
         login: Login,
         account: ReplicationAccount | None,
     ) -> Saved:
-        """Write a new file. Without a ``directory``, only read the transactions. Raises SaveError."""
+        """Save transactions to a new file, or only read them if ``directory`` is None. Raises SaveError."""
         path = None
         try:
             if directory is None:
@@ -102,20 +102,20 @@ _Accounts = tuple[Login, ReplicationAccount | None]
 
 
 async def _dump_to_file(server: Instance, wanted: TransactionSet, accounts: _Accounts, path: Path) -> Dumped:
-    """The file gets its name only once it is complete and synced."""
+    """Dump transactions to a temporary file, and rename it to ``path`` once it is complete and synced."""
     partial = path.with_suffix(".partial")
     await asyncio.to_thread(path.parent.mkdir, mode=0o700, parents=True, exist_ok=True)
     try:
         with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
             dumped = await _dump(server, wanted, accounts, file.write, _SAVE_SECONDS)
-        await asyncio.to_thread(_publish, partial, path)
+        await asyncio.to_thread(_rename_durably, partial, path)
     finally:
         with suppress(OSError):
             partial.unlink()
     return dumped
 
 
-def _publish(partial: Path, path: Path) -> None:
+def _rename_durably(partial: Path, path: Path) -> None:
     _sync(partial)
     partial.rename(path)
     _sync(path.parent)

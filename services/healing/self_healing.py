@@ -25,7 +25,7 @@ _RETRY_SECONDS = 10.0
 
 
 class SelfHealing:
-    """Belongs to the leader's event loop. ``spawn`` runs a task in the background."""
+    """Runs rejoins, rebuilds and durability policies as background tasks on the leader's event loop."""
 
     def __init__(
         self,
@@ -40,7 +40,7 @@ class SelfHealing:
         self.returning = ReturningServers(coordinator.runner, settings, operations, self.rebuilds, attempts)
 
     def consider(self, view: ClusterView, mandate: Mandate) -> NotRecovered:
-        """Call it after the coordinator has seen the view: recoveries go first."""
+        """Start any healing that is due. Call this after the coordinator, as recoveries take priority."""
         self.returning.consider(view, mandate)
         master = view.instance(view.cluster.master_key)
         if master is not None and not view.cluster.is_fragment and is_master_again(master, view.instances):

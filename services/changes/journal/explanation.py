@@ -1,6 +1,6 @@
-"""The record of a recovery as JSON in its journal: the servers on which it decided, and how each step went.
+"""Serializes a recovery's record for its journal: the server states behind each decision, and step results.
 
-``replay`` decides again on what was recorded. Records of other versions are read as far as they can be.
+``replay`` repeats a decision on the recorded states. Records of other versions are read as far as possible.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ from services.version import VERSION
 __all__ = ["RECORD_KIND", "Explained", "RecordedDecision", "record_from", "record_to_json", "replay"]
 
 RECORD_KIND = "record"
-"""Kind of the journal entry that has it."""
+"""The kind of the journal entry that holds the record."""
 
-_CHARACTERS_MAX = 250_000
-"""A raft command has a limit too. GTID sets can be long: then only the steps are kept."""
-_OF_THE_POLL = ("checked_at", "seen_at", "is_last_check_valid")
-_FLAGS = (
+_MAX_CHARACTERS = 250_000
+"""Raft commands are limited in size. If long GTID sets make a record larger, only its steps are stored."""
+_POLL_FIELDS = ("checked_at", "seen_at", "is_last_check_valid")
+_POLICY_FIELDS = (
     "prevent_cross_data_center", "prevent_cross_region", "lag_limit_seconds", "apply_promotion",
     "detach_promoted", "fences", "fence_required", "forced", "delay_limit_seconds", "lower_version_allowed",
 )  # fmt: skip
@@ -40,21 +40,21 @@ _FLAGS = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecordedDecision:
-    """``steps``, ``candidate`` and ``refusal`` are what came of it then."""
+    """A promotion decision read from the journal, with its inputs and its original result."""
 
     frozen: Frozen
     policy: PromotionPolicy
     first_step: int
     steps: tuple[Step, ...]
     candidate: InstanceKey
-    """NO_KEY if it refused."""
+    """The replica that was chosen, or NO_KEY if the promotion was refused."""
     refusal: str
     ranking: tuple[Ranked, ...]
     lost: Mapping[InstanceKey, str]
     notes: tuple[str, ...]
     abandoned: str = ""
     cause: Cause | None = None
-    """Of the refusal. Release 77a7177 recorded only its text."""
+    """The cause of the refusal. Release 77a7177 recorded only the refusal's text."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,7 +65,7 @@ class Explained:
 
 
 def replay(recorded: RecordedDecision) -> tuple[FailoverPlan | Refusal, str]:
-    """The decision of this program on the same servers, and how it differs from then; "" if it does not."""
+    """Repeat a recorded decision. Return the new decision and how it differs, or "" if it is the same."""
     decided = plan_promotion(recorded.frozen, recorded.policy, first_step=recorded.first_step)
     candidate, refusal, steps = _outcome(decided)
     cause = decided.cause if isinstance(decided, Refusal) else None
@@ -73,10 +73,10 @@ def replay(recorded: RecordedDecision) -> tuple[FailoverPlan | Refusal, str]:
         cause is not None and recorded.cause is not None and cause.code is not recorded.cause.code
     )
     if candidate != recorded.candidate or is_other_cause:
-        then = recorded.refusal or f"{recorded.candidate} is promoted"
-        return decided, f"then: {then}; now: {refusal or f'{candidate} is promoted'}"
+        original = recorded.refusal or f"{recorded.candidate} is promoted"
+        return decided, f"recorded: {original}; replayed: {refusal or f'{candidate} is promoted'}"
     if _without_wording(steps) != _without_wording(recorded.steps):
-        return decided, "the steps differ"
+        return decided, "the replayed steps differ from the recorded steps"
     return decided, ""
 
 
@@ -90,9 +90,6 @@ def _outcome(decided: FailoverPlan | Refusal) -> tuple[InstanceKey, str, tuple[S
     return decided.successor, "", decided.steps
 
 
-# writing
-
-
 def record_to_json(record: RecoveryRecord) -> str:
     values = {
         "format": 1,
@@ -103,120 +100,117 @@ def record_to_json(record: RecoveryRecord) -> str:
             for run in record.steps
         ],
     }
-    whole = json.dumps({**values, "decisions": [_decision(one) for one in record.decisions]})
-    return whole if len(whole) <= _CHARACTERS_MAX else json.dumps(values)
+    text = json.dumps({**values, "decisions": [_encode_decision(decision) for decision in record.decisions]})
+    return text if len(text) <= _MAX_CHARACTERS else json.dumps(values)
 
 
-def _decision(decision: Decision) -> dict[str, Any]:
+def _encode_decision(decision: Decision) -> dict[str, Any]:
     frozen, policy = decision.frozen, decision.policy
     candidate, refusal, steps = _outcome(decision.decided)
     return {
         "cluster_id": frozen.cluster_id,
-        "failed": _server(frozen.failed),
+        "failed": _encode_server(frozen.failed),
         "membership": frozen.failed.membership.to_json(),
         **{
-            name: [_server(one) for one in getattr(frozen, name)]
+            name: [_encode_server(server) for server in getattr(frozen, name)]
             for name in ("reachable", "unreachable", "seen", "below", "strays")
         },
-        "why": _reasons(frozen.why),
+        "why": _reason_rows(frozen.why),
         "policy": {
-            **{name: getattr(policy, name) for name in _FLAGS},
+            **{name: getattr(policy, name) for name in _POLICY_FIELDS},
             "durability": asdict(policy.durability),
-            "designated": _pair(policy.designated),
-            "ignored": [_pair(one.key) for one in frozen.reachable if policy.ignores(one.key)],
-            "undrainable": list(map(_pair, sorted(policy.undrainable))),
-            "unusable_sources": list(map(_pair, sorted(policy.unusable_sources))),
-            "drained": list(map(_pair, sorted(policy.drained))),
-            "unfit": _reasons(policy.unfit),
+            "designated": _to_pair(policy.designated),
+            "ignored": [_to_pair(server.key) for server in frozen.reachable if policy.ignores(server.key)],
+            "undrainable": list(map(_to_pair, sorted(policy.undrainable))),
+            "unusable_sources": list(map(_to_pair, sorted(policy.unusable_sources))),
+            "drained": list(map(_to_pair, sorted(policy.drained))),
+            "unfit": _reason_rows(policy.unfit),
         },
         "first_step": decision.first_step,
         "plan": encode_steps(steps),
-        "candidate": _pair(candidate),
+        "candidate": _to_pair(candidate),
         "refusal": refusal,
-        "cause": _cause(decision.decided.cause) if isinstance(decision.decided, Refusal) else None,
+        "cause": _encode_cause(decision.decided.cause) if isinstance(decision.decided, Refusal) else None,
         "ranking": [
-            (*_pair(one.key), one.promotable, one.reasons, one.missing, one.errant)
-            for one in decision.decided.ranking
+            (*_to_pair(ranked.key), ranked.promotable, ranked.reasons, ranked.missing, ranked.errant)
+            for ranked in decision.decided.ranking
         ],
-        "lost": _reasons(decision.decided.left_out) if isinstance(decision.decided, FailoverPlan) else [],
+        "lost": _reason_rows(decision.decided.left_out) if isinstance(decision.decided, FailoverPlan) else [],
         "abandoned": decision.decided.abandoned if isinstance(decision.decided, FailoverPlan) else "",
         "notes": decision.decided.notes if isinstance(decision.decided, FailoverPlan) else [],
     }
 
 
-def _cause(cause: Cause) -> dict[str, Any]:
-    values = {"code": cause.code, "text": cause.text, "unreachable": list(map(_pair, cause.unreachable))}
+def _encode_cause(cause: Cause) -> dict[str, Any]:
+    values = {"code": cause.code, "text": cause.text, "unreachable": list(map(_to_pair, cause.unreachable))}
     if cause.code is RefusalCode.WRITE_GATE:  # the previous release could not read a record with this code
         values.update(code=RefusalCode.TOPOLOGY_CHANGED, newer_code=cause.code)
     return values
 
 
-def _server(instance: Instance) -> dict[str, Any]:
-    times = {name: getattr(instance, name) for name in _OF_THE_POLL}
+def _encode_server(instance: Instance) -> dict[str, Any]:
+    times = {name: getattr(instance, name) for name in _POLL_FIELDS}
     return {"facts": instance_to_json(instance), "outcome": instance.last_check_outcome.value, **times}
 
 
-def _pair(key: InstanceKey) -> tuple[str, int]:
+def _to_pair(key: InstanceKey) -> tuple[str, int]:
     return key.hostname, key.port
 
 
-def _reasons(why: Mapping[InstanceKey, str]) -> list[tuple[str, int, str]]:
-    return [(*_pair(key), text) for key, text in sorted(why.items())]
-
-
-# reading
+def _reason_rows(why: Mapping[InstanceKey, str]) -> list[tuple[str, int, str]]:
+    return [(*_to_pair(key), text) for key, text in sorted(why.items())]
 
 
 def record_from(entries: Iterable[JournalEntry]) -> Explained:
-    """An empty one if the journal has none: the recovery runs, was interrupted, or is of an earlier version.
+    """Read the record from a journal. Raises ValueError, KeyError or TypeError if it is malformed.
 
-    Raises ValueError, KeyError or TypeError for one that cannot be read.
+    The result is empty if the recovery is still running, was interrupted, or was run by an earlier version.
     """
-    found = next((entry.detail for entry in entries if entry.kind == RECORD_KIND), "")
-    if not found:
+    text = next((entry.detail for entry in entries if entry.kind == RECORD_KIND), "")
+    if not text:
         return Explained()
-    values = json.loads(found)
+    values = json.loads(text)
     steps = decode_steps(values["steps"])
     runs = (
         StepRun(step=step, began=run["began"], took=run["took"], saw=tuple(run["saw"]), error=run["error"])
         for step, run in zip(steps, values["runs"], strict=True)
     )
-    decisions = tuple(map(_decision_from, values.get("decisions", ())))
+    decisions = tuple(map(_decode_decision, values.get("decisions", ())))
     return Explained(version=str(values["version"]), decisions=decisions, steps=tuple(runs))
 
 
-def _decision_from(values: Mapping[str, Any]) -> RecordedDecision:
+def _decode_decision(values: Mapping[str, Any]) -> RecordedDecision:
     policy = values["policy"]
-    ignored = frozenset(map(_key, policy["ignored"]))
-    failed = _server_from(values["failed"])
+    ignored = frozenset(map(_from_pair, policy["ignored"]))
+    failed = _decode_server(values["failed"])
     if "membership" in values:
         failed = replace(failed, membership=Membership.from_json(values["membership"]))
     return RecordedDecision(
         frozen=Frozen(
             cluster_id=values["cluster_id"],
             failed=failed,
-            reachable=_servers_from(values["reachable"]),
-            unreachable=_servers_from(values["unreachable"]),
-            seen=_servers_from(values["seen"]),
-            below=_servers_from(values.get("below", ())),
-            strays=_servers_from(values.get("strays", ())),
-            why=_reasons_from(values["why"]),
+            reachable=_decode_servers(values["reachable"]),
+            unreachable=_decode_servers(values["unreachable"]),
+            seen=_decode_servers(values["seen"]),
+            below=_decode_servers(values.get("below", ())),
+            strays=_decode_servers(values.get("strays", ())),
+            why=_parse_reasons(values["why"]),
         ),
         policy=PromotionPolicy(
-            **{name: policy[name] for name in _FLAGS if name in policy},
+            **{name: policy[name] for name in _POLICY_FIELDS if name in policy},
             ignores=ignored.__contains__,
             durability=DurabilityPolicy(**policy.get("durability", {})),
-            designated=_key(policy["designated"]),
-            undrainable=frozenset(map(_key, policy["undrainable"])),
-            unusable_sources=frozenset(map(_key, policy.get("unusable_sources", ()))),
-            drained=frozenset(map(_key, policy["drained"])),
-            unfit=_reasons_from(policy["unfit"]),
+            designated=_from_pair(policy["designated"]),
+            undrainable=frozenset(map(_from_pair, policy["undrainable"])),
+            unusable_sources=frozenset(map(_from_pair, policy.get("unusable_sources", ()))),
+            drained=frozenset(map(_from_pair, policy["drained"])),
+            unfit=_parse_reasons(policy["unfit"]),
         ),
         first_step=values["first_step"],
         steps=decode_steps(values["plan"]),
-        candidate=_key(values["candidate"]),
+        candidate=_from_pair(values["candidate"]),
         refusal=values["refusal"],
-        cause=_cause_from(values["cause"]) if values.get("cause") else None,
+        cause=_decode_cause(values["cause"]) if values.get("cause") else None,
         ranking=tuple(
             Ranked(
                 key=InstanceKey(host, port),
@@ -227,33 +221,33 @@ def _decision_from(values: Mapping[str, Any]) -> RecordedDecision:
             )
             for host, port, promotable, why, missing, errant in values["ranking"]
         ),
-        lost=_reasons_from(values["lost"]),
+        lost=_parse_reasons(values["lost"]),
         notes=tuple(values["notes"]),
         abandoned=values.get("abandoned", ""),
     )
 
 
-def _cause_from(values: Mapping[str, Any]) -> Cause:
+def _decode_cause(values: Mapping[str, Any]) -> Cause:
     return Cause(
         RefusalCode(values.get("newer_code", values["code"])),
         values["text"],
-        tuple(map(_key, values["unreachable"])),
+        tuple(map(_from_pair, values["unreachable"])),
     )
 
 
-def _servers_from(values: Sequence[Mapping[str, Any]]) -> tuple[Instance, ...]:
-    return tuple(map(_server_from, values))
+def _decode_servers(values: Sequence[Mapping[str, Any]]) -> tuple[Instance, ...]:
+    return tuple(map(_decode_server, values))
 
 
-def _server_from(values: Mapping[str, Any]) -> Instance:
-    times = {name: values[name] for name in _OF_THE_POLL}
+def _decode_server(values: Mapping[str, Any]) -> Instance:
+    times = {name: values[name] for name in _POLL_FIELDS}
     outcome = CheckOutcome(values["outcome"])
     return replace(instance_from_json(values["facts"]), last_check_outcome=outcome, **times)
 
 
-def _key(pair: Sequence[Any]) -> InstanceKey:
+def _from_pair(pair: Sequence[Any]) -> InstanceKey:
     return InstanceKey(pair[0], pair[1])
 
 
-def _reasons_from(values: Iterable[Sequence[Any]]) -> dict[InstanceKey, str]:
+def _parse_reasons(values: Iterable[Sequence[Any]]) -> dict[InstanceKey, str]:
     return {InstanceKey(host, port): why for host, port, why in values}

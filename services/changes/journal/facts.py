@@ -1,4 +1,4 @@
-"""Reads the facts that a change noted: its evidence, the moment of its ranking, the results of its hooks."""
+"""Reads the structured notes of a change, such as its evidence, its ranking time and its hook results."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Fact:
 def facts_in(
     recovery: Recovery, journal: Sequence[JournalEntry], lines: Iterable[RecoveryStep]
 ) -> list[Fact]:
-    return noted_facts(journal) or list(_upgraded(recovery, lines))
+    return noted_facts(journal) or list(_parse_legacy_notes(recovery, lines))
 
 
 def noted_facts(journal: Sequence[JournalEntry]) -> list[Fact]:
@@ -35,17 +35,17 @@ def noted_facts(journal: Sequence[JournalEntry]) -> list[Fact]:
     return [Fact(**values) for batch in batches for values in batch]
 
 
-# Releases 291b2ca and 77a7177 stored only sentences. These patterns describe that frozen format.
-_AFTER = re.compile(r" \[\+([\d.]+) s\]")
+# Releases 291b2ca and 77a7177 stored notes only as text. These patterns match that format.
+_ELAPSED = re.compile(r" \[\+([\d.]+) s\]")
 _HOOK = re.compile(
     r"(\w+ \d+) of \d+ ended in ([\d.]+) s: (exit code (\d+)|.*?)(?:; output: (.*))?", re.DOTALL
 )
 
 
-def _upgraded(recovery: Recovery, lines: Iterable[RecoveryStep]) -> Iterator[Fact]:
+def _parse_legacy_notes(recovery: Recovery, lines: Iterable[RecoveryStep]) -> Iterator[Fact]:
     after, evidence = 0.0, f"{recovery.analysis_entry.analysis}: "
     for line in lines:
-        stamp, text = _AFTER.search(line.message), _AFTER.sub("", line.message, count=1)
+        stamp, text = _ELAPSED.search(line.message), _ELAPSED.sub("", line.message, count=1)
         after = float(stamp[1]) if stamp else after
         if text.startswith(evidence):
             yield Fact(NoteCode.EVIDENCE, after, {"text": text.removeprefix(evidence)})

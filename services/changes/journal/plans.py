@@ -1,6 +1,6 @@
-"""Writes and reads the plans in a journal, from which a later term completes a change or rolls it back.
+"""Writes plans to the journal and reads them back, so that a later term can complete or roll back a change.
 
-Failovers and operations have different entry kinds and a few different keys, as released.
+For compatibility with released versions, failovers and operations differ in entry kind and in a few keys.
 """
 
 from __future__ import annotations
@@ -35,18 +35,18 @@ __all__ = [
 ]
 
 PLAN_KIND, OPERATION_KIND = "plan", "operation"
-"""Kinds of the entries that carry a plan as JSON. Their step number is that of the plan's first step."""
+"""The kinds of the entries that hold a plan as JSON. Their step number is that of the plan's first step."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JournalledPlan:
     plan: Plan
-    """``left_out`` are the replicas that it loses."""
+    """The plan. Its ``left_out`` field lists the replicas that will be lost."""
     before: Mapping[InstanceKey, Instance] = field(default_factory=dict)
     names: Mapping[InstanceKey, InstanceKey] = field(default_factory=dict)
     hook_facts: str = ""
     executed: str = ""
-    """What a failed master was last seen to have."""
+    """The failed master's last known executed GTID set."""
 
 
 def plan_entry(
@@ -70,8 +70,10 @@ def plan_entry(
         "name": plan.name,
         "subject": str(plan.subject),
         "successor": str(plan.successor) if plan.successor != NO_KEY else "",
-        "sources": {str(one.key): str(one.master_key) for one in before if one.master_key.names_a_server},
-        "named_channels": json.loads(state_to_json(one for one in before if one.must_name_channel)),
+        "sources": {
+            str(server.key): str(server.master_key) for server in before if server.master_key.names_a_server
+        },
+        "named_channels": json.loads(state_to_json(server for server in before if server.must_name_channel)),
     }
     return env.entry(OPERATION_KIND, json.dumps(values), first)
 
@@ -81,11 +83,11 @@ def _pair(key: InstanceKey) -> tuple[str, int]:
 
 
 def plans_in(entries: Iterable[JournalEntry], failed: InstanceKey = NO_KEY) -> list[JournalledPlan]:
-    """In the order in which they were begun. ``failed`` is the master of a failover."""
-    return [_read(entry, failed) for entry in entries if entry.kind in (PLAN_KIND, OPERATION_KIND)]
+    """Return the journalled plans in the order they were started. ``failed`` is a failover's old master."""
+    return [_decode_plan(entry, failed) for entry in entries if entry.kind in (PLAN_KIND, OPERATION_KIND)]
 
 
-def _read(entry: JournalEntry, failed: InstanceKey) -> JournalledPlan:
+def _decode_plan(entry: JournalEntry, failed: InstanceKey) -> JournalledPlan:
     values = json.loads(entry.detail)
     lost = [(InstanceKey(host, port), why) for host, port, why in values.get("lost_ones", ())]
     plan = Plan(
@@ -97,10 +99,10 @@ def _read(entry: JournalEntry, failed: InstanceKey) -> JournalledPlan:
     )
     before = state_from_json(json.dumps(values.get("before", [])))
     if entry.kind == PLAN_KIND:
-        before = {key: replace(one, master_key=failed) for key, one in before.items()}
+        before = {key: replace(server, master_key=failed) for key, server in before.items()}
         names = {InstanceKey(*name): failed for name in values.get("names", ())}
     else:
-        before = before or _implied_states(values, plan)
+        before = before or _infer_legacy_states(values, plan)
         names = {InstanceKey(*name): InstanceKey(*key) for name, key in values.get("names", ())}
     return JournalledPlan(
         plan=plan,
@@ -111,8 +113,8 @@ def _read(entry: JournalEntry, failed: InstanceKey) -> JournalledPlan:
     )
 
 
-def _implied_states(values: Mapping[str, Any], plan: Plan) -> dict[InstanceKey, Instance]:
-    """Release 77a7177 journalled only the sources of an operation's servers. Its masters were writable."""
+def _infer_legacy_states(values: Mapping[str, Any], plan: Plan) -> dict[InstanceKey, Instance]:
+    """Infer server states for release 77a7177, which journalled only sources. Its masters were writable."""
     named, states = state_from_json(json.dumps(values.get("named_channels", []))), {}
     running = {step.instance for step in plan.steps if step.threads.has_receiver}
     for key in plan.servers:
@@ -129,18 +131,20 @@ def _implied_states(values: Mapping[str, Any], plan: Plan) -> dict[InstanceKey, 
 
 def channels_in(entries: Iterable[JournalEntry]) -> dict[InstanceKey, ChannelTemplate]:
     return {
-        one.instance: ChannelTemplate(**json.loads(one.detail)) for one in entries if one.kind == CHANNEL_KIND
+        entry.instance: ChannelTemplate(**json.loads(entry.detail))
+        for entry in entries
+        if entry.kind == CHANNEL_KIND
     }
 
 
 def restore_environment(
     env: Environment, entries: Sequence[JournalEntry], failed: InstanceKey = NO_KEY
 ) -> list[Plan]:
-    """Give ``env`` all that the interrupted run had learned. Returns its plans."""
+    """Restore the state of an interrupted change from its journal into ``env``, and return its plans."""
     plans = plans_in(entries, failed)
-    for one in plans:
-        env.state.before.update(one.before)
-        env.state.names.update(one.names)
+    for journalled in plans:
+        env.state.before.update(journalled.before)
+        env.state.names.update(journalled.names)
     for entry in entries:
         if entry.kind == BEFORE_KIND:
             env.state.before.update(state_from_json(entry.detail))
@@ -150,7 +154,7 @@ def restore_environment(
     for key, template in channels_in(entries).items():
         env.state.channels[key] = template
         env.sessions.name_channel(key, template.name)
-    return [one.plan for one in plans]
+    return [journalled.plan for journalled in plans]
 
 
 def encode_steps(steps: Iterable[Step]) -> list[dict[str, Any]]:

@@ -1,4 +1,4 @@
-"""What a recovery decided on and how each step went, to explain it afterwards. In memory while it runs."""
+"""Collects a running recovery's decisions and step results in memory, so that it can be explained later."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _remarks: ContextVar[list[str] | None] = ContextVar("remarks", default=None)
 
 
 def remark(text: str) -> None:
-    """What the step that runs here has seen. Nothing happens outside a step."""
+    """Attach an observation to the currently running step. This does nothing outside a step."""
     remarks = _remarks.get()
     if remarks is not None:
         remarks.append(text)
@@ -26,7 +26,7 @@ def remark(text: str) -> None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Decision:
-    """The input of ``plan_promotion``, and what it returned."""
+    """The arguments and the result of one call to ``plan_promotion``."""
 
     frozen: Frozen
     policy: PromotionPolicy
@@ -36,7 +36,7 @@ class Decision:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepRun:
-    """``began``: seconds since the record began. ``error`` is empty if the step succeeded."""
+    """A step's result. ``began`` is in seconds since recording started, and ``error`` is "" on success."""
 
     step: Step
     began: float
@@ -53,7 +53,7 @@ class RecoveryRecord:
 
     @contextmanager
     def running(self, step: Step) -> Iterator[None]:
-        """The body does this step."""
+        """Record the timing, remarks and error of the step that runs inside the block."""
         began, error, remarks = time.monotonic(), "", list[str]()
         token = _remarks.set(remarks)
         try:

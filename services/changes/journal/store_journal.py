@@ -1,4 +1,4 @@
-"""The journal of one recovery in the store."""
+"""Writes the journal of one recovery to the store."""
 
 from __future__ import annotations
 
@@ -20,23 +20,23 @@ from services.store.store import Store
 __all__ = ["FACTS_KIND", "StoreJournal"]
 
 FACTS_KIND = "facts"
-"""Kind of the entries with the codes and fields of notes, as a JSON list."""
+"""The kind of the journal entries that hold the codes and fields of notes, as a JSON list."""
 _STEP_KINDS = frozenset(kind.value for kind in StepKind)
-_WAITING_LINES = 1000
-_GATHER_SECONDS = 0.25
-_KEEP_SECONDS = 5.0
+_MAX_BUFFERED_LINES = 1000
+_BATCH_SECONDS = 0.25
+_FLUSH_TIMEOUT_SECONDS = 5.0
 _log = structlog.get_logger(__name__)
 
 
 class StoreJournal:
-    """Intents and outcomes are written before anything goes on; lines for people follow behind, in order."""
+    """Writes intents and outcomes synchronously, and audit lines in order in the background."""
 
     def __init__(
         self, store: Store, uid: str, term: int, before_changes: Callable[[], None] | None = None
     ) -> None:
-        """``before_changes`` is called once, before the first intent is written."""
+        """Create a journal that calls ``before_changes`` once, before it writes the first intent."""
         self.trace: Callable[[str], None] = lambda _text: None
-        """Gets each step and each note, for ``Debug``."""
+        """A callback that receives every step and note when ``Debug`` is set."""
         self._store = store
         self._uid = uid
         self._term = term
@@ -45,19 +45,19 @@ class StoreJournal:
         self._began = time.monotonic()
         self._lines: list[tuple[str, str]] = []
         self._writing = asyncio.Lock()
-        self._later: asyncio.Task[None] | None = None
-        self._keeping: asyncio.Task[None] | None = None
+        self._delayed_flush: asyncio.Task[None] | None = None
+        self._flush_task: asyncio.Task[None] | None = None
         self._closed = False
 
     @classmethod
     def of_ended(cls, store: Store, uid: str, term: int) -> StoreJournal:
-        """For hooks that run after the end: each line is written at once."""
+        """Create an unbuffered journal for hooks that run after their recovery has ended."""
         journal = cls(store, uid, term)
         journal._closed = True
         return journal
 
     def tag_logs(self) -> None:
-        """From now on, logs and events of this task and of those that it starts have the recovery's id."""
+        """Add the recovery's id to later logs and events of the current task and of its child tasks."""
         structlog.contextvars.bind_contextvars(recovery=self._uid)
 
     async def write(self, entries: Sequence[JournalEntry]) -> None:
@@ -74,8 +74,8 @@ class StoreJournal:
         remark(text)
         self.trace(text)
         _log.info("recovery", recovery=self._uid, step=text)
-        if len(self._lines) < _WAITING_LINES:
-            # Programs rely on the whole seconds of a line's time, and most recoveries take less than one.
+        if len(self._lines) < _MAX_BUFFERED_LINES:
+            # Clients rely on whole-second timestamps, but most recoveries take less than a second.
             first, newline, rest = text.partition("\n")
             self._lines.append(
                 (utc_now(), text if self._closed else f"{first} [+{after:.3f} s]{newline}{rest}")
@@ -84,12 +84,12 @@ class StoreJournal:
                 self._facts.append({"code": message.code, "after": round(after, 3), "fields": message.fields})
         if self._closed:
             await self._write_lines()
-        elif self._later is None or self._later.done():
-            self._later = asyncio.ensure_future(self._keep_later())
+        elif self._delayed_flush is None or self._delayed_flush.done():
+            self._delayed_flush = asyncio.ensure_future(self._flush_later())
 
-    async def _keep_later(self) -> None:
-        # The recovery has the store to itself meanwhile: lines are gathered, and written together.
-        await asyncio.sleep(_GATHER_SECONDS)
+    async def _flush_later(self) -> None:
+        # Batch the audit lines, so that they do not compete with the recovery for the store.
+        await asyncio.sleep(_BATCH_SECONDS)
         while self._lines:
             await self._write_lines()
 
@@ -102,7 +102,7 @@ class StoreJournal:
                 if facts:
                     await self._store.journal.write(self._facts_entry(facts))
             except StoreError as error:
-                _log.warning("audit lines not kept", recovery=self._uid, lines=lines, reason=str(error))
+                _log.warning("audit lines not stored", recovery=self._uid, lines=lines, reason=str(error))
 
     def _facts_entry(self, facts: list[dict[str, object]]) -> JournalEntry:
         return JournalEntry(
@@ -116,13 +116,13 @@ class StoreJournal:
         )
 
     async def keep(self) -> None:
-        """Write the lines so far, for a bounded time; what is late follows by itself."""
-        self._keeping = asyncio.ensure_future(self._write_lines())
-        await asyncio.wait({self._keeping}, timeout=_KEEP_SECONDS)
+        """Flush the buffered lines. If that takes too long, return and let it finish in the background."""
+        self._flush_task = asyncio.ensure_future(self._write_lines())
+        await asyncio.wait({self._flush_task}, timeout=_FLUSH_TIMEOUT_SECONDS)
 
     async def close(self) -> None:
-        """``keep``; later lines are written at once."""
+        """Flush the buffered lines, and write any later lines immediately."""
         self._closed = True
         await self.keep()
-        if self._later is not None and not self._writing.locked():
-            self._later.cancel()
+        if self._delayed_flush is not None and not self._writing.locked():
+            self._delayed_flush.cancel()
