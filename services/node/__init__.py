@@ -1,1 +1,1 @@
-"""An orchestray node as a whole: its interface for the API, its warnings, and the checks before it starts."""
+"""Node-wide services: the interface used by the API, health warnings, and startup checks."""

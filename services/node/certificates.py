@@ -1,4 +1,4 @@
-"""Reads when the configured certificates expire."""
+"""Reads the expiry times of the configured TLS certificates."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def expiry_times(settings: Settings) -> dict[str, float]:
     """Return the Unix time at which each readable certificate file expires, by configuration key."""
     files = {key: getattr(settings, key) for key in _KEYS}
     times = {
-        key: _expiry(file, stamp_of(file), key.endswith("CAFile")) for key, file in files.items() if file
+        key: _expires_at(file, stamp_of(file), key.endswith("CAFile")) for key, file in files.items() if file
     }
     return {key: at for key, at in times.items() if at is not None}
 
@@ -39,13 +39,13 @@ def expiring_certificates(settings: Settings) -> Iterator[str]:
 
 
 @lru_cache(maxsize=2 * len(_KEYS))
-def _expiry(file: str, _stamp: object, is_authority: bool) -> float | None:
-    """A chain ends with its first certificate. A bundle of CAs may keep old ones beside their successors."""
+def _expires_at(file: str, _stamp: object, is_authority: bool) -> float | None:
+    """Return a chain's earliest expiry time, or a CA bundle's latest, as a bundle may retain old CAs."""
     from cryptography import x509
 
     try:
         certificates = x509.load_pem_x509_certificates(Path(file).read_bytes())
     except (OSError, ValueError):
-        return None  # its user reports that
-    times = [one.not_valid_after_utc.timestamp() for one in certificates]
+        return None  # the code that uses the file reports the error
+    times = [certificate.not_valid_after_utc.timestamp() for certificate in certificates]
     return max(times) if is_authority else min(times)

@@ -1,4 +1,4 @@
-"""Backs up and restores a node's store, and recovers raft from one survivor. Only a backup runs online."""
+"""Backs up and restores a node's store, and recovers raft from one survivor. Only backups run online."""
 
 from __future__ import annotations
 
@@ -40,12 +40,12 @@ from services.store.store import Store
 
 __all__ = ["back_up", "recover_raft", "restore"]
 
-_WHOLE_SECONDS = 600.0
+_FULL_COPY_SECONDS = 600.0
 _HEARTBEATS_SECONDS = 2.5
 
 
 @contextlib.asynccontextmanager
-async def _database(settings: Settings, *, read_only: bool = False) -> AsyncIterator[Database]:
+async def _open_database(settings: Settings, *, read_only: bool = False) -> AsyncIterator[Database]:
     store = await Store.open(backend_of(settings), read_only=read_only)
     try:
         yield store.database
@@ -54,33 +54,33 @@ async def _database(settings: Settings, *, read_only: bool = False) -> AsyncIter
 
 
 async def back_up(settings: Settings, file: Path) -> tuple[Backup, str]:
-    """Write one consistent state of the store. Returns it with its checksum."""
-    async with _database(settings, read_only=True) as database:
-        backup = await database.read(backup_in, limit_seconds=_WHOLE_SECONDS)
+    """Write a consistent backup of the store to a file. Return the backup and its checksum."""
+    async with _open_database(settings, read_only=True) as database:
+        backup = await database.read(backup_in, limit_seconds=_FULL_COPY_SECONDS)
     if settings.RaftEnabled and not backup.log_id:
-        raise BackupError("this raft member has no copy of the state yet: back up a healthy one")
+        raise BackupError("this raft member has no copy of the state yet: back up a healthy member instead")
     return backup, write_backup(backup, file)
 
 
 async def restore(settings: Settings, backup: Backup, *, replaces: bool) -> None:
-    """Under raft, this node becomes a new cluster of its own. The caller holds the node's lock."""
+    """Restore a backup. With raft, this node founds a new cluster. The caller must hold the node's lock."""
     survivor = Survivor("", 0, 0, ())
     if settings.RaftEnabled:
-        with contextlib.suppress(StorageError):  # a damaged log is a reason for restoring
+        with contextlib.suppress(StorageError):  # a damaged log may be the reason for the restore
             survivor = await survivor_of(raft_config(settings))
         await refuse_working_cluster(raft_config(settings), survivor.others)
-    async with _database(settings) as database:
+    async with _open_database(settings) as database:
         if not settings.uses_sqlite:
             await _refuse_running_nodes(database)
         if not replaces and (survivor.last_index or await database.read(is_in_use)):
             raise BackupError(f"the store {database.path} is not empty: back it up, then add --replace")
         term = max(backup.term, survivor.term, await database.read(newest_term)) + TERMS_SKIPPED
         await database.write(
-            lambda connection: restore_in(connection, backup, term), limit_seconds=_WHOLE_SECONDS
+            lambda connection: restore_in(connection, backup, term), limit_seconds=_FULL_COPY_SECONDS
         )
         if settings.RaftEnabled:
             cluster = new_cluster_id(survivor.cluster or backup.log_id)
-            state = await database.read(dump, limit_seconds=_WHOLE_SECONDS)
+            state = await database.read(dump, limit_seconds=_FULL_COPY_SECONDS)
             await found_cluster(
                 raft_config(settings), cluster, term, pack({**state, "log_id": founding_id(cluster)})
             )
@@ -94,18 +94,18 @@ async def _refuse_running_nodes(database: Database) -> None:
     await asyncio.sleep(_HEARTBEATS_SECONDS if before else 0)
     if running := sorted({host for host, _, _ in await database.read(heartbeats) - before}):
         raise BackupError(
-            f"orchestray still runs on {', '.join(running)} with this store: stop all nodes first"
+            f"orchestray is still running on {', '.join(running)} with this store: stop all nodes first"
         )
 
 
 async def recover_raft(settings: Settings) -> Survivor:
-    """Returns what the member's log held. The caller holds the node's lock."""
+    """Recover raft from this member, and describe its former log. The caller must hold the node's lock."""
     config = raft_config(settings)
     survivor = await survivor_of(config)
     await refuse_working_cluster(config, survivor.others)
     log_id = ""
     if survivor.last_index and not survivor.cluster:
-        async with _database(settings, read_only=True) as database:
+        async with _open_database(settings, read_only=True) as database:
             log_id = await RaftStateStore(database).log_id()
     await recover(config, log_id)
     return survivor

@@ -1,4 +1,4 @@
-"""The events of a node, numbered, for ``GET /api/events``."""
+"""Keeps the numbered events of a node for ``GET /api/events``."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _EVENTS_KEPT = 1000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Event:
-    """Something that happened. ``seq`` grows by one within one process."""
+    """An entry in the event log. Within one process, ``seq`` increases by one for each event."""
 
     seq: int
     at: str  # UTC, 2026-11-22T20:46:24Z
@@ -25,15 +25,15 @@ class Event:
     instance: InstanceKey = NO_KEY
     cluster: str = ""
     recovery: str = ""
-    """UID of the recovery or operation to which it belongs."""
+    """The UID of the recovery or operation to which the event belongs."""
 
 
 class EventLog:
-    """The last events of a node, for clients that poll for them. Belongs to one event loop.
+    """A bounded log of a node's recent events, for clients that poll. Use it from one event loop only.
 
-    Bounded: the oldest are dropped, which a client sees as a gap in ``seq``. Numbers follow ``start``: a node
-    that restarts must begin above the numbers of its earlier process, or its clients would miss events. A
-    client whose ``since`` lies in the future gets all kept events.
+    The oldest events are dropped, which a client sees as a gap in ``seq``. Numbering continues from
+    ``start``, which after a restart must exceed the previous process's numbers, or clients would miss events.
+    A client whose ``since`` is beyond the newest event gets all retained events.
     """
 
     def __init__(self, kept: int = _EVENTS_KEPT, *, start: int = 0) -> None:
@@ -43,12 +43,12 @@ class EventLog:
 
     @property
     def last_seq(self) -> int:
-        """The number of the newest event."""
+        """The sequence number of the newest event."""
         return self._last_seq
 
     @property
     def first_seq(self) -> int:
-        """The number of the oldest event that is kept; of the next one if there is none."""
+        """The sequence number of the oldest retained event, or of the next event if the log is empty."""
         return self._events[0].seq if self._events else self._last_seq + 1
 
     def append(
@@ -78,12 +78,12 @@ class EventLog:
         return event
 
     def since(self, seq: int) -> tuple[Event, ...]:
-        """Kept events with a greater number than ``seq``, oldest first."""
+        """Return the retained events with a sequence number above ``seq``, oldest first."""
         after = 0 if seq > self._last_seq else seq
         return tuple(event for event in self._events if event.seq > after)
 
     async def wait(self, seq: int, timeout_seconds: float) -> tuple[Event, ...]:
-        """As `since`, but wait up to ``timeout_seconds`` for the first one."""
+        """Return the events after ``seq``, waiting up to ``timeout_seconds`` if there are none yet."""
         events = self.since(seq)
         if not events and timeout_seconds > 0:
             arrived = self._arrived

@@ -1,4 +1,4 @@
-"""Serves HAProxy's agent checks: one line in, one line out, from the snapshot of this node."""
+"""Serves HAProxy agent checks, replying to each one-line request from this node's topology snapshot."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ __all__ = ["HAProxyAgent"]
 _REQUEST_BYTES = 512
 _REQUEST_SECONDS = 1.0
 _CONNECTIONS_MAX = 1000
-_COMPLAINTS_MAX = 100
+_WARNINGS_MAX = 100
 
 
 class HAProxyAgent:
-    """Belongs to one event loop."""
+    """A TCP server for HAProxy agent checks. Use it from one event loop only."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self._connections = 0
-        self._complaints: set[str] = set()
+        self._warnings: set[str] = set()
 
     async def start(self, listening: socket.socket) -> asyncio.Server:
         return await asyncio.start_server(self._serve, sock=listening, limit=_REQUEST_BYTES, backlog=512)
@@ -33,21 +33,21 @@ class HAProxyAgent:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._connections += 1
         try:
-            with contextlib.suppress(OSError, ValueError):  # it is gone, or its line is too long
+            with contextlib.suppress(OSError, ValueError):  # the client disconnected, or its line is too long
                 if self._connections <= _CONNECTIONS_MAX:
-                    writer.write(f"{await self._answer(reader)}\n".encode())
+                    writer.write(f"{await self._reply_to_request(reader)}\n".encode())
         finally:
             self._connections -= 1
             writer.close()
 
-    async def _answer(self, reader: asyncio.StreamReader) -> str:
+    async def _reply_to_request(self, reader: asyncio.StreamReader) -> str:
         try:
             line = await wait_for(reader.readline(), _REQUEST_SECONDS)
         except asyncio.TimeoutError:
-            self._complain("a request has no end of line: end agent-send with \\n")
+            self._warn_once("a request did not end with a newline: end agent-send with \\n")
             return ""
         status, settings = self._node.status(), self._node.settings
-        # Only the acting node knows of every promotion.
+        # Only the leader knows about every promotion.
         if not line or not status.is_leader or not status.healthy:
             return ""
         try:
@@ -58,10 +58,10 @@ class HAProxyAgent:
                 lag_seconds=settings.ReasonableReplicationLagSeconds,
             )
         except AgentRequestError as error:
-            self._complain(str(error))
+            self._warn_once(str(error))
             return ""
 
-    def _complain(self, text: str) -> None:
-        if text not in self._complaints and len(self._complaints) < _COMPLAINTS_MAX:
-            self._complaints.add(text)
+    def _warn_once(self, text: str) -> None:
+        if text not in self._warnings and len(self._warnings) < _WARNINGS_MAX:
+            self._warnings.add(text)
             self._node.events.append("masters", f"HAProxy's agent check: {text}", at=utc_now())

@@ -1,8 +1,8 @@
-"""``Warnings`` of ``/api/health``: problems for an operator to solve while the node works.
+"""Produces the ``Warnings`` of ``/api/health``: problems that need an operator but do not stop the node.
 
-Topology runs all checks whenever it sends news to the gateways. To add one, write it in the folder of its
-subject and add it to ``CHECKS``. A check yields a text for each problem, with the solution in it. It uses
-only what is in memory: no query, no request.
+The Topology actor runs all checks whenever it updates the gateways. To add a check, write it in the
+package that it concerns and list it in ``CHECKS``. A check yields one message per problem, including the fix.
+It must use only data in memory, and make no queries or requests.
 """
 
 from __future__ import annotations
@@ -21,44 +21,44 @@ from services.node.unpolled import unpolled_servers
 __all__ = ["CHECKS", "Check", "warnings_of"]
 
 Check = Callable[[Inventory, Settings, float], Iterable[str]]
-"""Its arguments: the inventory, the current settings, and the time on the inventory's clock
-(``time.monotonic``)."""
+"""A health check. It takes the inventory, the current settings, and the current ``time.monotonic`` value."""
 _NAMED_MAX = 3
 
 
-def _any_proxy_believed(_inventory: Inventory, settings: Settings, _now: float) -> Iterable[str]:
-    """No warning of the configuration: with ``--strict-config`` that would keep a node from starting."""
+def _warn_unrestricted_proxy(_inventory: Inventory, settings: Settings, _now: float) -> Iterable[str]:
+    """Warn if any client is trusted as a proxy. This is not a configuration warning, because that would
+    prevent a node with ``--strict-config`` from starting."""
     is_open = not settings.AuthProxies and not is_loopback(settings.listen_endpoint[0])
     if settings.AuthenticationMethod == "proxy" and is_open:
         yield (
             "AuthProxies: is empty, so any client can claim any user in "
-            f"{settings.AuthUserHeader}; give the addresses of your proxies"
+            f"{settings.AuthUserHeader}; list the addresses of your proxies"
         )
 
 
-def _observing(_inventory: Inventory, settings: Settings, _now: float) -> Iterable[str]:
+def _warn_observe_only(_inventory: Inventory, settings: Settings, _now: float) -> Iterable[str]:
     if settings.ObserveOnly:
-        yield "ObserveOnly: is set, so this node recovers nothing"
+        yield "ObserveOnly: is set, so this node performs no recoveries"
 
 
-def _certificates(_inventory: Inventory, settings: Settings, _now: float) -> Iterable[str]:
+def _warn_expiring_certificates(_inventory: Inventory, settings: Settings, _now: float) -> Iterable[str]:
     return expiring_certificates(settings)
 
 
-def _watched_backend(inventory: Inventory, _settings: Settings, _now: float) -> Iterable[str]:
+def _warn_monitored_backend(inventory: Inventory, _settings: Settings, _now: float) -> Iterable[str]:
     servers = (inventory.instances[key] for key in inventory.registered if key in inventory.instances)
-    return ("; ".join(backend_warning(one)) for one in servers if one.holds_backend)
+    return ("; ".join(backend_warning(server)) for server in servers if server.holds_backend)
 
 
 def refused_logins(inventory: Inventory, settings: Settings, _now: float) -> Iterator[str]:
-    """One warning for all servers, as a changed password is refused by many at once."""
+    """Yield one warning for all servers that deny the login, since a password change affects many at once."""
     known = inventory.instances.values()
-    refusing = sorted(one.key for one in known if one.last_check_outcome is CheckOutcome.DENIED)
+    refusing = sorted(server.key for server in known if server.last_check_outcome is CheckOutcome.DENIED)
     if not refusing:
         return
-    answering = [one for one in known if one.last_check_outcome.is_answer]
+    reachable = [server for server in known if server.last_check_outcome.is_answer]
     names = ", ".join(map(str, refusing[:_NAMED_MAX])) + (", …" if len(refusing) > _NAMED_MAX else "")
-    share = "all" if len(refusing) == len(answering) else f"{len(refusing)} of the {len(answering)}"
+    share = "all" if len(refusing) == len(reachable) else f"{len(refusing)} of the {len(reachable)}"
     yield (
         f"{share} reachable servers refuse the login as {settings.MySQLTopologyUser!r} ({names}), so they "
         "are neither monitored nor recovered: check MySQLTopologyUser and MySQLTopologyPassword and reload; "
@@ -67,13 +67,13 @@ def refused_logins(inventory: Inventory, settings: Settings, _now: float) -> Ite
 
 
 CHECKS: tuple[Check, ...] = (
-    _observing,
+    _warn_observe_only,
     unpolled_servers,
     refused_logins,
     contested_aliases,
-    _any_proxy_believed,
-    _certificates,
-    _watched_backend,
+    _warn_unrestricted_proxy,
+    _warn_expiring_certificates,
+    _warn_monitored_backend,
 )
 
 

@@ -1,7 +1,7 @@
-"""Sends news of failures to webhooks. They are read from the store, so that no recovery waits for this.
+"""Sends failure notifications to webhooks. They are read from the store, so that they never delay a recovery.
 
-The acting node sends. What happened less than a minute before it began to act is sent again, because the node
-before it may have died with the message: receivers know it by its id.
+Only the leader sends them. A new leader resends the incidents of the minute before its election, because the
+previous leader may have died before sending them. Receivers can recognize duplicates by their id.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _FOLLOWED_SECONDS = 7 * 86400.0
 
 
 class IncidentReporter:
-    """Belongs to the Leader; ``step`` is called each second or so."""
+    """Reports incidents from the Leader actor, which calls ``step`` about once per second."""
 
     def __init__(
         self,
@@ -50,7 +50,7 @@ class IncidentReporter:
         view_of: Callable[[InstanceKey], Awaitable[ClusterView]] | None = None,
         unstored: Callable[[], frozenset[InstanceKey]] = frozenset,
     ) -> None:
-        """``unstored`` gives the servers whose detection is not in the store yet."""
+        """``unstored`` returns the servers whose failure detection is not in the store yet."""
         self._unstored = unstored
         self._view_of = view_of
         self._followed_at = 0.0
@@ -60,7 +60,7 @@ class IncidentReporter:
         self._node = node
         self._webhooks = Webhooks(policy, event)
         self._sent: dict[str, str] = {}
-        """When each happened, by its ids."""
+        """The time of each incident that was sent, by incident id and deduplication key."""
 
     async def step(self) -> None:
         if not self._policy().is_used or not self._acts():
@@ -70,20 +70,20 @@ class IncidentReporter:
         held_back = set(map(str, self._unstored()))  # "recovered" must not overtake "detected"
         try:
             recent = await recent_failures(self._store.database, since)
-            changed = await self._follow_unrecovered(since)
-        except StoreError:  # the next step reads the same again
+            changed = await self._track_unrecovered(since)
+        except StoreError:  # the next step reads the same period again
             return
         for incident in (*incidents_of(recent, self._node), *changed):
             if incident.failed in held_back:
                 continue
-            ids = (incident.id,) if incident in changed else _ids_of(incident)
+            ids = (incident.id,) if incident in changed else _deduplication_ids(incident)
             if self._sent.keys().isdisjoint(ids):
                 self._webhooks.send(incident)
             self._sent[ids[0]] = self._sent[incident.id] = incident.at
         self._sent = {sent: at for sent, at in self._sent.items() if at >= since}
 
-    async def _follow_unrecovered(self, since: str) -> list[Incident]:
-        """Note the failures that have ended or returned. Returns the messages of those that did ``since``."""
+    async def _track_unrecovered(self, since: str) -> list[Incident]:
+        """Audit unrecovered failures that ended or recurred, and return the incidents after ``since``."""
         now, changed = utc_now(), []
         if self._view_of is None or time.monotonic() < self._followed_at + _FOLLOW_SECONDS:
             return []
@@ -91,23 +91,23 @@ class IncidentReporter:
         for failure in await unrecovered_failures(
             self._store.database, shifted(now, -_FOLLOWED_SECONDS), now
         ):
-            found, change = failure.detected, failure.change
+            detection, change = failure.detected, failure.change
             if change is not None and change.at >= since:
                 stage = Stage.ENDED if change.type == FAILURE_ENDED else Stage.DETECTED
-                changed.append(_incident(found.entry, f"audit-{change.id}", stage, change.at, self._node))
+                changed.append(_incident(detection.entry, f"audit-{change.id}", stage, change.at, self._node))
             has_ended = change is not None and change.type == FAILURE_ENDED
-            if (has_ended and not failure.is_active) or found.at >= now:
+            if (has_ended and not failure.is_active) or detection.at >= now:
                 continue
-            key = found.entry.analyzed_instance_key
-            if await _lasts(key, self._view_of) is has_ended:
+            key = detection.entry.analyzed_instance_key
+            if await _is_still_failing(key, self._view_of) is has_ended:
                 kind, word = (
-                    (FAILURE_RETURNED, "is back")
+                    (FAILURE_RETURNED, "has recurred")
                     if has_ended
                     else (FAILURE_ENDED, "ended without a recovery")
                 )
                 await self._store.audit.add(
                     AuditEntry(
-                        at=now, type=kind, instance=key, message=f"{found.entry.analysis} of {key} {word}"
+                        at=now, type=kind, instance=key, message=f"{detection.entry.analysis} of {key} {word}"
                     )
                 )
         return changed
@@ -116,24 +116,25 @@ class IncidentReporter:
         await self._webhooks.stop()
 
 
-async def _lasts(key: InstanceKey, view_of: Callable[[InstanceKey], Awaitable[ClusterView]]) -> bool | None:
-    """Whether the server has a failure that calls for a recovery; None if that is not known."""
+async def _is_still_failing(
+    key: InstanceKey, view_of: Callable[[InstanceKey], Awaitable[ClusterView]]
+) -> bool | None:
+    """Return whether the server still has a failure that needs a recovery, or None if unknown."""
     try:
         view = await view_of(key)
     except NodeError as error:
         return False if isinstance(error, UnknownInstanceError) else None
-    if view.cluster.is_fragment:  # another tool has replaced it
+    if view.cluster.is_fragment:  # another tool has replaced the master
         return False
-    if any(one.analyzed_instance_key == key and one.actionable for one in view.findings):
+    if any(finding.analyzed_instance_key == key and finding.actionable for finding in view.findings):
         return True
     server = view.instance(key)
     return False if server is not None and server.is_last_check_valid else None
 
 
-def _ids_of(incident: Incident) -> tuple[str, ...]:
-    """Of this one, and of others that make it superfluous. The store may get a failure again while it is
-    recovered, or first as one that calls for no recovery.
-    """
+def _deduplication_ids(incident: Incident) -> tuple[str, ...]:
+    """Return the ids of this incident and of any others that make it redundant. A failure may be stored again
+    during its recovery, or be stored first as not actionable."""
     if incident.stage is not Stage.DETECTED or incident.recovery:
         return (incident.id,)
     same = f"{incident.key} {incident.failure}"
@@ -142,31 +143,31 @@ def _ids_of(incident: Incident) -> tuple[str, ...]:
 
 
 def incidents_of(recent: RecentFailures, node: str) -> Iterator[Incident]:
-    """In the order of their stages."""
-    for found in recent.detected:
-        incident = _incident(found.entry, f"detection-{found.id}", Stage.DETECTED, found.at, node)
-        yield replace(incident, actionable=found.is_actionable)
+    """Yield incidents for the recent detections, finished recoveries and acknowledgements, in that order."""
+    for detection in recent.detected:
+        incident = _incident(detection.entry, f"detection-{detection.id}", Stage.DETECTED, detection.at, node)
+        yield replace(incident, actionable=detection.is_actionable)
     for recovery in recent.ended:
         if kind_of(recovery.type).is_policy_change:
-            yield from [_of_protection(recovery, node)] if recovery.is_successful else ()
+            yield from [_protection_incident(recovery, node)] if recovery.is_successful else ()
             continue
         stage = Stage.RECOVERED if recovery.is_successful else Stage.NOT_RECOVERED
-        yield _of_recovery(recovery, stage, recovery.recovery_end_timestamp, node)
+        yield _recovery_incident(recovery, stage, recovery.recovery_end_timestamp, node)
     for recovery in recent.acknowledged:
-        yield _of_recovery(recovery, Stage.ACKNOWLEDGED, recovery.acknowledged_at, node)
+        yield _recovery_incident(recovery, Stage.ACKNOWLEDGED, recovery.acknowledged_at, node)
 
 
-def _of_protection(operation: Recovery, node: str) -> Incident:
-    """An acknowledgement is what closes an alert, so restored protection is reported as one."""
+def _protection_incident(operation: Recovery, node: str) -> Incident:
+    """Build a semi-sync protection incident. Restoration is sent as an acknowledgement to close the alert."""
     if operation.type == Transition.SUSPEND:
-        incident = _of_recovery(operation, Stage.DETECTED, operation.recovery_end_timestamp, node)
+        incident = _recovery_incident(operation, Stage.DETECTED, operation.recovery_end_timestamp, node)
     else:
-        incident = _of_recovery(operation, Stage.ACKNOWLEDGED, operation.recovery_end_timestamp, node)
+        incident = _recovery_incident(operation, Stage.ACKNOWLEDGED, operation.recovery_end_timestamp, node)
         incident = replace(incident, by="orchestray", comment="a replica has caught up")
     return replace(incident, failure="UnprotectedMaster")
 
 
-def _of_recovery(recovery: Recovery, stage: Stage, at: str, node: str) -> Incident:
+def _recovery_incident(recovery: Recovery, stage: Stage, at: str, node: str) -> Incident:
     number = recovery.uid.partition(":")[0]
     incident = _incident(recovery.analysis_entry, f"{number}-{stage.value}", stage, at, node)
     if kind_of(recovery.type).is_takeover:

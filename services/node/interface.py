@@ -1,11 +1,11 @@
-"""What the API needs from the node it runs in, and nothing more.
+"""Defines the interface through which the API accesses its node.
 
-`Node` is the seam between the HTTP interface and the actors: the gateway implements it, tests
-implement it in memory. It guarantees:
+`Node` separates the HTTP layer from the actors. The gateway implements it, and tests implement it in memory.
+An implementation guarantees the following:
 
-- Reads are synchronous and answered from caches: no actor call, no query, and all fields of a reply are of
-  the same moment. Only what the store holds (`StoreReads`) is read with a query, and so is async.
-- Changes are async, are bounded in time by the implementer, and end in a value or in a `NodeError`.
+- Reads are synchronous and served from caches, without actor calls or queries, so all fields of a reply are
+  consistent. Only reads from the store (`StoreReads`) run a query, and are therefore async.
+- Changes are async, have a time limit, and either return a value or raise a `NodeError`.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ T = TypeVar("T")
 
 
 class Node(Protocol):
-    """The node behind the API; the module's docstring has its guarantees."""
+    """The node as seen by the API. The module docstring lists its guarantees."""
 
-    # reads, from caches
+    # Reads from caches
 
     @property
     def settings(self) -> Settings: ...
@@ -47,12 +47,12 @@ class Node(Protocol):
 
     @property
     def topology(self) -> Topology:
-        """The newest snapshot: the same object until something in it changes, so replies are cached by it."""
+        """The latest snapshot. It is the same object until it changes, so it serves as a cache key."""
         ...
 
     @property
     def analysis(self) -> tuple[ReplicationAnalysis, ...]:
-        """The analysis of that snapshot; the same object until it changes."""
+        """The analysis of the latest snapshot. It is the same object until it changes."""
         ...
 
     @property
@@ -77,31 +77,31 @@ class Node(Protocol):
     @property
     def past(self) -> Past: ...
 
-    # reads, from a server: bounded in time by the implementer
+    # Reads from a server, with a time limit
 
     async def locate_errant(self, key: InstanceKey) -> tuple[str, ...]:
-        """Names of the server's binary logs in which its errant transactions are, oldest first.
+        """Return the names of the server's binary logs that contain errant transactions, oldest first.
 
-        Raises RefusedError if there are none, or if they cannot be located.
+        Raises RefusedError if there are no errant transactions, or if they cannot be located.
         """
         ...
 
-    # forwarding changes
+    # Forwarding of changes
 
     async def forwarding_secret(self) -> Secret:
-        """The secret that the nodes of the setup sign forwarded requests with. Raises UnavailableError."""
+        """Return the secret with which the nodes sign forwarded requests. Raises UnavailableError."""
         ...
 
     async def catch_up(self) -> None:
-        """Wait until a change made on the node that acts is visible here too. Bounded; raises nothing."""
+        """Wait, for a limited time, until a change made on the leader is visible here. Never raises."""
         ...
 
-    # changes, bounded in time by the implementer; each may raise any NodeError
+    # Changes, with a time limit. Each may raise any NodeError.
 
     async def discover(self, key: InstanceKey, *, background: bool = False) -> Instance | None:
         """Probe a server and add it to the topology; its replicas and master are then discovered too.
 
-        Returns the instance as probed; None in the background, or if a filter excludes the server.
+        Returns the probed instance, or None if ``background`` is set or a filter excludes the server.
         """
         ...
 
@@ -112,7 +112,7 @@ class Node(Protocol):
     async def forget(self, key: InstanceKey) -> None: ...
 
     async def hostname_resolves(self) -> dict[str, tuple[str, int]]:
-        """By host name: the name that it resolves to, and when that expires, in Unix nanoseconds."""
+        """Return the resolved name and its expiry time, in Unix nanoseconds, for each host name."""
         ...
 
     async def reset_hostname_resolves(self) -> None:
@@ -120,68 +120,68 @@ class Node(Protocol):
         ...
 
     async def forget_cluster(self, cluster: Cluster) -> None:
-        """Forget the instances that the topology shows in this cluster; of a fragment, only its own."""
+        """Forget the instances shown in this cluster. For a fragment, forget only the fragment's members."""
         ...
 
     async def recover(
         self, key: InstanceKey, *, candidate: InstanceKey | None, skip_hooks: bool, caller: str
     ) -> InstanceKey:
-        """Recover from the failure of ``key``; returns the promoted server.
+        """Recover from the failure of ``key``, and return the promoted server.
 
-        Raises RefusedError with the failed key as details when not attempted, or when nothing was promoted.
+        Raises RefusedError, with ``key`` as its details, if no recovery was attempted or no server promoted.
         """
         ...
 
     async def operate(self, request: OperationRequest, *, dry_run: bool) -> OperationResult:
-        """Change servers that work, or with ``dry_run`` only plan it. Raises RefusedError with the reason."""
+        """Run an operation on healthy servers, or only plan it if ``dry_run``. Raises RefusedError."""
         ...
 
     async def cancel_operation(self, uid: str, *, caller: str) -> None:
-        """End a running operation before its next step. Raises RefusedError if it does not run."""
+        """Cancel an operation before its next step. Raises RefusedError if it is not running."""
         ...
 
     async def acknowledge(self, which: RecoveryFilter, *, comment: str, owner: str) -> int:
-        """Acknowledge what matches and is not acknowledged yet; returns how many."""
+        """Acknowledge the matching unacknowledged recoveries, and return their number."""
         ...
 
     async def register(self, request: Request[T]) -> T:
-        """Register something on all nodes; the type of the result is that of the request."""
+        """Apply a registration request on all nodes. The request determines the type of the result."""
         ...
 
     async def end_deposal(self, key: InstanceKey, *, owner: str) -> None:
-        """Stop making a former master read-only. Raises RefusedError if it is not deposed."""
+        """Stop fencing a former master. Raises RefusedError if it is not deposed."""
         ...
 
     async def follow_promotion(self, old: InstanceKey, new: InstanceKey) -> None:
-        """Record a promotion by hand, and depose the old master. Raises RefusedError."""
+        """Record a manual promotion, and depose the old master. Raises RefusedError."""
         ...
 
     async def reelect(self) -> None:
-        """Stop leading and have an election; this node may win it again."""
+        """Resign the leadership and trigger an election, which this node may win again."""
         ...
 
     async def stand(self) -> bool:
-        """Run for election after the last leader has resigned; whether this node leads now. Not with raft."""
+        """Run for election after the leader has resigned, and return whether this node won. Not for raft."""
         ...
 
     async def raft_yield(self, member: str) -> None:
-        """Transfer the leadership to that raft member. Raises RefusedError."""
+        """Transfer the leadership to the given raft member. Raises RefusedError."""
         ...
 
     async def raft_change_member(self, address: str, is_member: bool) -> str:
-        """Add a raft member, or remove one. Returns its address with a port. Raises RefusedError."""
+        """Add or remove a raft member, and return its address including the port. Raises RefusedError."""
         ...
 
     async def submit_masters(self, cluster_ids: tuple[str, ...]) -> Mapping[str, str]:
-        """Write the masters of these clusters to the key-value stores; the pairs. Raises RefusedError."""
+        """Write the clusters' masters to the key-value stores, and return the pairs. Raises RefusedError."""
         ...
 
     async def raft_snapshot(self) -> None: ...
 
     async def reload_configuration(self, extra_path: str = "") -> tuple[str, ...]:
-        """Read the configuration files again, then ``extra_path``; all or nothing.
+        """Reload the configuration files and then ``extra_path``, applying either all changes or none.
 
-        Returns the changed keys that take effect only after a restart. Raises RefusedError that names the
-        key, its value and how to correct it.
+        Returns the changed keys that take effect only after a restart. Raises RefusedError with the invalid
+        key, its value and the fix.
         """
         ...

@@ -1,4 +1,4 @@
-"""Copies of the log and the audit: ``EnableSyslog``, ``AuditToSyslog`` and ``AuditLogFile``."""
+"""Copies events and audit entries as set by ``EnableSyslog``, ``AuditToSyslog`` and ``AuditLogFile``."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _SYSLOG_BYTES = 8000
 
 
 class LogCopies:
-    """Belongs to one event loop. The file ``position`` holds the id of the last copied audit entry."""
+    """Writes the copies from one event loop. The ``position`` file holds the last copied audit entry's id."""
 
     def __init__(
         self,
@@ -41,27 +41,27 @@ class LogCopies:
 
     def event(self, kind: str, message: str) -> None:
         if self._settings().EnableSyslog:
-            self._to_syslog("EnableSyslog", f"{kind}: {message}")
+            self._send_to_syslog("EnableSyslog", f"{kind}: {message}")
 
     async def copy_audit(self) -> None:
-        """Call it regularly. Raises StoreError."""
+        """Copy the audit entries added since the last call. Called periodically. Raises StoreError."""
         settings = self._settings()
         if not settings.AuditLogFile and not settings.AuditToSyslog:
             return
         if self._last is None:
             self._last = await asyncio.to_thread(self._read_position)
         entries = await self._audit.after(self._last)
-        lines = [self._line(entry) for entry in entries]
+        lines = [self._format_entry(entry) for entry in entries]
         if not lines or not await asyncio.to_thread(
             self._append, settings.AuditLogFile, lines, entries[-1].id
         ):
             return
         self._last = entries[-1].id
         for line in lines if settings.AuditToSyslog else ():
-            self._to_syslog("AuditToSyslog", line)
+            self._send_to_syslog("AuditToSyslog", line)
 
-    def _line(self, entry: AuditEntry) -> str:
-        """As orchestrator's: time, type, host, port, [cluster], message."""
+    def _format_entry(self, entry: AuditEntry) -> str:
+        """Format an audit entry as orchestrator does: time, type, host, port, [cluster], message."""
         at, key = entry.at.replace("T", " ").removesuffix("Z"), entry.instance
         fields = at, entry.type, key.hostname, str(key.port), f"[{self._cluster_of(key)}]", entry.message
         return "\t".join(" ".join(field.split()) for field in fields)
@@ -72,7 +72,7 @@ class LogCopies:
         return 0
 
     def _append(self, file: str, lines: Sequence[str], last: int) -> bool:
-        """The file is opened each time, so that it can be rotated."""
+        """Append the lines and save the position. The file is reopened each time, to allow log rotation."""
         try:
             if file:
                 descriptor = os.open(file, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK, 0o640)
@@ -82,12 +82,12 @@ class LogCopies:
             self._problems["AuditLogFile"] = f"AuditLogFile: {file}: {error.strerror}; make it writable"
             return False
         self._problems.pop("AuditLogFile", None)
-        with contextlib.suppress(OSError):  # then a restart copies some entries again
+        with contextlib.suppress(OSError):  # at worst, a restart copies some entries again
             self._position.write_text(str(last))
         return True
 
-    def _to_syslog(self, key: str, text: str) -> None:
-        """Never waits: the standard library's clients do if the daemon hangs."""
+    def _send_to_syslog(self, key: str, text: str) -> None:
+        """Send a line to syslog without blocking. The standard library's clients block on a hung daemon."""
         line = f"<{_INFO_OF_DAEMON}>orchestray: {' '.join(text.splitlines())}".encode(errors="replace")
         try:
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as daemon:

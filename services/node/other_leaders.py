@@ -1,4 +1,4 @@
-"""Notices a second leader on a shared store, as when the servers of a pair stop replicating."""
+"""Detects a second leader on a shared store, for example when replication between its servers breaks."""
 
 from __future__ import annotations
 
@@ -18,27 +18,27 @@ _ASKED_MAX = 16
 
 
 class OtherLeaders:
-    """``warnings`` names the nodes that said twice in a row that they lead, while this node led too."""
+    """Keeps a warning for each node that claimed the leadership twice in a row while this node was leader."""
 
     def __init__(self) -> None:
         self.warnings: tuple[str, ...] = ()
         self._before: frozenset[str] = frozenset()
 
     async def ask(self, silent: Sequence[NodeRow], settings: Settings) -> None:
-        """``silent`` are the nodes whose heartbeat no longer reaches this node's store."""
+        """Ask the ``silent`` nodes, whose heartbeats are missing from the store, whether they are leader."""
         asked = silent[:_ASKED_MAX]
-        answers = await asyncio.gather(*(_leads(row, settings) for row in asked))
+        answers = await asyncio.gather(*(_claims_leadership(row, settings) for row in asked))
         leading = [row for row, leads in zip(asked, answers, strict=True) if leads]
         self.warnings = tuple(
-            f"there are two leaders: {row.host} ({row.uri}) leads too, on the store {row.backend}; restore "
-            "replication between the backend's servers, or point all nodes at one of them"
+            f"there are two leaders: {row.host} ({row.uri}) is also leader, on the store {row.backend}; "
+            "restore replication between the backend's servers, or point all nodes at one of them"
             for row in leading
             if row.node_id in self._before
         )
         self._before = frozenset(row.node_id for row in leading)
 
 
-async def _leads(row: NodeRow, settings: Settings) -> bool:
+async def _claims_leadership(row: NodeRow, settings: Settings) -> bool:
     try:
         target = Target(
             node=row.node_id, uri=row.uri.rstrip("/"), prefix=settings.URLPrefix, tls=tls_of_nodes(settings)

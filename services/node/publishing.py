@@ -1,4 +1,4 @@
-"""All that leads clients to the masters, put together for the Leader: key-value stores and ProxySQL."""
+"""Sets up the Leader actor's integrations that direct clients to masters: key-value stores and ProxySQL."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _CONFIRM_SECONDS = 1.5
 
 
 class Publishing:
-    """Belongs to the leader's event loop."""
+    """Publishes the current masters. Runs on the leader's event loop."""
 
     def __init__(
         self,
@@ -37,7 +37,7 @@ class Publishing:
         self._store, self._settings, self._report = store, settings, report
         self._refused: dict[InstanceKey, str] = {}
         self._version = ""
-        self.masters = CurrentMasters(self._takes_writes)
+        self.masters = CurrentMasters(self._confirm_writable)
         self.proxysql = ProxySQL(
             settings, self.masters, acts=lambda: acts() and not settings().ObserveOnly, report=report
         )
@@ -50,23 +50,23 @@ class Publishing:
         )
 
     def reported(self, version: str, masters: tuple[PublishedMaster, ...] | None) -> tuple[str, ...] | None:
-        """Topology's report; without ``masters`` it has not changed. Returns where masters cannot be
-        published, or None if this version is not known here: then it has to be sent whole."""
+        """Apply a report from Topology, in which ``masters`` is None if unchanged, and return any publishing
+        problems. Return None if the version is unknown, in which case the full report must be sent."""
         if masters is not None:
             self._version = version
             self.masters.reported(masters)
         return (*self.key_values.problems, *self.proxysql.problems) if version == self._version else None
 
-    async def _takes_writes(self, key: InstanceKey) -> bool:
-        why, before = await self._why_not(key), self._refused.pop(key, "")
+    async def _confirm_writable(self, key: InstanceKey) -> bool:
+        why, before = await self._why_not_publish(key), self._refused.pop(key, "")
         if why:
             self._refused[key] = why
             if why != before:
                 self._report(f"{key} is not published as a master: {why}")
         return not why
 
-    async def _why_not(self, key: InstanceKey) -> str:
-        """A deposed master may be writable too, until it is fenced."""
+    async def _why_not_publish(self, key: InstanceKey) -> str:
+        """Return why a server must not be published, or "". A deposed master may be writable until fenced."""
         try:
             connection = await Connection.open(key, login(self._settings()), timeout=_CONFIRM_SECONDS)
             try:
@@ -76,6 +76,6 @@ class Publishing:
             deposed = await self._store.clusters.deposed_masters()
         except (MySQLError, StoreError) as error:
             return str(error)
-        if any(one.key == key for one in deposed):
+        if any(master.key == key for master in deposed):
             return "it is deposed"
         return "it is read-only" if flag(row["closed"]) else ""

@@ -1,4 +1,4 @@
-"""Counts recoveries as they end, whichever node made them: all nodes have them in the store."""
+"""Counts finished recoveries. They are read from the store, so those run by other nodes are included."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from services.store.store import Store
 __all__ = ["RecoveryTotals", "stages_of"]
 
 
-def _result(is_successful: bool) -> str:
+def _result_label(is_successful: bool) -> str:
     return SUCCEEDED if is_successful else FAILED
 
 
 def stages_of(steps: Iterable[StepRun]) -> Mapping[str, float]:
-    """By kind of step: seconds from the begin of the first to the end of the last."""
+    """Return the seconds from the start of the first step to the end of the last, for each kind of step."""
     spans: dict[str, tuple[float, float]] = {}
     for run in steps:
         began, ended = spans.get(run.step.kind.value, (run.began, 0.0))
@@ -31,34 +31,34 @@ def stages_of(steps: Iterable[StepRun]) -> Mapping[str, float]:
 
 
 class RecoveryTotals:
-    """``update`` is called again and again. What had ended before this object was made is not counted."""
+    """Maintains the recovery metrics. Recoveries that ended before its creation are not counted."""
 
     def __init__(self, store: Store, totals: Totals) -> None:
         self._store = store
         self._totals = totals
         self._since = utc_now()
         self._counted: frozenset[str] = frozenset()
-        """Those that ended in that second."""
+        """The UIDs of the counted recoveries that ended in the second ``_since``."""
 
     async def update(self) -> None:
         try:
             now = await ended_recoveries(self._store.database, self._since)
-            for one in now.found:
-                if one.uid not in self._counted:
-                    await self._add(one)
-                same = self._counted if one.ended_at == self._since else frozenset()
-                self._since, self._counted = one.ended_at, same | {one.uid}
-        except StoreError:  # the node reports it elsewhere, and the next call goes on from here
+            for ended in now.found:
+                if ended.uid not in self._counted:
+                    await self._add(ended)
+                same = self._counted if ended.ended_at == self._since else frozenset()
+                self._since, self._counted = ended.ended_at, same | {ended.uid}
+        except StoreError:  # reported elsewhere; the next call continues from here
             return
         self._totals.unacknowledged = {
-            (kind, _result(success)): number for (kind, success), number in now.unacknowledged.items()
+            (kind, _result_label(success)): number for (kind, success), number in now.unacknowledged.items()
         }
 
     async def _add(self, ended: EndedRecovery) -> None:
         entries = await self._store.journal.entries(ended.uid)
         try:
             explained = record_from(entries)
-        except (ValueError, KeyError, TypeError):  # of another version
+        except (ValueError, KeyError, TypeError):  # written by another version
             explained = Explained()
         outage = outage_seconds(ended.started_at, explained, noted_facts(entries))
         if outage is not None and ended.is_successful:
@@ -67,7 +67,7 @@ class RecoveryTotals:
         took = max((run.began + run.took for run in steps), default=0.0)
         self._totals.recovery(
             ended.kind,
-            _result(ended.is_successful),
+            _result_label(ended.is_successful),
             took or seconds_between(ended.started_at, ended.ended_at),
             stages_of(steps),
         )

@@ -1,4 +1,4 @@
-"""Checks of the configuration before a node starts, beyond those that are made when it is read."""
+"""Runs startup checks on the configuration, in addition to the validation done when it is loaded."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ __all__ = ["refuse_moved_member", "refuse_unsupported", "refuse_unusable_raft_fi
 
 
 def refuse_unsupported(settings: Settings) -> None:
-    """Refuse settings that would be dangerous to ignore: features that orchestray does not have.
+    """Reject settings for unsupported features, which would be dangerous to ignore.
 
-    Raises ConfigurationError with what to set instead.
+    Raises ConfigurationError, which suggests the settings to use instead.
     """
     checks = (
         (
             not settings.uses_sqlite and not settings.MySQLOrchestratorHost,
             (
-                f'BackendDB: is "{settings.BackendDB}", but MySQLOrchestratorHost is empty; give host, '
+                f'BackendDB: is "{settings.BackendDB}", but MySQLOrchestratorHost is empty; set the host, '
                 'database and account (MySQLOrchestrator…), or set BackendDB "sqlite" and SQLite3DataFile'
             ),
         ),
         (
             settings.UseSSL and not settings.SSLCertFile,
-            "UseSSL: needs SSLCertFile, the file of the API's certificate (PEM)",
+            "UseSSL: needs SSLCertFile, the path of the API's certificate (PEM)",
         ),
         (
             settings.UseMutualTLS and not (settings.UseSSL and settings.SSLCAFile),
@@ -52,7 +52,7 @@ def refuse_unsupported(settings: Settings) -> None:
 
 
 def refuse_unusable_raft_files(settings: Settings) -> None:
-    """Raises ConfigurationError for TLS files with which this member would lose its connections."""
+    """Raise ConfigurationError if the TLS files would make this raft member lose its connections."""
     if not settings.RaftEnabled:
         return
     from services.leadership.raft.errors import RaftConfigurationError
@@ -66,34 +66,34 @@ def refuse_unusable_raft_files(settings: Settings) -> None:
 
 
 def refuse_moved_member(settings: Settings) -> None:
-    """Files of a raft member that now has another name, for example after its host was renamed.
+    """Reject raft files that belong to a member with another name, for example after a host was renamed.
 
-    Raft refuses each of them, to prevent two members with one member's votes, but reports one at a time. This
-    check names all of them in one ConfigurationError.
+    Raft also rejects them, so that two members cannot share one member's votes, but reports one file at a
+    time. This check lists all of them in one ConfigurationError.
     """
     if not settings.RaftEnabled:
         return
     from services.leadership.raft.from_settings import raft_config  # only raft setups need it
 
     raft = raft_config(settings)
-    owners = {f"{raft.file} (RaftDataDir)": _owner(raft.file, "SELECT node_id FROM member")}
+    owners = {f"{raft.file} (RaftDataDir)": _read_file_owner(raft.file, "SELECT node_id FROM member")}
     if settings.uses_sqlite:
         store = Path(settings.SQLite3DataFile)
-        owners[f"{store} (SQLite3DataFile)"] = _owner(store, "SELECT member FROM raft_state")
+        owners[f"{store} (SQLite3DataFile)"] = _read_file_owner(store, "SELECT member FROM raft_state")
     foreign = {file: owner for file, owner in owners.items() if owner not in ("", raft.node_id)}
     if foreign:
         files = " and ".join(f"{file} of {owner}" for file, owner in foreign.items())
         problem = (
-            f"RaftAdvertise: this node is the raft member {raft.node_id}, but has another's files: {files}. "
-            "Use the former name in RaftAdvertise and RaftNodes; or, if a majority of the others works, move "
-            "these files away: the node then gets its state from them"
+            f"RaftAdvertise: this node is the raft member {raft.node_id}, but has another member's files: "
+            f"{files}. Use the former name in RaftAdvertise and RaftNodes; or, if a majority of the other "
+            "members is healthy, move these files away so that the node gets its state from those members"
         )
         raise ConfigurationError([problem])
 
 
-def _owner(file: Path, query: str) -> str:
-    """The member that a file belongs to. Empty if the file names none, or does not exist, or cannot be read:
-    raft and the store report that themselves."""
+def _read_file_owner(file: Path, query: str) -> str:
+    """Return the member that a file belongs to, or "" if the file is missing, unreadable or names no member.
+    Raft and the store report such problems themselves."""
     if not file.is_file():
         return ""
     try:

@@ -1,4 +1,4 @@
-"""What a node reports about itself, and which node acts."""
+"""Defines the status that a node reports about itself and about the leader."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ __all__ = ["ActingNode", "NodeIdentity", "NodeStatus"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeIdentity:
-    """One orchestray node as the others see it. Times are UTC, ``2026-11-22T20:46:24Z``."""
+    """An orchestray node as seen by the other nodes. Times are in UTC, such as ``2026-11-22T20:46:24Z``."""
 
     hostname: str = ""
     token: str = ""
@@ -40,19 +40,19 @@ class NodeStatus:
     error: str = ""
     warnings: tuple[str, ...] = ()
     raft: MemberStatus | None = None
-    """This node as a raft member; None without raft."""
+    """This node's status as a raft member, or None without raft."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActingNode:
-    """The node that acts, as far as this node knows. Names are node ids, or addresses of raft members."""
+    """The current leader, as far as this node knows. Names are node ids or raft member addresses."""
 
     me: str
     """The name of this node."""
     node: str = ""
-    """The name of the node that acts; empty if none is known."""
+    """The name of the leader, or "" if no leader is known."""
     uri: str = ""
-    """Its HTTP interface; empty if that is not known."""
+    """The URI of the leader's HTTP interface, or "" if unknown."""
     term: int = 0
     lease_seconds: float = field(default=0.0, compare=False)
-    """For how long this node may still act if nothing renews that; 0 if it does not act."""
+    """The time left on this node's lease unless it is renewed, or 0 if this node is not the leader."""

@@ -1,4 +1,4 @@
-"""The part of the store that the API reads, as protocols: the gateway gives the store itself."""
+"""Defines protocols for the parts of the store that the API reads. The gateway passes the store itself."""
 
 from __future__ import annotations
 
@@ -23,37 +23,37 @@ __all__ = ["StoreReads"]
 
 
 class RecoveryReads(Protocol):
-    """``services.store.recoveries.RecoveryStore``. Lists are newest first, 20 to a page from 0."""
+    """The reads of ``RecoveryStore``. Results are newest first, in pages of 20 numbered from 0."""
 
     async def page(self, which: RecoveryFilter = ..., *, page: int = 0, now: str) -> tuple[Recovery, ...]: ...
 
     async def holding(self, now: str) -> tuple[Recovery, ...]:
-        """Those that run, and those that block further ones."""
+        """Return the recoveries that are running or that block further recoveries."""
         ...
 
     async def blocked(self, now: str, cluster_name: str | None = None) -> tuple[BlockedRecovery, ...]: ...
 
 
 class OperationReads(Protocol):
-    """``services.store.operations.OperationStore``. Newest first, 20 to a page from 0."""
+    """The reads of ``OperationStore``. Results are newest first, in pages of 20 numbered from 0."""
 
     async def page(self, *, uid: str = "", page: int = 0, now: str) -> tuple[OpenRecovery, ...]: ...
 
 
 class StepReads(Protocol):
-    """``services.store.journal.JournalStore``."""
+    """The reads of ``JournalStore``."""
 
     async def steps(self, uid: str) -> tuple[RecoveryStep, ...]:
-        """Steps of one recovery, oldest first."""
+        """Return the steps of a recovery, oldest first."""
         ...
 
     async def entries(self, uid: str) -> tuple[JournalEntry, ...]:
-        """Its journal, oldest first."""
+        """Return the journal entries of a recovery, oldest first."""
         ...
 
 
 class DetectionReads(Protocol):
-    """``services.store.detections.DetectionStore``. Newest first, 20 to a page from 0."""
+    """The reads of ``DetectionStore``. Results are newest first, in pages of 20 numbered from 0."""
 
     async def page(
         self,
@@ -66,25 +66,25 @@ class DetectionReads(Protocol):
 
 
 class LogReads(Protocol):
-    """``services.store.audit.AuditStore``. Newest first, 20 to a page from 0."""
+    """The reads of ``AuditStore``. Results are newest first, in pages of 20 numbered from 0."""
 
     async def page(self, *, page: int = 0, instance: InstanceKey | None = None) -> tuple[AuditEntry, ...]: ...
 
     async def history(self, which: HistoryFilter) -> tuple[HistoryRow, ...]:
-        """With detections and recoveries; HISTORY_PAGE at most."""
+        """Return up to ``HISTORY_PAGE`` rows of audit entries, detections and recoveries."""
         ...
 
 
 class NodeReads(Protocol):
-    """``services.store.nodes.NodeStore``."""
+    """The reads of ``NodeStore``."""
 
     async def secret(self) -> str:
-        """The secret of the nodes that share the store; empty until one of them has made it."""
+        """Return the secret of the nodes that share the store, or "" if no node has created it yet."""
         ...
 
 
 class StoreReads(Protocol):
-    """The part of ``services.store.Store`` that the API reads. Bounded in time; raises StoreError."""
+    """The parts of ``Store`` that the API reads. Every read has a time limit and may raise StoreError."""
 
     @property
     def recoveries(self) -> RecoveryReads: ...

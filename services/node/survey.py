@@ -1,4 +1,4 @@
-"""Reads topologies once, without a node and without changing anything: for ``orchestray check``."""
+"""Discovers topologies once for ``orchestray check``, without running a node or changing anything."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ _POLL_SECONDS = 0.01
 
 
 async def survey(settings: Settings, seeds: Collection[InstanceKey]) -> Inventory:
-    """A server that was not read within a minute is in the result without an outcome."""
-    walk = _Walk(settings)
+    """Discover the topologies of the seed servers. A server not read within a minute has no check outcome."""
+    discovery = _Discovery(settings)
     try:
         with contextlib.suppress(asyncio.TimeoutError):
-            await wait_for(walk.run(seeds), _LIMIT_SECONDS)
+            await wait_for(discovery.run(seeds), _LIMIT_SECONDS)
     finally:
-        await asyncio.gather(*(watcher.stop() for watcher in walk.watchers.values()))
+        await asyncio.gather(*(watcher.stop() for watcher in discovery.watchers.values()))
     if not settings.uses_sqlite and not settings.RaftEnabled:
-        await _mark_backend(walk.inventory, settings)
-    return walk.inventory
+        await _mark_backend(discovery.inventory, settings)
+    return discovery.inventory
 
 
 async def _mark_backend(inventory: Inventory, settings: Settings) -> None:
@@ -48,7 +48,7 @@ async def _mark_backend(inventory: Inventory, settings: Settings) -> None:
         inventory.set_registered(key, holds_backend=True)
 
 
-class _Walk:
+class _Discovery:
     def __init__(self, settings: Settings) -> None:
         self.inventory = Inventory(inventory_policy(settings))
         self.watchers: dict[InstanceKey, Watcher] = {}
@@ -60,17 +60,17 @@ class _Walk:
             self.inventory.add(key, time.monotonic(), explicit=True)
         await self._discover()
         deadline = time.monotonic() + _QUERIES_SECONDS
-        while any(one.is_classifying for one in self.watchers.values()):
+        while any(watcher.is_classifying for watcher in self.watchers.values()):
             if time.monotonic() > deadline:
                 break
             await asyncio.sleep(_POLL_SECONDS)
-        # Errant transactions show only if a source is read after its replicas.
-        depths = self.inventory.topology(time.monotonic()).instances
-        for depth in sorted({one.replication_depth for one in depths.values()}, reverse=True):
-            for key, one in depths.items():
+        # Errant transactions are detected only if a source is read after its replicas.
+        servers = self.inventory.topology(time.monotonic()).instances
+        for depth in sorted({server.replication_depth for server in servers.values()}, reverse=True):
+            for key, server in servers.items():
                 if (
-                    one.replication_depth == depth
-                    and one.last_check_outcome is CheckOutcome.OK
+                    server.replication_depth == depth
+                    and server.last_check_outcome is CheckOutcome.OK
                     and key in self.watchers
                 ):
                     self._awaited.add(key)
@@ -78,18 +78,18 @@ class _Walk:
             await self._discover()
 
     async def _discover(self) -> None:
-        """Until every known server has been read."""
+        """Poll servers, including newly discovered ones, until every known server has been read."""
         while True:
             if not self._awaited or self.inventory.names.names_to_look_up(time.monotonic()):
                 await keep_names(self.inventory, lambda: self._login)
             for key in set(self.inventory.watched) - self.watchers.keys():
                 self._awaited.add(key)
-                self.watchers[key] = Watcher(key, self._login, self._policy, self._report)
+                self.watchers[key] = Watcher(key, self._login, self._policy, self._on_observation)
                 self.watchers[key].start()
             if not self._awaited and not self.inventory.names.names_to_look_up(time.monotonic()):
                 return
             await asyncio.sleep(_POLL_SECONDS)
 
-    def _report(self, seen: Observation) -> None:
+    def _on_observation(self, seen: Observation) -> None:
         self._awaited.discard(seen.key)
         self.inventory.observe([seen], now=time.monotonic(), utc=utc_now())

@@ -1,4 +1,4 @@
-"""A warning for operators about servers that are not polled although they should be."""
+"""Warns operators about servers whose polls are overdue."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ def unpolled_keys(inventory: Inventory, settings: Settings, now: float) -> tuple
 
 
 def unpolled_servers(inventory: Inventory, settings: Settings, now: float) -> Iterable[str]:
-    """For `health_warnings`: one sentence with the first few names."""
+    """Yield one health warning that names the first few servers whose polls are overdue."""
     missed = unpolled_keys(inventory, settings, now)
     if missed:
         more = len(missed) - _NAMED_AT_MOST
         names = ", ".join(map(str, missed[:_NAMED_AT_MOST])) + (f" and {more} more" if more > 0 else "")
         yield (
-            f"not polled for {inventory.policy.missed_seconds:g} s, so a failure would go unnoticed: {names}"
-            " (ends when their probes report again; if it does not, check the load of this host)"
+            f"these servers were not polled for {inventory.policy.missed_seconds:g} s, so a failure would "
+            f"go unnoticed: {names} (this clears when their probes report; if not, check this host's load)"
         )

@@ -1,5 +1,5 @@
-"""Decides when a failure is recovered, and supplies failovers and repairs to ``services.changes``.
+"""Decides when to recover from a failure, and submits failovers and repairs to ``services.changes``.
 
-``coordinator`` is the entry point. ``services.planning`` decides which server is promoted, and only
-``services.changes`` knows how servers are changed.
+``coordinator`` is the entry point. ``services.planning`` chooses the server to promote, and only
+``services.changes`` knows how to modify servers.
 """

@@ -1,4 +1,4 @@
-"""Cancels a change on an operator's request."""
+"""Cancels a running operation or recovery at an operator's request."""
 
 from __future__ import annotations
 
@@ -10,26 +10,26 @@ from services.recovery.recovery_change import RecoveryContext
 
 __all__ = ["cancel"]
 
-_OFF_SECONDS = 600.0
+_SUSPEND_SECONDS = 600.0
 
 
 async def cancel(context: RecoveryContext, uid: str, by: str) -> bool:
-    """End an operation before its next step, or a recovery during its ``PreFailoverProcesses``.
+    """Cancel an operation before its next step, or a recovery during its ``PreFailoverProcesses``.
 
-    False if there is no such change. Raises StoreError; then nothing is cancelled.
+    Returns False if there is no such change. Raises StoreError, in which case nothing is cancelled.
     """
     run = context.runner.cancellable(uid)
     if run is None:
         return False
     if run.lock.holds[0].state is not State.OPERATING and run.recovery.recovery_type != OPERATION:
-        await _suspend_recoveries(context, run.recovery.analysis_entry, by)  # it would begin again at once
+        await _suspend_recoveries(context, run.recovery.analysis_entry, by)  # or it would restart immediately
     if run.is_cancellable:
         run.lock.cancelled_by = by or "an operator"
     return True
 
 
 async def _suspend_recoveries(context: RecoveryContext, failure: AnalysisEntry, by: str) -> None:
-    if any(one.cluster_id in ("", failure.cluster_id) for one in context.preconditions.recoveries_off):
+    if any(switch.cluster_id in ("", failure.cluster_id) for switch in context.preconditions.recoveries_off):
         return
     now, key, registrations = utc_now(), failure.analyzed_instance_key, context.runner.store.registrations
     off = RecoveriesOff(
@@ -37,9 +37,9 @@ async def _suspend_recoveries(context: RecoveryContext, failure: AnalysisEntry, 
         owner=by,
         reason=f"the recovery of {key} was cancelled",
         begins_at=now,
-        ends_at=shifted(now, _OFF_SECONDS),
+        ends_at=shifted(now, _SUSPEND_SECONDS),
     )
-    message = f"automatic recoveries of cluster {failure.cluster_name} are switched off{off.details}"
+    message = f"automatic recoveries of cluster {failure.cluster_name} are disabled{off.details}"
     await registrations.disable_recoveries(
         off, AuditEntry(at=now, type="disable-recoveries", instance=key, message=message)
     )

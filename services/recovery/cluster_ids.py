@@ -1,9 +1,8 @@
-"""Gives an id to a cluster whose master was already down at the first poll.
+"""Assigns an id to a cluster whose master was already down at the first poll.
 
-A recovery needs the cluster's id, which is normally created when the master is first polled successfully.
-For a master that never was, this checks that it was not already replaced: by an earlier recovery, which the
-store records, or by another tool, which leaves servers outside the cluster that have the master's
-transactions.
+A recovery needs the cluster id, which is normally created at the first successful poll of the master. If no
+poll has succeeded, this module first checks that the master was not already replaced. An earlier recovery is
+recorded in the store; another tool leaves servers outside the cluster that have the master's transactions.
 """
 
 from __future__ import annotations
@@ -28,17 +27,17 @@ from services.store.store import Store
 
 __all__ = ["ClusterIds", "NoClusterIdError"]
 
-_POLLS_BEFORE = 2
-"""Its replicas are known only once they are polled themselves, so a recovery waits for this many polls."""
+_DISCOVERY_POLLS = 2
+"""The number of poll intervals that a recovery waits, because a replica is unknown until it is polled."""
 _BEING_REGISTERED = NoRecoveryReason("identity", "the cluster is being registered", is_news=False)
 
 
 class NoClusterIdError(Exception):
-    """The cluster cannot be given an id; the text says why."""
+    """The cluster cannot be assigned an id. The message gives the reason."""
 
 
 class ClusterIds:
-    """Belongs to the leader's event loop. ``identified`` is called after a cluster was given an id."""
+    """Creates missing cluster ids on the leader's event loop, and calls ``identified`` after each new id."""
 
     def __init__(
         self,
@@ -56,7 +55,7 @@ class ClusterIds:
         self._failed: dict[InstanceKey, NoRecoveryReason] = {}
 
     def why_not(self, view: ClusterView) -> NoRecoveryReason | None:
-        """Why a cluster without an id cannot be recovered yet. Starts to create the id when that is safe."""
+        """Return why a cluster without an id cannot be recovered yet. Start creating the id if it is safe."""
         cluster = view.cluster
         if cluster.id:
             self._failed.pop(cluster.master_key, None)
@@ -67,52 +66,52 @@ class ClusterIds:
             return NoRecoveryReason(
                 "relatives",
                 f"{cluster.master_key} was already down at the first poll, and {others} has its transactions "
-                "but does not replicate from it, so it may have been replaced before",
-                f"if it was not, run `orchestray -c recover -i {cluster.master_key}`",
+                "but does not replicate from it, so it may already have been replaced",
+                f"if it has not been replaced, run `orchestray -c recover -i {cluster.master_key}`",
             )
         since = self._since.setdefault(cluster.master_key, time.monotonic())
-        patience = _POLLS_BEFORE * self._settings().InstancePollSeconds
-        if time.monotonic() - since < patience:
+        wait_seconds = _DISCOVERY_POLLS * self._settings().InstancePollSeconds
+        if time.monotonic() - since < wait_seconds:
             return NoRecoveryReason(
                 "identity",
-                f"{cluster.master_key} was already down at the first poll; looking for all its replicas for "
-                f"{patience} s",
+                f"{cluster.master_key} was already down at the first poll; waiting {wait_seconds} s to "
+                "discover all its replicas",
             )
-        self._identifying(cluster)
+        self._identification_task(cluster)
         return self._failed.get(cluster.master_key, _BEING_REGISTERED)
 
     async def identify(self, view: ClusterView) -> ClusterView:
-        """The view with the id that the store now has for the cluster. Raises NoClusterIdError."""
-        cluster_id = await asyncio.shield(self._identifying(view.cluster))
+        """Return the view with the cluster's id, creating the id if needed. Raises NoClusterIdError."""
+        cluster_id = await asyncio.shield(self._identification_task(view.cluster))
         return replace(view, cluster=replace(view.cluster, id=cluster_id))
 
-    def _identifying(self, cluster: Cluster) -> asyncio.Task[str]:
-        """One task for all who need the id of this cluster."""
+    def _identification_task(self, cluster: Cluster) -> asyncio.Task[str]:
+        """Return the task that finds or creates the cluster id. Concurrent callers share one task."""
         name, master = name_of(cluster), cluster.master_key
         if self._states.of(name) is State.IDENTIFYING:
             return self._tasks[name]
         hold = self._states.enter(name, State.IDENTIFYING)
-        task = self._tasks[name] = asyncio.ensure_future(self._id_of(cluster))
+        task = self._tasks[name] = asyncio.ensure_future(self._find_or_create_id(cluster))
 
-        def ended(done: asyncio.Task[str]) -> None:
+        def on_done(done: asyncio.Task[str]) -> None:
             hold.end()
             del self._tasks[name]
             error = None if done.cancelled() else done.exception()
             if error is not None:
                 self._failed[master] = NoRecoveryReason("identity", str(error))
 
-        task.add_done_callback(ended)
+        task.add_done_callback(on_done)
         return task
 
-    async def _id_of(self, cluster: Cluster) -> str:
+    async def _find_or_create_id(self, cluster: Cluster) -> str:
         master = cluster.master_key
         members = {master, *cluster.instance_keys}
         try:
-            deposed = [one for one in await self._store.clusters.deposed_masters() if one.key in members]
+            deposed = [old for old in await self._store.clusters.deposed_masters() if old.key in members]
             if deposed:
                 gone = f"{deposed[0].key} was replaced at {deposed[0].deposed_at}"
-                raise NoClusterIdError(f"{gone}; the replicas that it still has are not recovered")
-            known = [one for one in await self._store.clusters.load() if one.master_key in members]
+                raise NoClusterIdError(f"{gone}; its remaining replicas will not be recovered")
+            known = [stored for stored in await self._store.clusters.load() if stored.master_key in members]
             if known:
                 return known[0].id
             record = await self._store.clusters.create(

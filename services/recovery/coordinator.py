@@ -1,6 +1,6 @@
-"""The Leader's entry point for failures: hands each finding to ``failovers`` or ``repairs``.
+"""The Leader actor's entry point for failures. Dispatches each finding to ``failovers`` or ``repairs``.
 
-Clusters are independent and recovered side by side; ``services.changes`` runs one change at a time in each.
+Clusters are recovered independently and in parallel; ``services.changes`` runs one change at a time in each.
 """
 
 from __future__ import annotations
@@ -49,12 +49,12 @@ __all__ = ["Coordinator", "Observer"]
 
 class Observer(ChangeObserver, SilenceObserver, Protocol):
     def identified(self, master: InstanceKey, message: str) -> None:
-        """The cluster of this master now has an id in the store."""
+        """Report that this master's cluster has been assigned an id in the store."""
         ...
 
 
 class Coordinator:
-    """Belongs to the leader's event loop. ``mandate`` gives the right to act, or None."""
+    """Coordinates all recoveries on the leader's event loop. ``mandate`` returns None on a non-leader."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class Coordinator:
         member_views: MemberViews | None = None,
         clients: Clients = WITHOUT_PROXY,
     ) -> None:
-        """With ``member_views`` a master is dead only if a majority of the raft members sees it dead."""
+        """If ``member_views`` is given, a majority of the raft members must agree that a master is dead."""
         self._member_views = member_views or MemberViews.of_one(settings)
         self._store = store
         self._mandate = mandate
@@ -86,25 +86,25 @@ class Coordinator:
         context = self._context = RecoveryContext(
             runner, self._preconditions, self._detections, self._reason_events
         )
-        of_failovers = FailoverContext(context, self._member_views, self._ready, self._silent)
+        failover_context = FailoverContext(context, self._member_views, self._ready, self._silent)
         self.resumption = Resumption(
             context,
             {
-                MASTER_RECOVERY: partial(resume_failover, of_failovers),
+                MASTER_RECOVERY: partial(resume_failover, failover_context),
                 **dict.fromkeys(REPAIR_TYPES, partial(resume_repair, context)),
             },
         )
-        self._failovers = Failovers(of_failovers, self._cluster_ids, self.resumption)
+        self._failovers = Failovers(failover_context, self._cluster_ids, self.resumption)
         self._repairs = Repairs(context)
         self._polls = ScheduledPolls(context)
 
     @property
     def busy_clusters(self) -> frozenset[str]:
-        """The clusters of which a recovery is running."""
+        """The ids of the clusters in which a recovery is running."""
         return self.runner.states.recovering()
 
     def unstored_detections(self) -> frozenset[InstanceKey]:
-        """As `Detections.unstored`."""
+        """Return the servers whose failure detection has not been written to the store yet."""
         return self._detections.unstored
 
     def knows_switches(self, cluster_id: str) -> bool:
@@ -112,15 +112,15 @@ class Coordinator:
         return bool(cluster_id) and self._preconditions.recoveries_enabled is not None
 
     def may_heal(self, cluster_id: str) -> bool:
-        """Whether the recovery switches allow automatic operations in this cluster."""
+        """Return whether the recovery switches allow automatic operations in this cluster."""
         switches = self._preconditions
-        is_off = any(one.cluster_id == cluster_id for one in switches.recoveries_off)
+        is_off = any(off.cluster_id == cluster_id for off in switches.recoveries_off)
         return bool(cluster_id and switches.recoveries_enabled) and not is_off
 
     def elected(self, *, earlier_for: float = 0.0) -> None:
-        """A new term has begun: reasons against a recovery from earlier terms do not count.
+        """Start a new leader term, discarding the backoffs and refusals of earlier terms.
 
-        For ``earlier_for`` seconds a server that hangs may still execute statements of an earlier term.
+        For ``earlier_for`` seconds, a hung server may still execute statements from an earlier term.
         """
         self.runner.elected(earlier_for)
         self._preconditions.reset()
@@ -129,12 +129,12 @@ class Coordinator:
         self._repairs.reset()
 
     def acknowledged(self) -> None:
-        """An operator acknowledged recoveries: what they blocked is tried again at once."""
+        """Retry blocked recoveries immediately, because an operator has acknowledged recoveries."""
         self._preconditions.clear()
         self._repairs.reset()
 
     def consider(self, view: ClusterView) -> NotRecovered:
-        """Start what is due for this cluster. Returns at once, with the reasons for what is not started."""
+        """Start the cluster's due recoveries without waiting. Return why any others were not started."""
         mandate, not_recovered = self._mandate(), []
         may_prepare = mandate is not None and not self._preconditions.why_not_prepare(view)
         if may_prepare and self.runner.observes_only:
@@ -142,7 +142,7 @@ class Coordinator:
             self._report_silence(view)
         self._silent.consider(view, may_test=may_prepare)
         for finding in view.findings:
-            why = self._act(view, finding) if finding.actionable else None
+            why = self._try_recover(view, finding) if finding.actionable else None
             if why is None:
                 continue
             not_recovered.append((finding.analyzed_instance_key, str(why)))
@@ -157,37 +157,37 @@ class Coordinator:
         failing = {finding.analyzed_instance_key for finding in view.findings if finding.actionable}
         healthy = {instance.key for instance in view.instances} - failing
         self._preconditions.healthy(healthy)
-        silent = {one.key for one in view.instances if one.last_check_outcome.is_unanswered}
+        silent = {server.key for server in view.instances if server.last_check_outcome.is_unanswered}
         self._reason_events.healthy(healthy - silent if self.runner.observes_only else healthy)
         self._member_views.healthy(healthy, view.findings)
         self._repairs.healthy(healthy)
         return tuple(not_recovered)
 
     def _report_silence(self, view: ClusterView) -> None:
-        """A witness test changes a replica, so an observer cannot tell whether a silent master is dead."""
+        """Report an unresponsive master under ``ObserveOnly``. A witness test would modify a replica."""
         key, master = view.cluster.master_key, view.instance(view.cluster.master_key)
-        finding = next((one for one in view.findings if one.analyzed_instance_key == key), None)
+        finding = next((entry for entry in view.findings if entry.analyzed_instance_key == key), None)
         if (
             master is not None
             and master.last_check_outcome.is_unanswered
             and finding
             and not finding.actionable
         ):
-            what = "test it through its replicas, and fail over if none reaches it"
+            what = "test the master through its replicas, and fail over if none can connect to it"
             self._reason_events.report(view, finding, only_observed(what))
 
-    def _act(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
-        """Start the recovery, or return the reason why not. None also while one is running."""
+    def _try_recover(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+        """Start the recovery, or return why it cannot start. Return None if it is started or running."""
         mandate = self._mandate()
         if mandate is None:
             return self._preconditions.excluded(view, finding)
-        why = self._handler_of(view, finding).consider(view, finding, mandate)
+        why = self._handler_for(view, finding).consider(view, finding, mandate)
         if why is not None:
             self._polls.schedule(view, finding, why)
         return why
 
-    def _handler_of(self, view: ClusterView, finding: ReplicationAnalysis) -> Failovers | Repairs:
-        """A request may impose the code of a dead master. One that is up may be replaced too."""
+    def _handler_for(self, view: ClusterView, finding: ReplicationAnalysis) -> Failovers | Repairs:
+        """Choose the handler. Forced dead-master codes and unusable live masters also lead to a failover."""
         is_master = finding.analysis in RECOVERED_CODES or replaces_master(view, finding)
         return (
             self._failovers if is_master or finding.recovery is RecoveryKind.LIVING_MASTER else self._repairs
@@ -201,21 +201,21 @@ class Coordinator:
         *,
         skip_hooks: bool = False,
     ) -> InstanceKey:
-        """As ``recover``. Returns the successor."""
+        """Run a requested recovery, and return the key of the successor."""
         request = RecoveryRequest(designated=designated, skip_hooks=skip_hooks)
         return (await self.recover(view, finding, request)).successor_key
 
     async def recover(
         self, view: ClusterView, finding: ReplicationAnalysis, request: RecoveryRequest
     ) -> Recovery:
-        """On request: without the preconditions of automatic recoveries. Raises ChangeRefusedError."""
+        """Run a requested recovery, skipping the automatic preconditions. Raises ChangeRefusedError."""
         mandate = self._mandate()
         if mandate is None:
-            raise ChangeRefusedError("this node does not lead")
+            raise ChangeRefusedError("this node is not the leader")
         if not finding.actionable:
             why = "; ".join(finding.reasons)
             raise ChangeRefusedError(
-                f"{finding.analysis} of {finding.analyzed_instance_key} is not acted upon: {why}"
+                f"{finding.analysis} of {finding.analyzed_instance_key} is not actionable: {why}"
             )
         if view.cluster.is_fragment:
             raise ChangeRefusedError(f"cluster {view.cluster.name} is a fragment left by an earlier failover")
@@ -225,14 +225,13 @@ class Coordinator:
         if view.unread:
             unread = ", ".join(map(str, view.unread))
             raise ChangeRefusedError(f"{unread} has not been polled yet: try again in a few seconds")
-        return await self._handler_of(view, finding).request(view, finding, request, mandate)
+        return await self._handler_for(view, finding).request(view, finding, request, mandate)
 
     async def cancel(self, uid: str, by: str) -> bool:
-        """As ``cancellation.cancel``."""
         return await cancel(self._context, uid, by)
 
     async def stand_by(self, keys: Collection[InstanceKey]) -> None:
-        """Keep connections to these replicas, while this node may recover their masters."""
+        """Keep standby connections to these replicas while this node is allowed to recover their masters."""
         may_recover = (
             self._mandate() is not None
             and self._preconditions.recoveries_enabled
@@ -241,11 +240,11 @@ class Coordinator:
         await self._ready.stand_by(keys if may_recover else ())
 
     async def synchronise(self) -> None:
-        """Read whether recoveries are globally enabled. Raises StoreError. Called again and again."""
+        """Reload the recovery switches from the store. Called periodically. Raises StoreError."""
         await self._preconditions.synchronise(self._store.registrations)
 
     async def resume_open(self) -> None:
-        """Complete or void what an earlier term, or an interruption, left open. Called again and again."""
+        """Complete or void the changes left open by an earlier term or an interruption. Runs periodically."""
         mandate = self._mandate()
         if mandate is None:
             return
@@ -253,14 +252,14 @@ class Coordinator:
             await self.synchronise()
             return
         await self.runner.hooks.catch_up(mandate.term)
-        left = await self._store.unfinished(utc_now())
-        self._preconditions.take_over(left.recoveries_off)
-        for found in left.recoveries:
-            self.resumption.consider(found.recovery, mandate)
-        await self._witnesses.restore(left.witnesses)  # this may wait for servers that hang
+        unfinished = await self._store.unfinished(utc_now())
+        self._preconditions.take_over(unfinished.recoveries_off)
+        for entry in unfinished.recoveries:
+            self.resumption.consider(entry.recovery, mandate)
+        await self._witnesses.restore(unfinished.witnesses)  # may block on hung servers
 
     async def stop(self) -> None:
-        """End what runs; what is open is resumed by the next term."""
+        """Stop all running work. The next term resumes any unfinished changes."""
         self._polls.stop()
         await self._cluster_ids.stop()
         await self._silent.stop()

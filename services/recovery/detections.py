@@ -1,8 +1,8 @@
 """Registers each failure once, and runs ``OnFailureDetectionProcesses`` for it.
 
-A failure that is recovered is registered at once. Any other one that the table of problems marks as detected
-(a master that cannot be reached, replicas that do not replicate) has to last first, because the code changes
-several times in the first moments of a failure.
+A failure that triggers a recovery is registered immediately. Any other problem that the analysis marks as
+detected, such as an unreachable master or replicas that are not replicating, must persist first, because the
+analysis code changes several times at the start of a failure.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ from services.store.store import Store
 
 __all__ = ["Detections", "entry_of"]
 
-_LATER_SECONDS = 0.5
-_LASTS_SECONDS = 1.0
-"""The interval between two analyses in orchestrator."""
+_STORE_DELAY_SECONDS = 0.5
+_MIN_DURATION_SECONDS = 1.0
+"""The minimum duration of a non-urgent failure. It equals orchestrator's interval between analyses."""
 
 
 class Detections:
-    """Belongs to the leader's event loop. ``node`` is host and token of this one."""
+    """Records failure detections on the leader's event loop. ``node`` is this node's host name and token."""
 
     def __init__(
         self, store: Store, hooks: RecoveryHooks, settings: Callable[[], Settings], node: tuple[str, str]
@@ -49,11 +49,11 @@ class Detections:
 
     @property
     def unstored(self) -> frozenset[InstanceKey]:
-        """Servers with a detection that is not in the store yet. Their recovery may have ended already."""
+        """The servers whose detection is not in the store yet. Their recovery may already have ended."""
         return frozenset(self._unstored)
 
     def consider(self, view: ClusterView) -> None:
-        """Register the findings that are due; one that has ended and comes back, again. Returns at once."""
+        """Register due findings in the background. A failure that ends and recurs is registered again."""
         now = time.monotonic()
         for finding in view.findings:
             key, code = finding.analyzed_instance_key, finding.analysis
@@ -62,7 +62,7 @@ class Detections:
             if self._seen.get(key, ("", 0.0))[0] != code:
                 self._seen[key] = code, now
             is_urgent = finding.actionable and code in RECOVERED_CODES
-            if is_urgent or now - self._seen[key][1] >= _LASTS_SECONDS:
+            if is_urgent or now - self._seen[key][1] >= _MIN_DURATION_SECONDS:
                 self.report(view, finding)
         detected = {finding.analyzed_instance_key for finding in view.findings if finding.is_detected}
         for instance in view.instances:
@@ -71,7 +71,7 @@ class Detections:
                 self._seen.pop(instance.key, None)
 
     def report(self, view: ClusterView, finding: ReplicationAnalysis, *, skip_hooks: bool = False) -> None:
-        """Register it, unless it is registered already. Returns at once."""
+        """Register a failure in the background, unless it is already registered."""
         if self._registered.get(finding.analyzed_instance_key) == finding.analysis:
             return
         self._registered[finding.analyzed_instance_key] = finding.analysis
@@ -91,11 +91,11 @@ class Detections:
         period = settings.FailureDetectionPeriodBlockMinutes * 60.0
         self._unstored.append(key)
         try:
-            if not runs_hooks:  # a recovery has the store to itself meanwhile
-                await asyncio.sleep(_LATER_SECONDS)
+            if not runs_hooks:  # let the recovery use the store first
+                await asyncio.sleep(_STORE_DELAY_SECONDS)
             registered = await self._store.detections.add(detection, active_seconds=period)
         except StoreError:
-            self._registered.pop(key, None)  # the next view tries again
+            self._registered.pop(key, None)  # retry with the next view
             return
         finally:
             self._unstored.remove(key)
@@ -112,7 +112,7 @@ class Detections:
 
 
 def entry_of(view: ClusterView, finding: ReplicationAnalysis) -> AnalysisEntry:
-    """The finding as detections and recoveries keep it."""
+    """Convert a finding to the entry that is stored with detections and recoveries."""
     return AnalysisEntry(
         analyzed_instance_key=finding.analyzed_instance_key,
         analysis=finding.analysis,

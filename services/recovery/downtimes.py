@@ -1,4 +1,4 @@
-"""The downtimes that orchestray registers itself: of failed masters, lost replicas and rebuilds."""
+"""Manages the downtimes that orchestray itself sets on failed masters, lost replicas and rebuilt servers."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ async def register_downtimes(
     owner: str,
     minutes: int = 0,
 ) -> None:
-    """Downtime the lost servers for ``minutes`` (0: until they replicate in their cluster again), and end the
-    successor's downtime. Raises StoreError."""
+    """Downtime the lost servers for ``minutes``, and end the successor's downtime. Raises StoreError.
+    With 0 minutes, a downtime lasts until the server replicates in its cluster again."""
     for key in lost:
         await begin_downtime(registrations, key, owner, LOST_IN_RECOVERY, minutes)
     await end_downtime(registrations, successor, "it was promoted")

@@ -1,4 +1,4 @@
-"""Reasons against an automatic recovery that last until an operator changes a setting or a registration."""
+"""Finds the settings and registrations, such as filters and downtimes, that rule out automatic recovery."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ __all__ = ["exclusions"]
 _FILTERS = {
     RecoveryKind.DEAD_INTERMEDIATE_MASTER: "RecoverIntermediateMasterClusterFilters",
     RecoveryKind.DEAD_GROUP_MEMBER: "RecoverIntermediateMasterClusterFilters",
-    # These have a switch for all clusters.
+    # These kinds are enabled by a global setting instead of a filter.
     RecoveryKind.LOCKED_SEMI_SYNC: "",
     RecoveryKind.EXACT_SEMI_SYNC: "",
     RecoveryKind.SET_WRITEABLE: "",
 }
-"""The key that includes a cluster, by kind; of the others it is that of masters."""
+"""The cluster filter setting for each kind of recovery. Other kinds use ``RecoverMasterClusterFilters``."""
 
 
 def exclusions(
@@ -34,21 +34,20 @@ def exclusions(
     enabled: bool | None,
     off: Collection[RecoveriesOff] = (),
 ) -> Iterator[NoRecoveryReason]:
-    """All that apply, the first is the one to report.
+    """Yield every reason that rules out an automatic recovery. Callers report the first.
 
-    ``enabled`` is the global switch, None if unknown; ``off`` are the switches with their details.
+    ``enabled`` is the global recovery switch, or None if unknown. ``off`` lists where recovery is disabled.
     """
     if cluster.is_fragment:
         yield NoRecoveryReason(
             "fragment", f"cluster {cluster.name} is a fragment left by an earlier failover"
         )
     if failed is not None and failed.holds_backend and failed.key == cluster.master_key:
-        yield NoRecoveryReason(
-            "backend", *backend_warning(failed)
-        )  # a failover would cut off its own journal
-    if enabled is False and all(one.cluster_id for one in off):
+        # A failover would lose access to its own journal.
+        yield NoRecoveryReason("backend", *backend_warning(failed))
+    if enabled is False and all(switch.cluster_id for switch in off):
         yield DISABLED
-    yield from (switched_off(one, cluster) for one in off if one.cluster_id in ("", cluster.id))
+    yield from (switched_off(switch, cluster) for switch in off if switch.cluster_id in ("", cluster.id))
     downtime = downtimed(finding, failed, cluster)
     if downtime is not None:
         yield downtime

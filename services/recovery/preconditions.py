@@ -1,8 +1,8 @@
-"""What must hold before a failure is recovered automatically.
+"""Checks the preconditions of an automatic recovery.
 
-Hold-down: a failure is recovered once it has lasted for ``FailureHoldDownMilliseconds``, on evidence that was
-gathered after that. It lasts while every view of the cluster has it, under any of the codes that are
-recovered. A view without it, no view for some seconds, or another term restart the hold-down.
+Hold-down: a failure is recovered only after it has persisted for ``FailureHoldDownMilliseconds``, based on
+polls made after that period. It persists while every view of the cluster shows it, with any recoverable code.
+A view without the failure, a gap of several seconds between views, or a new term restarts the period.
 """
 
 from __future__ import annotations
@@ -34,23 +34,23 @@ __all__ = ["AWAITS_POLL", "RECOVERED_CODES", "Preconditions", "repair_name"]
 RECOVERED_CODES = frozenset({"DeadMaster", "DeadMasterAndSomeReplicas"})
 """Analysis codes that start a recovery."""
 
-AWAITS_POLL = NoRecoveryReason("poll", "waiting for a poll of its replicas", is_news=False)
+AWAITS_POLL = NoRecoveryReason("poll", "waiting for its replicas to be polled", is_news=False)
 _FAILED = NoRecoveryReason("failed", "the last attempt failed", is_news=False)
 
-_SILENCE_SECONDS = 5.0
-"""Topology sends a lasting failure each second: after such a gap it may have ended and begun again."""
+_MAX_GAP_SECONDS = 5.0
+"""Topology reports a failure every second, so after a gap this long it may have ended and recurred."""
 
 
 @dataclass(slots=True)
 class _Backoff:
-    """When a cluster whose recovery did not promote a server may be tried again: after 1, 2, 4 … s."""
+    """The retry state after a recovery that promoted no server. The delay doubles: 1, 2, 4 … seconds."""
 
     not_before: float = 0.0
     pause: float = 0.0
     refused_view: object = None
-    """The snapshot on which a rule refused: as long as it stays, so does the refusal."""
+    """The signature of the view on which a rule refused. The refusal stands while it is unchanged."""
     refusal: str = ""
-    """What is planned on that snapshot. The attempt itself has changed it: receivers were restarted."""
+    """The planner's refusal, also compared because the attempt changes the view by restarting IO threads."""
     why: NoRecoveryReason = _FAILED
 
     def failed(self, now: float, longest: float) -> None:
@@ -59,15 +59,15 @@ class _Backoff:
 
 
 @dataclass(slots=True)
-class _Sighting:
-    """Since when a failure has been seen without a break, and when it was seen last."""
+class _FailureSpan:
+    """The first and last time at which an uninterrupted failure was seen."""
 
     since: float
     last: float
 
 
 class Preconditions:
-    """Remembers what speaks against a recovery of each cluster. Times are of the monotonic clock."""
+    """Tracks the conditions that block the recovery of each cluster. Times use the monotonic clock."""
 
     def __init__(self, settings: Callable[[], Settings]) -> None:
         self.recoveries_enabled: bool | None = None  # until it has been read from the store
@@ -75,56 +75,56 @@ class Preconditions:
         self._settings = settings
         self._settings_before = settings()
         self._backoff: dict[str, _Backoff] = {}
-        self._sightings: dict[InstanceKey, _Sighting] = {}
+        self._failure_spans: dict[InstanceKey, _FailureSpan] = {}
         self._tried: set[InstanceKey] = set()
-        """Masters that were closed while they lived, for a failure that lasts."""
+        """The live masters that have already been set read-only for their current failure."""
 
     async def synchronise(self, registrations: RegistrationStore) -> None:
-        """Read where recoveries are switched off. Raises StoreError."""
+        """Reload the recovery switches from the store. Raises StoreError."""
         self.take_over(await registrations.recoveries_off(utc_now()))
 
     def take_over(self, recoveries_off: tuple[RecoveriesOff, ...]) -> None:
         self.recoveries_off = recoveries_off
-        self.recoveries_enabled = all(one.cluster_id for one in self.recoveries_off)
+        self.recoveries_enabled = all(switch.cluster_id for switch in self.recoveries_off)
 
     def why_not(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
-        """Why this failure is not recovered now, None if it may be."""
+        """Return why this failure cannot be recovered now, or None if it can."""
         settings, cluster = self._settings(), view.cluster
-        if settings != self._settings_before:  # what was refused under others may be allowed now
+        if settings != self._settings_before:  # the new settings may allow a refused recovery
             self._settings_before = settings
             self.clear()
         self.seen(finding.analyzed_instance_key)
         return (
             self.excluded(view, finding)
-            or self._unread(view)
-            or self._alive(view, finding)
-            or self._held_down(view, finding)
-            or self._missing_replicas(view, finding)
-            or self._just_tried(cluster.id, view)
+            or self._why_not_polled(view)
+            or self._live_master_reason(view, finding)
+            or self._why_held_down(view, finding)
+            or self._why_wait_longer(view, finding)
+            or self._backoff_reason(cluster.id, view)
         )
 
     def why_not_repair(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
-        """As ``why_not``, for a recovery that promotes no server. Its failures do not delay the master's."""
+        """Return why a repair cannot start now, or None. Failed repairs do not delay a master failover."""
         key = finding.analyzed_instance_key
         self.seen(key)
-        why = self.excluded(view, finding) or self._unread(view) or self._held_down(view, finding)
+        why = self.excluded(view, finding) or self._why_not_polled(view) or self._why_held_down(view, finding)
         name = repair_name(view.cluster.id, key)
         return why or (self._backoff[name].why if self.must_wait(name) else None)
 
     def excluded(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
-        """A reason that lasts until an operator changes a setting or a registration."""
+        """Return the first setting or registration that rules out an automatic recovery, or None."""
         failed = view.instance(finding.analyzed_instance_key)
-        found = exclusions(
+        reasons = exclusions(
             view.cluster,
             finding,
             failed,
-            self._of(view.cluster),
+            self._cluster_settings(view.cluster),
             enabled=self.recoveries_enabled,
             off=self.recoveries_off,
         )
-        return next(found, None)
+        return next(reasons, None)
 
-    def _unread(self, view: ClusterView) -> NoRecoveryReason | None:
+    def _why_not_polled(self, view: ClusterView) -> NoRecoveryReason | None:
         if self.recoveries_enabled is None:
             return NOT_READ
         if not view.unread:
@@ -132,7 +132,7 @@ class Preconditions:
         unread = ", ".join(map(str, view.unread))
         return NoRecoveryReason("unread", f"{unread} has not been polled yet", is_news=False)
 
-    def _held_down(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+    def _why_held_down(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         held_for = self.held_for(view, finding)
         if held_for is None:
             return None
@@ -141,38 +141,38 @@ class Preconditions:
             return NoRecoveryReason(
                 "hold-down", f"the failure has not lasted {hold_ms} ms yet (FailureHoldDownMilliseconds)"
             )
-        text = "FailureHoldDownMilliseconds has passed; waiting for a poll after that"
+        text = "FailureHoldDownMilliseconds has elapsed; waiting for a new poll to confirm the failure"
         return NoRecoveryReason("polled", text, is_news=False)
 
-    def _alive(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+    def _live_master_reason(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         if finding.recovery is not RecoveryKind.LIVING_MASTER:
             return None
         key = finding.analyzed_instance_key
-        lasted = time.monotonic() - self._sightings[key].since
+        lasted = time.monotonic() - self._failure_spans[key].since
         return why_not_replace(
-            view, finding, self._of(view.cluster), lasted=lasted, was_tried=key in self._tried
+            view, finding, self._cluster_settings(view.cluster), lasted=lasted, was_tried=key in self._tried
         )
 
     def begun(self, finding: ReplicationAnalysis) -> None:
-        """An automatic recovery of this failure begins."""
+        """Record that an automatic recovery of this failure has started."""
         if finding.recovery is RecoveryKind.LIVING_MASTER:
             self._tried.add(finding.analyzed_instance_key)
 
-    def _missing_replicas(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
-        """Unreachable replicas with more transactions than the reachable ones get some time to return."""
-        sighting = self._sightings.get(finding.analyzed_instance_key)
+    def _why_wait_longer(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+        """Return a reason to wait while an unreachable replica that is ahead still has time to return."""
+        span = self._failure_spans.get(finding.analyzed_instance_key)
         failed = view.instance(finding.analyzed_instance_key)
-        seconds = self._of(view.cluster).AheadReplicaWaitSeconds
-        if sighting is None or failed is None or time.monotonic() - sighting.since >= seconds:
+        seconds = self._cluster_settings(view.cluster).AheadReplicaWaitSeconds
+        if span is None or failed is None or time.monotonic() - span.since >= seconds:
             return None
         replicas = view.replicas_of(failed.key)
         ahead = seen_ahead(failed, replicas)
         if not ahead:
             return None
-        if any(one.is_last_check_valid and one.checked_at < sighting.since for one in replicas):
-            return AWAITS_POLL  # what the reachable ones have may be known from before the failure
+        if any(replica.is_last_check_valid and replica.checked_at < span.since for replica in replicas):
+            return AWAITS_POLL  # the positions of the reachable replicas may predate the failure
         text = "; ".join(
-            f"{one.key} was last seen with {one.what} that no reachable replica has" for one in ahead
+            f"{peer.key} was last seen with {peer.what} that no reachable replica has" for peer in ahead
         )
         return NoRecoveryReason(
             "ahead",
@@ -180,7 +180,7 @@ class Preconditions:
             f"start it, or recover without it: `orchestray -c recover -i {failed.key}`",
         )
 
-    def _just_tried(self, cluster_id: str, view: ClusterView) -> NoRecoveryReason | None:
+    def _backoff_reason(self, cluster_id: str, view: ClusterView) -> NoRecoveryReason | None:
         backoff = self._backoff.get(cluster_id)
         if backoff is None:
             return None
@@ -190,53 +190,53 @@ class Preconditions:
 
     def _is_still_refused(self, backoff: _Backoff, view: ClusterView) -> bool:
         seen = _signature(view)
-        if backoff.refused_view != seen and backoff.refusal and backoff.refusal == self._refusal_on(view):
+        if backoff.refused_view != seen and backoff.refusal and backoff.refusal == self._refusal_for(view):
             backoff.refused_view = seen
         return backoff.refused_view == seen
 
-    def _refusal_on(self, view: ClusterView) -> str:
-        """Why no replica would be promoted, by what was polled last; "" if one would be."""
+    def _refusal_for(self, view: ClusterView) -> str:
+        """Return why no replica would be promoted according to the last polls, or "" if one would be."""
         master = view.instance(view.cluster.master_key)
         if master is None:
             return ""
-        policy = promotion_policy(self._of(view.cluster))
+        policy = promotion_policy(self._cluster_settings(view.cluster))
         planned = rehearse(view.cluster.id, master, view.replicas_of(master.key), policy, strays=view.strays)
         return str(planned.decided) if isinstance(planned.decided, Refusal) else ""
 
     def seen(self, key: InstanceKey) -> None:
-        """This server has a failure that is to be recovered."""
+        """Record that this server currently has a recoverable failure."""
         now = time.monotonic()
-        sighting = self._sightings.get(key)
-        if sighting is None or now - sighting.last > _SILENCE_SECONDS:
-            self._sightings[key] = _Sighting(since=now, last=now)
+        span = self._failure_spans.get(key)
+        if span is None or now - span.last > _MAX_GAP_SECONDS:
+            self._failure_spans[key] = _FailureSpan(since=now, last=now)
         else:
-            sighting.last = now
+            span.last = now
 
     def lasted_for(self, key: InstanceKey) -> float:
-        """For how many seconds this server has had a failure without a break."""
-        sighting = self._sightings.get(key)
-        return time.monotonic() - sighting.since if sighting is not None else 0.0
+        """Return the duration of this server's current uninterrupted failure, in seconds."""
+        span = self._failure_spans.get(key)
+        return time.monotonic() - span.since if span is not None else 0.0
 
     def held_for(self, view: ClusterView, finding: ReplicationAnalysis) -> float | None:
-        """For how many more seconds its hold-down lasts; 0.0 if it is over and the evidence is from before.
+        """Return the seconds left in the hold-down period, or None if it does not delay the recovery.
 
-        None if the hold-down does not delay the recovery.
+        Returns 0.0 if the period has elapsed but the servers have not been polled since.
         """
         key, hold_ms = finding.analyzed_instance_key, self._hold_down_ms(view)
-        sighting = self._sightings.get(key)
-        if not hold_ms or sighting is None:
+        span = self._failure_spans.get(key)
+        if not hold_ms or span is None:
             return None
-        due = sighting.since + hold_ms / 1000
+        due = span.since + hold_ms / 1000
         left = due - time.monotonic()
         if left > 0:
             return left
         return None if _polled_since(view, key, due) else 0.0
 
-    def _of(self, cluster: Cluster) -> EffectiveSettings:
+    def _cluster_settings(self, cluster: Cluster) -> EffectiveSettings:
         return settings_for(self._settings(), cluster.name, cluster.alias)
 
     def _hold_down_ms(self, view: ClusterView) -> int:
-        settings = self._of(view.cluster)
+        settings = self._cluster_settings(view.cluster)
         return hold_down_milliseconds(
             settings.FailureHoldDownMilliseconds,
             settings.FailureHoldDownMillisecondsByCluster,
@@ -245,17 +245,17 @@ class Preconditions:
         )
 
     def why_not_prepare(self, view: ClusterView) -> str:
-        """Why no recovery is prepared, and no witness used, while the master is in doubt; "" if it may be."""
+        """Return why failover preparation and witness tests are not allowed, or "" if they are."""
         settings, cluster = self._settings(), view.cluster
         master = view.instance(cluster.master_key)
         checks = (
-            (not cluster.id, "the cluster has no identity yet"),
+            (not cluster.id, "the cluster has no id yet"),
             (cluster.is_fragment, "it is a fragment left by an earlier failover"),
             (not self.recoveries_enabled, "recoveries are globally disabled"),
-            (any(one.cluster_id == cluster.id for one in self.recoveries_off), "its recoveries are disabled"),
+            (any(off.cluster_id == cluster.id for off in self.recoveries_off), "its recoveries are disabled"),
             (bool(view.unread), "some of its servers have not been polled yet"),
-            (master is None or master.is_downtimed, "it is unknown, or downtimed"),
-            (master is not None and bool(master.maintenance), "it is under maintenance"),
+            (master is None or master.is_downtimed, "the master is unknown or downtimed"),
+            (master is not None and bool(master.maintenance), "the master is under maintenance"),
             (
                 not cluster_matches(settings.RecoverMasterClusterFilters, cluster.name, cluster.alias),
                 "RecoverMasterClusterFilters does not match the cluster",
@@ -265,22 +265,22 @@ class Preconditions:
         return next((reason for applies, reason in checks if applies), "")
 
     def must_wait(self, cluster_id: str) -> bool:
-        """An attempt failed so recently that the next is not due yet."""
+        """Return whether the backoff after the last failed attempt is still in effect."""
         backoff = self._backoff.get(cluster_id)
         return backoff is not None and time.monotonic() < backoff.not_before
 
     def healthy(self, keys: set[InstanceKey]) -> None:
-        """These servers have no failure: a later one is new."""
+        """Forget the failures of these healthy servers, so that a later failure counts as new."""
         self._tried -= keys
         for key in keys:
-            self._sightings.pop(key, None)
+            self._failure_spans.pop(key, None)
 
     def failed(
         self, cluster_id: str, why: NoRecoveryReason | str = _FAILED, *, within: float = math.inf
     ) -> None:
-        """An attempt did not promote a server, for this reason; a text has already been logged as an event.
+        """Record an attempt that promoted no server. If ``why`` is a string, it has already been logged.
 
-        The next is due after the pause, at the latest after ``within`` seconds.
+        The next attempt is due after the backoff, or after ``within`` seconds if that is sooner.
         """
         backoff = self._backoff.setdefault(cluster_id, _Backoff())
         now = time.monotonic()
@@ -291,9 +291,9 @@ class Preconditions:
         backoff.why = why
 
     def refused(self, view: ClusterView) -> None:
-        """A rule refused on this view: as long as it stays the same, so does the refusal."""
+        """Record that a safety rule refused the failover. The refusal stands until the view changes."""
         backoff = self._backoff.setdefault(view.cluster.id, _Backoff())
-        backoff.refused_view, backoff.refusal = _signature(view), self._refusal_on(view)
+        backoff.refused_view, backoff.refusal = _signature(view), self._refusal_for(view)
 
     def succeeded(self, cluster_id: str) -> None:
         self._backoff.pop(cluster_id, None)
@@ -303,12 +303,12 @@ class Preconditions:
         self._backoff.clear()
 
     def reset(self) -> None:
-        """A new term: another node may have acted since."""
+        """Forget backoffs and failure times at a new term, because another node may have made changes."""
         self.clear()
-        self._sightings.clear()
+        self._failure_spans.clear()
 
 
-_REFUSED_FOR = (
+_PLANNER_FIELDS = (
     "key", "last_check_outcome", "master_key", "executed", "retrieved_gtid_set", "gtid_purged",
     "gtid_io_pos", "read_coordinates", "receiver_state",
     "server_uuid", "version", "binlog_format", "log_bin_enabled", "log_replica_updates_enabled",
@@ -316,21 +316,21 @@ _REFUSED_FOR = (
     "data_center", "region", "semi_sync_replica_enabled", "semi_sync_master_clients", "departures",
     "is_downtimed", "maintenance", "durability", "read_only", "membership", "has_incomplete_copy",
 )  # fmt: skip
-"""What planning decides on: a refusal depends on it."""
+"""The instance fields that the planner reads, and on which a refusal therefore depends."""
 
 
 def repair_name(cluster_id: str, failed: InstanceKey) -> str:
-    """For ``failed``, ``succeeded`` and ``must_wait``, where no master is recovered."""
+    """Return the backoff key of a repair, for use with ``failed``, ``succeeded`` and ``must_wait``."""
     return f"{cluster_id} {failed}"
 
 
 def _signature(view: ClusterView) -> object:
-    """What a refusal depends on: if it is the same, so is the refusal."""
-    return tuple(tuple(getattr(instance, name) for name in _REFUSED_FOR) for instance in view.with_strays)
+    """Return the planner's inputs from the view. Equal signatures lead to the same refusal."""
+    return tuple(tuple(getattr(instance, name) for name in _PLANNER_FIELDS) for instance in view.with_strays)
 
 
 def _polled_since(view: ClusterView, failed: InstanceKey, due: float) -> bool:
-    """The failed server and a replica of it were checked after ``due``."""
+    """Return whether the failed server and at least one of its replicas were polled after ``due``."""
     master = view.instance(failed)
-    replicas = [one for one in view.replicas_of(failed) if one.last_check_outcome is CheckOutcome.OK]
-    return (master is None or master.checked_at >= due) and any(one.checked_at >= due for one in replicas)
+    replicas = [peer for peer in view.replicas_of(failed) if peer.last_check_outcome is CheckOutcome.OK]
+    return (master is None or master.checked_at >= due) and any(peer.checked_at >= due for peer in replicas)

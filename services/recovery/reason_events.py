@@ -1,7 +1,7 @@
-"""Reports why a failure is not recovered: one event per reason and change.
+"""Reports why a failure is not being recovered, with one event each time the reason changes.
 
-``Preconditions`` and the coordinator return reasons as values, ``ReasonEvents`` logs them, and Topology shows
-the current one with its finding.
+``Preconditions`` and the coordinator return the reasons, ``ReasonEvents`` logs them, and the Topology actor
+shows the current reason with the finding.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ NotRecovered = tuple[tuple[InstanceKey, str], ...]
 
 
 class ReasonEvents:
-    """Remembers the last reason that was logged for each server. Belongs to the leader's event loop."""
+    """Remembers the last reason logged for each server. Runs on the leader's event loop."""
 
     def __init__(self, event: ReportEvent) -> None:
         self._event = event
@@ -39,10 +39,9 @@ class ReasonEvents:
         self._event(kind, message, key, view.cluster.name)
 
     def healthy(self, keys: Collection[InstanceKey]) -> None:
-        """These servers have no failure now: the next one is logged again."""
+        """Forget the reasons logged for these healthy servers, so that their next failure is logged again."""
         for key in keys:
             self._logged.pop(key, None)
 
     def reset(self) -> None:
-        """A new term."""
         self._logged.clear()

@@ -1,4 +1,4 @@
-"""What failovers and repairs share: they answer a finding, queue up, and back off when refused."""
+"""The base of failovers and repairs, which respond to a finding, queue to start, and back off if refused."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ from services.store.recoveries import RecoveryOutcome
 
 __all__ = ["RecoveryChange", "RecoveryContext", "RecoveryRequest", "outcome_of"]
 
-_STALE_SECONDS = 1.0
-"""If the hooks take longer, the failed server is checked again: it may be back."""
+_RECHECK_AFTER_SECONDS = 1.0
+"""If the hooks take longer than this, the failed server is rechecked, because it may have come back."""
 _log = structlog.get_logger(__name__)
 
 
@@ -48,20 +48,18 @@ class RecoveryContext:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoveryRequest:
-    """Parameters of a recovery."""
-
     automatic: bool = False
     designated: InstanceKey = NO_KEY
     skip_hooks: bool = False
-    """Run no hook except a fencing that is required."""
+    """Whether to skip all hooks except required fencing."""
     accept_loss: bool = False
-    """Promote a replica although a rule refuses it for transactions that may be lost."""
+    """Whether to promote a replica even if a safety rule objects that transactions may be lost."""
 
 
 class RecoveryChange(Change):
     hooks_before: Sequence[HookKind] = (HookKind.PRE_FAILOVER,)
     backoff_name: str
-    """Under which `Preconditions` remembers its failed attempts."""
+    """The key under which `Preconditions` tracks the failed attempts of this recovery."""
 
     def __init__(
         self,
@@ -76,12 +74,12 @@ class RecoveryChange(Change):
         self.is_automatic, self.skips_hooks = request.automatic, request.skip_hooks
 
     def start(self, mandate: Mandate) -> ActiveChange:
-        """Raises ClusterHeldError."""
+        """Start the recovery in the background. Raises ClusterHeldError if the cluster is locked."""
         active = self.context.runner.start(self, mandate)
-        active.task.add_done_callback(self._ended)
+        active.task.add_done_callback(self._on_done)
         return active
 
-    def _ended(self, task: asyncio.Task[Recovery]) -> None:
+    def _on_done(self, task: asyncio.Task[Recovery]) -> None:
         error = None if task.cancelled() else task.exception()
         if isinstance(error, ChangeRefusedError) and error.why is not None:
             if error.retry_within is not None:
@@ -89,7 +87,7 @@ class RecoveryChange(Change):
             if self.is_automatic:
                 self.context.reason_events.report(self.view, self.finding, error.why)
         if error is not None and self.is_automatic:
-            _log.info("recovery not done", cluster=self.view.cluster.name, reason=str(error))
+            _log.info("recovery did not complete", cluster=self.view.cluster.name, reason=str(error))
 
     @abstractmethod
     def urgency(self) -> Urgency: ...
@@ -111,8 +109,8 @@ class RecoveryChange(Change):
             await run.journal.note(Note.of(NoteCode.EVIDENCE, f"{code}: {reason}", text=reason))
 
     async def veto_if_back(self, run: ChangeRun, hook_seconds: float) -> None:
-        """A master that is back read-only takes no writes, and is still replaced."""
-        if hook_seconds <= _STALE_SECONDS:
+        """Abort if the server came back during the hooks, unless it is read-only and so takes no writes."""
+        if hook_seconds <= _RECHECK_AFTER_SECONDS:
             return
         try:
             is_back = not await (await run.env.sessions.dial(self.subject)).is_read_only()

@@ -1,4 +1,4 @@
-"""Decides when the changes that an interruption left open are resumed."""
+"""Decides when to resume changes that were interrupted."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ _log = structlog.get_logger(__name__)
 
 
 class Resumption:
-    """Belongs to the leader's event loop."""
+    """Resumes interrupted changes, with a backoff after failures. Runs on the leader's event loop."""
 
     def __init__(self, context: RecoveryContext, recoveries: Mapping[str, Resume]) -> None:
-        """``recoveries`` resume failovers and repairs, by ``Recovery.type``."""
+        """``recoveries`` maps each ``Recovery.type`` of failover or repair to its resume function."""
         self._runner, self._preconditions = context.runner, context.preconditions
         self._resumers = dict(recoveries)
 
@@ -39,35 +39,35 @@ class Resumption:
             self._start(recovery, mandate)
 
     async def resume_now(self, cluster_id: str, mandate: Mandate) -> None:
-        """An interrupted change blocks its cluster until it is resumed."""
-        with suppress(StoreError):  # the registration of the next change reports it
-            for found in await self._runner.store.journal.open_recoveries():
-                if found.recovery.analysis_entry.cluster_id == cluster_id:
-                    self._start(found.recovery, mandate)
+        """Resume the cluster's interrupted changes immediately, because they block any new change."""
+        with suppress(StoreError):  # registering the next change reports the error
+            for entry in await self._runner.store.journal.open_recoveries():
+                if entry.recovery.analysis_entry.cluster_id == cluster_id:
+                    self._start(entry.recovery, mandate)
 
     def _start(self, recovery: Recovery, mandate: Mandate) -> None:
-        with suppress(ClusterHeldError):  # usually by the change itself, which is still running
+        with suppress(ClusterHeldError):  # usually the change is still running and holds the lock
             active = self._runner.resume(recovery, self._resumers.get(recovery.type, _unknown_kind), mandate)
-            active.task.add_done_callback(partial(self._ended, recovery, mandate.term))
+            active.task.add_done_callback(partial(self._on_done, recovery, mandate.term))
 
-    def _ended(self, recovery: Recovery, term: int, task: asyncio.Task[Recovery]) -> None:
+    def _on_done(self, recovery: Recovery, term: int, task: asyncio.Task[Recovery]) -> None:
         entry = recovery.analysis_entry
         if task.cancelled():
             return
         if (error := task.exception()) is None:
             self._preconditions.succeeded(_backoff_name(recovery))
             if recovery.term != term or recovery.type != MASTER_RECOVERY:
-                self._preconditions.succeeded(entry.cluster_id)  # a failover that it blocked is due at once
+                self._preconditions.succeeded(entry.cluster_id)  # let a blocked failover start immediately
             return
         self._preconditions.failed(_backoff_name(recovery))
         self._preconditions.failed(entry.cluster_id, str(error))
-        _log.warning("recovery not resumed", cluster=entry.cluster_id, reason=str(error))
+        _log.warning("could not resume a recovery", cluster=entry.cluster_id, reason=str(error))
         text = f"the recovery of {entry.analyzed_instance_key} cannot continue yet: {error}"
         self._runner.observer.event("blocked", text, entry.analyzed_instance_key, entry.cluster_name)
 
 
 def _backoff_name(recovery: Recovery) -> str:
-    """Not the cluster's: a failover that is refused because of the open change must not delay it."""
+    """Return a backoff key distinct from the cluster's, so that refused failovers do not delay resuming."""
     return f"{recovery.analysis_entry.cluster_id} resumption"
 
 

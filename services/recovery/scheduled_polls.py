@@ -1,4 +1,4 @@
-"""Polls a failure that is held down, to see whether it lasts."""
+"""Polls a failed server during its hold-down period, to check whether the failure persists."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from services.recovery.recovery_change import RecoveryContext
 __all__ = ["ScheduledPolls"]
 
 _POLL_PAUSE_SECONDS = (0.02, 1.0)
-"""The shortest and the longest pause between polls of a failure that is held down."""
+"""The minimum and maximum interval between polls during a hold-down period."""
 
 
 class ScheduledPolls:
-    """Belongs to the leader's event loop."""
+    """Holds the timers for the extra polls. Runs on the leader's event loop."""
 
     def __init__(self, context: RecoveryContext) -> None:
         self._preconditions, self._states = context.preconditions, context.runner.states
@@ -26,20 +26,20 @@ class ScheduledPolls:
         self._timers: dict[Hold, asyncio.TimerHandle] = {}
 
     def schedule(self, view: ClusterView, finding: ReplicationAnalysis, why: NoRecoveryReason) -> None:
-        """From time to time during the hold-down, and at its end."""
+        """Schedule the next poll. Polls run periodically during the hold-down period, and at its end."""
         held_for = 0.0 if why is AWAITS_POLL else self._preconditions.held_for(view, finding)
         key, cluster = finding.analyzed_instance_key, name_of(view.cluster)
         if held_for is None or not self._states.may_enter(cluster, State.HELD_DOWN):
             return
         hold = self._states.enter(cluster, State.HELD_DOWN)
 
-        def due() -> None:
+        def on_timer() -> None:
             del self._timers[hold]
             hold.end()
             self._observer.poll_again(key)
 
         pause = min(max(held_for, _POLL_PAUSE_SECONDS[0]), _POLL_PAUSE_SECONDS[1])
-        self._timers[hold] = asyncio.get_running_loop().call_later(pause, due)
+        self._timers[hold] = asyncio.get_running_loop().call_later(pause, on_timer)
 
     def stop(self) -> None:
         for timer in self._timers.values():

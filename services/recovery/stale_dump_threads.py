@@ -1,7 +1,7 @@
-"""Kills the dump thread that an absent semi-sync replica left on a lossless master.
+"""Kills the dump thread that an unreachable semi-sync replica has left on a master with lossless semi-sync.
 
-The thread can outlive its replica by minutes, and a failover is refused while the master counts it. It is
-killed once per absence: a replica that is alive reconnects at once, and keeps counting.
+The thread can outlive its replica by minutes, and a failover is refused while the master counts it as a
+client. It is killed once per outage: a replica that is actually up reconnects immediately and still counts.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _LOOKUP_SECONDS = 1.0
 
 
 class StaleDumpThreads:
-    """Belongs to the leader's event loop."""
+    """Finds and kills stale dump threads. Runs on the leader's event loop."""
 
     def __init__(self, settings: Callable[[], Settings], locks: ClusterLocks, event: ReportEvent) -> None:
         self._settings = settings
@@ -39,22 +39,22 @@ class StaleDumpThreads:
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
     def consider(self, view: ClusterView, mandate: Mandate) -> None:
-        """Returns at once."""
+        """Start killing the stale dump threads on the cluster's master in the background."""
         master, cluster_id = view.instance(view.cluster.master_key), view.cluster.id
         if master is None or cluster_id in self._tasks:
             return
         absent = still_connected(master, view.replicas_of(master.key))
-        if any(self._handled.get(one.key) != one.seen_at for one in absent):
+        if any(self._handled.get(replica.key) != replica.seen_at for replica in absent):
             task = self._tasks[cluster_id] = asyncio.ensure_future(self._kill(view, absent, mandate))
             task.add_done_callback(lambda _: self._tasks.pop(cluster_id))
 
     async def _kill(self, view: ClusterView, absent: Sequence[Instance], mandate: Mandate) -> None:
-        master, names = view.cluster.master_key, ", ".join(str(one.key) for one in absent)
-        others = [one for one in view.replicas_of(master) if one not in absent]
-        hosts, other_hosts = await asyncio.gather(_hosts_of(absent), _hosts_of(others))
+        master, names = view.cluster.master_key, ", ".join(str(replica.key) for replica in absent)
+        others = [replica for replica in view.replicas_of(master) if replica not in absent]
+        hosts, other_hosts = await asyncio.gather(_names_and_addresses(absent), _names_and_addresses(others))
         try:
-            with self._locks.hold(view.cluster.id, f"the check of the connection of {names}"):
-                self._handled |= {one.key: one.seen_at for one in absent}
+            with self._locks.hold(view.cluster.id, f"the dump thread check for {names}"):
+                self._handled |= {replica.key: replica.seen_at for replica in absent}
                 session = await ActingSession.open(master, login(self._settings()), mandate)
                 try:
                     threads = threads_of(await session.read("SHOW PROCESSLIST"), absent, hosts, other_hosts)
@@ -63,7 +63,7 @@ class StaleDumpThreads:
                 finally:
                     await session.close()
         except ClusterHeldError:
-            return  # the cluster is reported again in a second
+            return  # the next view of the cluster arrives in a second
         except (MySQLError, MandateOverError) as error:
             outcome = f"its dump thread could not be killed: {error}"
         else:
@@ -88,11 +88,11 @@ class StaleDumpThreads:
 def threads_of(
     processes: Sequence[Row], absent: Sequence[Instance], hosts: Collection[str], other_hosts: Collection[str]
 ) -> list[int]:
-    """The dump threads with the account and address of an absent replica, or else by elimination.
+    """Return the absent replicas' dump thread ids, matched by account and address, or else by elimination.
 
-    Replicas that share an address cannot be told apart; the live ones reconnect.
+    Replicas that share an address cannot be distinguished; those that are up reconnect.
     """
-    users = {one.replication_user for one in absent}
+    users = {replica.replication_user for replica in absent}
     origins = {
         int(row["Id"]): str(row["Host"]).rsplit(":", 1)[0].strip("[]")
         for row in processes
@@ -103,7 +103,7 @@ def threads_of(
     return by_address or (unexplained if len(unexplained) <= len(absent) else [])
 
 
-async def _hosts_of(replicas: Sequence[Instance]) -> set[str]:
-    names = {key.hostname for one in replicas for key in (one.key, *one.also_known_as)}
+async def _names_and_addresses(replicas: Sequence[Instance]) -> set[str]:
+    names = {key.hostname for replica in replicas for key in (replica.key, *replica.also_known_as)}
     addresses = await asyncio.gather(*(resolved_name(name, "ip", timeout=_LOOKUP_SECONDS) for name in names))
     return names | set(filter(None, addresses))

@@ -1,8 +1,8 @@
-"""The order in which recoveries begin when many clusters fail at once.
+"""Orders the start of recoveries when many clusters fail at once.
 
-All run side by side, but on the same processors: if all begin together, all end late. So a few begin at a
-time, the most urgent first. The next begins as soon as one has ended, or has taken longer than such work
-takes: then it waits for a server, and delays nobody.
+Recoveries run in parallel but share the CPUs, so if all start together, all finish late. Only a few start at
+a time, most urgent first. The next starts when one finishes or exceeds its time slice, in which case that
+recovery is waiting for a server and does not slow down the others.
 """
 
 from __future__ import annotations
@@ -24,23 +24,23 @@ from services.policies.recovery import promotion_policy
 
 __all__ = ["StartQueue", "Urgency", "urgency_of"]
 
-_AT_ONCE = 6
-_TURN_SECONDS = 0.25
+_SLOTS = 6
+_SLICE_SECONDS = 0.25
 
 
 class Urgency(IntEnum):
-    """The lowest goes first. Among equals the one that failed first does."""
+    """The priority of a recovery. Lower values start first, and ties start in order of failure."""
 
     SAFE_SUCCESSOR = 1
-    """The cluster has no master that takes writes, and a replica that can be promoted."""
+    """The cluster has no writable master, and has a replica that can be promoted."""
     NO_MASTER = 2
-    """As far as is known no replica can be promoted: the recovery reads them, and decides."""
+    """No replica is known to be promotable. The recovery reads the replicas again and then decides."""
     NO_PROMOTION = 3
-    """The master works: replicas of a dead server get another source, and the like."""
+    """The master is healthy, and only a repair is needed, such as re-pointing orphaned replicas."""
 
 
 def urgency_of(view: ClusterView, finding: ReplicationAnalysis, settings: EffectiveSettings) -> Urgency:
-    """Of a failed master, by what was polled last."""
+    """Return the priority of a master failover, based on the last polls."""
     failed = view.instance(finding.analyzed_instance_key)
     if failed is None:
         return Urgency.NO_MASTER
@@ -50,58 +50,58 @@ def urgency_of(view: ClusterView, finding: ReplicationAnalysis, settings: Effect
 
 
 @dataclass(order=True)
-class _Waiting:
+class _Waiter:
     urgency: Urgency
     number: int
     begins: asyncio.Future[None] = field(compare=False)
 
 
 class StartQueue:
-    """Belongs to one event loop."""
+    """A priority queue that limits how many recoveries start at once. Use it from one event loop only."""
 
-    def __init__(self, at_once: int = _AT_ONCE, turn_seconds: float = _TURN_SECONDS) -> None:
+    def __init__(self, at_once: int = _SLOTS, turn_seconds: float = _SLICE_SECONDS) -> None:
         self._free = at_once
         self._turn_seconds = turn_seconds
-        self._waiting: list[_Waiting] = []
+        self._waiting: list[_Waiter] = []
         self._numbers = count()
 
     @asynccontextmanager
     async def take(self, urgency: Callable[[], Urgency]) -> AsyncIterator[None]:
-        """The body begins when it is its turn. ``urgency`` is only called if it has to wait."""
+        """Wait for a start slot, and then run the body. ``urgency`` is called only if no slot is free."""
         if not self._free:
             await self._wait(urgency())
         else:
             self._free -= 1
-        is_over = False
+        is_released = False
 
-        def over() -> None:
-            nonlocal is_over
-            if not is_over:
-                is_over = True
-                self._next()
+        def release() -> None:
+            nonlocal is_released
+            if not is_released:
+                is_released = True
+                self._release_slot()
 
-        late = asyncio.get_running_loop().call_later(self._turn_seconds, over)
+        timer = asyncio.get_running_loop().call_later(self._turn_seconds, release)
         try:
             yield
         finally:
-            late.cancel()
-            over()
+            timer.cancel()
+            release()
 
     async def _wait(self, urgency: Urgency) -> None:
-        mine = _Waiting(urgency, next(self._numbers), asyncio.get_running_loop().create_future())
-        heapq.heappush(self._waiting, mine)
+        waiter = _Waiter(urgency, next(self._numbers), asyncio.get_running_loop().create_future())
+        heapq.heappush(self._waiting, waiter)
         try:
-            await mine.begins
+            await waiter.begins
         except asyncio.CancelledError:
-            if mine.begins.done() and not mine.begins.cancelled():
-                self._next()  # it was given the turn in the same moment
+            if waiter.begins.done() and not waiter.begins.cancelled():
+                self._release_slot()  # the slot was granted just as the task was cancelled
             raise
 
-    def _next(self) -> None:
-        """One turn is free."""
+    def _release_slot(self) -> None:
+        """Pass a slot to the next waiter, or mark it as free."""
         while self._waiting:
-            following = heapq.heappop(self._waiting)
-            if not following.begins.done():  # done: it was cancelled
-                following.begins.set_result(None)
+            waiter = heapq.heappop(self._waiting)
+            if not waiter.begins.done():  # skip cancelled waiters
+                waiter.begins.set_result(None)
                 return
         self._free += 1

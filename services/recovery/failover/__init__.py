@@ -1,1 +1,1 @@
-"""Decides when a failover starts, and predicts what one would do."""
+"""Decides when to start a failover, and predicts the outcome of one."""

@@ -1,4 +1,4 @@
-"""The replacement of a failed master, as a change for the runner."""
+"""Implements the failover of a master as a change that the change runner executes."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class FailoverContext:
     ready: ReadySessions
     silent: SilentMasters
     forced: dict[str, InstanceKey] = field(default_factory=dict)
-    """By cluster, while a request that accepts a loss waits for a running failover: its candidate."""
+    """The designated candidate of each loss-accepting request that awaits a running failover, by cluster."""
 
 
 class Failover(RecoveryChange):
@@ -68,7 +68,7 @@ class Failover(RecoveryChange):
     @asynccontextmanager
     async def scope(self) -> AsyncIterator[None]:
         async with super().scope():
-            # Sessions take a moment to open, and change nothing. Meanwhile members and store are asked.
+            # Opening sessions changes nothing, so it overlaps with the quorum check and the store access.
             replicas = self.view.replicas_of(self.subject)
             self.sessions, self._opening = self._shared.ready.take(self.view, replicas, self._mandate)
             self.sessions.is_connect_unanswered = self._shared.silent.is_connect_unanswered
@@ -83,35 +83,35 @@ class Failover(RecoveryChange):
         if members.decide_on(self.finding):
             agreement = await members.agree(self.view, self.subject)
             if not agreement.is_dead:
-                raise ChangeRefusedError(f"{self.subject} is disputed: {'; '.join(agreement.facts)}")
+                raise ChangeRefusedError(
+                    f"no failure quorum for {self.subject}: {'; '.join(agreement.facts)}"
+                )
             self.context.detections.report(self.view, self.finding, skip_hooks=self.skips_hooks)
-            waited = f"a majority of the raft members sees it; waited for {time.monotonic() - began:.3f} s"
+            waited = f"confirmed by a majority of the raft members in {time.monotonic() - began:.3f} s"
             self.finding = replace(self.finding, reasons=(*self.finding.reasons, waited, *agreement.facts))
-        await self._read_doubtful()
+        await self._poll_unfrozen_servers()
         return Registration(entry_of(self.view, self.finding), MASTER_RECOVERY, "MasterRecoveryGTID")
 
-    async def _read_doubtful(self) -> None:
-        """Poll again what the freeze does not read: detached members, and a master that has lost data."""
+    async def _poll_unfrozen_servers(self) -> None:
+        """Poll the servers that the freeze skips: detached members, and a master that has lost data."""
         fresh_view_of = self.context.runner.observer.fresh_view_of
         if self.finding.recovery is RecoveryKind.LOST_DATA:
             self.view = await fresh_view_of(self.subject)
-            if not any(one.recovery is RecoveryKind.LOST_DATA for one in self.view.findings):
-                raise ChangeRefusedError(f"{self.subject} no longer has to be replaced")
-        if keys := tuple(one.key for one in self.view.strays if one.is_last_check_valid):
-            with suppress(NodeError):  # the last polls still count
+            if not any(finding.recovery is RecoveryKind.LOST_DATA for finding in self.view.findings):
+                raise ChangeRefusedError(f"{self.subject} no longer needs to be replaced")
+        if keys := tuple(stray.key for stray in self.view.strays if stray.is_last_check_valid):
+            with suppress(NodeError):  # fall back on the previous polls
                 polled = await fresh_view_of(keys[0], keys[1:])
-                strays = {one.key: polled.instance(one.key) or one for one in self.view.strays}
+                strays = {stray.key: polled.instance(stray.key) or stray for stray in self.view.strays}
                 self.view = replace(self.view, strays=tuple(strays.values()))
 
     async def begin(self, run: ChangeRun) -> None:
         await super().begin(run)
         if (failed := self.view.instance(self.subject)) is not None:
             seconds = round(_out_of_service_seconds(failed), 3)
-            text = f"last good contact with {self.subject}: {seconds:.3f} s ago"
+            text = f"last successful contact with {self.subject}: {seconds:.3f} s ago"
             await run.journal.note(Note.of(NoteCode.LAST_CONTACT, text, seconds=seconds))
-        with run.env.waits.for_(
-            "sessions on the replicas (a previous leader may still hold its locks there)"
-        ):
+        with run.env.waits.for_("sessions on the replicas (a previous leader may still hold locks on them)"):
             await self._opening
 
     async def refresh(self, run: ChangeRun, hook_seconds: float) -> None:
@@ -131,15 +131,15 @@ class Failover(RecoveryChange):
             forced=self.request.accept_loss,
         )
         replicas = self._shared.silent.as_they_were(view.replicas_of(key))
-        below = (*indirect_replicas(failed, view.instances), *view.side_replicas)
+        descendants = (*indirect_replicas(failed, view.instances), *view.side_replicas)
         with runner.clients.kept_from_failed(view.cluster.id):
-            result = await _promotion(self._shared, run).run(
-                failed, replicas, policy, is_alive=self._is_alive, below=below, strays=view.strays
+            result = await _dead_master_recovery(self._shared, run).run(
+                failed, replicas, policy, is_alive=self._is_alive, below=descendants, strays=view.strays
             )
-        return _conclusion(self._shared, run, result, view)
+        return _build_conclusion(self._shared, run, result, view)
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
-        return replace(_conclusion(self._shared, run, ChangeResult(errors=(why,))), for_hooks=None)
+        return replace(_build_conclusion(self._shared, run, ChangeResult(errors=(why,))), for_hooks=None)
 
 
 def _out_of_service_seconds(master: Instance) -> float:
@@ -156,16 +156,16 @@ def _out_of_service_seconds(master: Instance) -> float:
 async def resume_failover(
     context: FailoverContext, run: ChangeRun, entries: Sequence[JournalEntry]
 ) -> Conclusion:
-    return _conclusion(context, run, await _promotion(context, run).resume(entries))
+    return _build_conclusion(context, run, await _dead_master_recovery(context, run).resume(entries))
 
 
-def _promotion(context: FailoverContext, run: ChangeRun) -> DeadMasterRecovery:
+def _dead_master_recovery(context: FailoverContext, run: ChangeRun) -> DeadMasterRecovery:
     cluster_id = run.recovery.analysis_entry.cluster_id
     announce, forced = partial(context.recovery.runner.announce, run), partial(context.forced.get, cluster_id)
     return DeadMasterRecovery(run.env, cluster_id, run.subject, announce, forced)
 
 
-def _conclusion(
+def _build_conclusion(
     context: FailoverContext, run: ChangeRun, result: ChangeResult, view: ClusterView | None = None
 ) -> Conclusion:
     cluster_id, errors = run.recovery.analysis_entry.cluster_id, "; ".join(result.errors)
@@ -181,9 +181,9 @@ def _conclusion(
         context.silent.replaced(cluster_id)
         # If the successor died too, downtimes on its replicas would block the next failover.
         lost = [key for key in result.failures if result.verified and (view is None or view.instance(key))]
-        if run.settings.RejoinPolicy in ("auto", "rebuild"):  # an operator's downtime must keep pausing it
+        if run.settings.RejoinPolicy in ("auto", "rebuild"):  # keep operator downtimes: they pause rejoins
             downtimes = await runner.store.registrations.downtimes(utc_now())
-            kept = {one.key for one in downtimes if one.reason != LOST_IN_RECOVERY}
+            kept = {downtime.key for downtime in downtimes if downtime.reason != LOST_IN_RECOVERY}
             lost = [key for key in lost if key not in kept]
         await register_downtimes(
             runner.store.registrations,
@@ -197,16 +197,16 @@ def _conclusion(
         outcome=outcome_of(
             result, is_successful=result.has_successor and result.verified and not result.warning
         ),
-        summary=_summary_of(result, run.subject, run.seconds),
+        summary=_summarize(result, run.subject, run.seconds),
         refusal="" if result.has_successor else errors or "no replica was promoted",
         for_hooks=result,
         afterwards=afterwards,
-        blocks=result.verified,  # a successor that was not seen to be writable may be dead too
+        blocks=result.verified,  # a successor that was not verified as writable may be dead too
     )
 
 
-def _summary_of(result: ChangeResult, key: InstanceKey, took: float) -> str:
-    """The result in one line, for the audit and the events."""
+def _summarize(result: ChangeResult, key: InstanceKey, took: float) -> str:
+    """Summarize the failover in one line for the audit log and the event log."""
     if not result.has_successor:
         return f"nobody was promoted in place of {key}: {'; '.join(result.errors)}"
     message = f"promoted {result.successor} in place of {key} in {took:.3f} s"

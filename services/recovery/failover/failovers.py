@@ -1,4 +1,4 @@
-"""Decides when a failover starts, and lets a request join one that is running."""
+"""Starts failovers, and lets a recovery request join a failover that is already running."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ __all__ = ["Failovers"]
 
 
 class Failovers:
-    """Belongs to the leader's event loop."""
+    """Handles automatic and requested failovers on the leader's event loop."""
 
     def __init__(self, context: FailoverContext, cluster_ids: ClusterIds, resumption: Resumption) -> None:
         self._context, self._runner = context, context.recovery.runner
@@ -31,13 +31,13 @@ class Failovers:
         self._resumption = resumption
 
     def may_start(self, view: ClusterView) -> bool:
-        """None is ever under way in a cluster without an id."""
+        """Return whether the cluster is free for a failover. A cluster without an id always is."""
         return not view.cluster.id or self._runner.locks.is_free(view.cluster.id, Failover.state)
 
     def consider(
         self, view: ClusterView, finding: ReplicationAnalysis, mandate: Mandate
     ) -> NoRecoveryReason | None:
-        """Start the failover, or return the reason why not. None also while one is running."""
+        """Start a failover, or return why it cannot start. Return None if it is started or running."""
         context, locks, key = self._context, self._runner.locks, finding.analyzed_instance_key
         preconditions = context.recovery.preconditions
         preconditions.seen(key)
@@ -47,7 +47,7 @@ class Failovers:
             preconditions.why_not(view, finding)
             or context.member_views.why_not(finding)
             or self._cluster_ids.why_not(view)
-            or self._observed(view, key)
+            or self._observe_only_reason(view, key)
             or context.silent.why_not(view, key)
             or locks.preempt(view.cluster.id, key)
         )
@@ -56,7 +56,7 @@ class Failovers:
             Failover(context, view, finding, RecoveryRequest(automatic=True), mandate).start(mandate)
         return why
 
-    def _observed(self, view: ClusterView, key: InstanceKey) -> NoRecoveryReason | None:
+    def _observe_only_reason(self, view: ClusterView, key: InstanceKey) -> NoRecoveryReason | None:
         if not self._runner.observes_only:
             return None
         master, policy = (
@@ -75,7 +75,7 @@ class Failovers:
     async def request(
         self, view: ClusterView, finding: ReplicationAnalysis, request: RecoveryRequest, mandate: Mandate
     ) -> Recovery:
-        """Without the preconditions of automatic failovers. Raises ChangeRefusedError."""
+        """Run a requested failover, skipping the automatic preconditions. Raises ChangeRefusedError."""
         if not view.cluster.id:
             try:
                 view = await self._cluster_ids.identify(view)
@@ -93,11 +93,11 @@ class Failovers:
         return await self._join(active, view, request)
 
     async def _join(self, active: ActiveChange, view: ClusterView, request: RecoveryRequest) -> Recovery:
-        """Wait for a recovery that runs with other parameters, and return it if it did what is requested."""
+        """Wait for a running recovery with other parameters, and return it if it satisfies the request."""
         cluster, key = view.cluster, view.cluster.master_key
-        text = "another recovery of this cluster is running; waiting for it to end"
+        text = "another recovery of this cluster is running; waiting for it to finish"
         if request.accept_loss:
-            text = "a recovery of this cluster is already running; it now accepts a loss of transactions"
+            text = "a recovery of this cluster is already running; it is now allowed to lose transactions"
             self._context.forced[cluster.id] = request.designated
         self._runner.observer.event("recovery", f"recover {key}: {text}", key, cluster.name)
         try:

@@ -1,4 +1,4 @@
-"""When a master that lives is replaced: if `ReplaceLivingMasterAfterSeconds` has its failure, and once."""
+"""Decides whether to replace a master that is up but unusable (``ReplaceLivingMasterAfterSeconds``)."""
 
 from __future__ import annotations
 
@@ -16,13 +16,14 @@ _KEY = "ReplaceLivingMasterAfterSeconds"
 def why_not_replace(
     view: ClusterView, finding: ReplicationAnalysis, settings: Settings, *, lasted: float, was_tried: bool
 ) -> NoRecoveryReason | None:
-    """``lasted``: seconds. An attempt interrupts all clients, so one that failed is not repeated."""
+    """Return why the master must not be replaced after being unusable for ``lasted`` seconds, or None.
+    A failed attempt is not repeated, because each attempt interrupts all clients."""
     key, code = finding.analyzed_instance_key, finding.analysis
     seconds = settings.ReplaceLivingMasterAfterSeconds.get(code.value)
     if seconds is None:
         return NoRecoveryReason(
             "switch",
-            "the master is up, and this failure is only reported",
+            "the master is up, and by default this failure is only reported",
             f'to have it set read-only and replaced, add "{code}" to {_KEY} and reload the configuration',
         )
     if lasted < seconds:
@@ -30,8 +31,8 @@ def why_not_replace(
     if was_tried:
         return NoRecoveryReason(
             "tried",
-            "it was already set read-only once for this failure, and had to be made writable again",
-            f"repeat it with `orchestray -c recover -i {key}`",
+            "the master was already set read-only once for this failure, and had to be made writable again",
+            f"retry with `orchestray -c recover -i {key}`",
         )
     master = view.instance(key)
     if code is not AnalysisCode.MASTER_CUT_OFF_FROM_REPLICAS or master is None:
@@ -41,6 +42,6 @@ def why_not_replace(
         return None
     return NoRecoveryReason(
         "ahead",
-        "it has transactions that no replica has, which another master would lack",
-        "restore the network between them",
+        "the master has transactions that no replica has, and a failover would lose them",
+        "restore the network between the master and its replicas",
     )

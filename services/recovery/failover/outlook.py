@@ -1,6 +1,6 @@
-"""What would happen if the master of a cluster died now: who takes over, what is lost, what holds it back.
+"""Predicts the successor, the data loss and any obstacles if a cluster's master were to fail now.
 
-Answered from a snapshot, by the code that finds failures, decides about recoveries and plans them.
+The prediction runs the real analysis, recovery and planning code on a snapshot of the topology.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ __all__ = [
 
 
 class Effect(str, Enum):
-    """What a hindrance does to a recovery."""
+    """The effect of an obstacle on a recovery."""
 
     PREVENTS = "prevents"
     DELAYS = "delays"
@@ -49,7 +49,7 @@ class Effect(str, Enum):
 
 @dataclass(frozen=True, slots=True)
 class Hindrance:
-    """``until``: when it ends by itself, "" if it does not."""
+    """An obstacle to a recovery. ``until`` is the time at which it expires, or "" if it does not expire."""
 
     effect: Effect
     why: NoRecoveryReason
@@ -58,14 +58,14 @@ class Hindrance:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Supposed:
-    """What follows from the topology and the settings alone."""
+    """The part of a failover prediction that depends only on the topology and the settings."""
 
     cluster: Cluster
     master: Instance | None
-    """None: only its name is known."""
+    """The master, or None if only its address is known."""
     finding: ReplicationAnalysis | None
     rehearsal: Rehearsal | None
-    """None without replicas."""
+    """The simulated failover, or None if the master has no replicas."""
     lasting: tuple[Hindrance, ...]
     survival: tuple[Survival, ...] = ()
     durability_policy: str = "unmanaged"
@@ -73,18 +73,18 @@ class Supposed:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Holding:
-    """What the node and its store have to say, at the moment of the question."""
+    """The current state of the node and its store, as far as it can block a recovery."""
 
     recoveries: Sequence[Recovery] = ()
-    """That run, or block others."""
+    """The recoveries that are running or that block further recoveries."""
     enabled: bool | None = True
     off: Collection[RecoveriesOff] = ()
-    """Where recoveries are switched off, with the details."""
+    """The records of where recovery is disabled."""
     acting: str = ""
-    """The node that acts; "" if none does."""
+    """The name of the leader, or "" if there is no leader."""
     store_error: str = ""
     not_acted_upon: Mapping[InstanceKey, Sequence[str]] = field(default_factory=dict)
-    """Of servers that have a problem already: why nothing is done about it."""
+    """The reasons why each server that already has a problem is not being recovered."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,41 +95,41 @@ class Outlook:
 
     @property
     def successor(self) -> InstanceKey:
-        """NO_KEY if no replica could be promoted."""
+        """The replica that would be promoted, or NO_KEY if none could be."""
         rehearsal = self.supposed.rehearsal
         decided = rehearsal.decided if rehearsal is not None else None
         return decided.successor if isinstance(decided, FailoverPlan) else NO_KEY
 
     @property
     def prevented_by(self) -> tuple[NoRecoveryReason, ...]:
-        return tuple(one.why for one in self.hindrances if one.effect is Effect.PREVENTS)
+        return tuple(obstacle.why for obstacle in self.hindrances if obstacle.effect is Effect.PREVENTS)
 
     @property
     def survival(self) -> tuple[Survival, ...]:
-        """Given what holds back automatic changes now."""
+        """The outcome of each failure scenario, adjusted for anything that blocks automatic changes."""
 
-        def held_back(one: Survival) -> Survival:
-            if one.outcome is Outcome.FAILOVER and (reasons := self.prevented_by):
-                return replace(one, outcome=Outcome.NEEDS_HUMAN, detail=reasons[0].text, fix=reasons[0].fix)
-            if one.relies_on_policy and self.is_healing_paused:
+        def adjust(case: Survival) -> Survival:
+            if case.outcome is Outcome.FAILOVER and (reasons := self.prevented_by):
+                return replace(case, outcome=Outcome.NEEDS_HUMAN, detail=reasons[0].text, fix=reasons[0].fix)
+            if case.relies_on_policy and self.is_healing_paused:
                 detail, fix = (
                     "commits wait, because DurabilityPolicy is paused",
                     "end the master's downtime or maintenance, and enable recoveries",
                 )
-                return replace(one, outcome=Outcome.NEEDS_HUMAN, detail=detail, fix=fix)
-            return one
+                return replace(case, outcome=Outcome.NEEDS_HUMAN, detail=detail, fix=fix)
+            return case
 
-        return tuple(map(held_back, self.supposed.survival))
+        return tuple(map(adjust, self.supposed.survival))
 
 
 def suppose_death(cluster: Cluster, topology: Topology, settings: Settings) -> Supposed:
-    """The part that takes time: keep it as long as nothing of the cluster has changed."""
+    """Simulate a failure of the cluster's master. This is slow, so cache it until the cluster changes."""
     settings = settings_for(settings, cluster.name, cluster.alias)
     master = topology.instances.get(cluster.master_key)
     if master is None:
         why = NoRecoveryReason("unknown", f"{cluster.master_key} is known only as the source of its replicas")
-        nothing = (Hindrance(Effect.PREVENTS, why),)
-        return Supposed(cluster=cluster, master=None, finding=None, rehearsal=None, lasting=nothing)
+        obstacles = (Hindrance(Effect.PREVENTS, why),)
+        return Supposed(cluster=cluster, master=None, finding=None, rehearsal=None, lasting=obstacles)
     replicas = topology.replicas_of(master.key)
     finding = finding_if_dead(master.key, topology, analysis_policy(settings))
     policy, members = promotion_policy(settings), topology.instances_of(cluster)
@@ -146,60 +146,60 @@ def suppose_death(cluster: Cluster, topology: Topology, settings: Settings) -> S
         rehearsal=rehearsal,
         survival=survivals(master, members, policy, rehearsal.decided if rehearsal else None),
         durability_policy=settings.DurabilityPolicy,
-        lasting=tuple(_lasting(cluster, master, replicas, finding, settings)),
+        lasting=tuple(_topology_obstacles(cluster, master, replicas, finding, settings)),
     )
 
 
 def hindrances(supposed: Supposed, settings: Settings, holding: Holding) -> Outlook:
-    """With all that would hold the recovery back now, the worst first."""
-    found = [*_of_the_node(holding), *_of_the_cluster(supposed, settings, holding), *supposed.lasting]
+    """Return the outlook with every current obstacle to the recovery, most severe first."""
+    obstacles = [*_node_blocks(holding), *_cluster_blocks(supposed, settings, holding), *supposed.lasting]
     for reason in holding.not_acted_upon.get(supposed.cluster.master_key, ()):
-        if not any(reason.startswith(one.why.text) for one in found):
-            found.append(Hindrance(Effect.DELAYS, NoRecoveryReason("now", reason)))
+        if not any(reason.startswith(obstacle.why.text) for obstacle in obstacles):
+            obstacles.append(Hindrance(Effect.DELAYS, NoRecoveryReason("now", reason)))
     order, master = list(Effect), supposed.master
     is_off = holding.enabled is False or any(
-        one.cluster_id in ("", supposed.cluster.id) for one in holding.off
+        switch.cluster_id in ("", supposed.cluster.id) for switch in holding.off
     )
     return Outlook(
         is_healing_paused=is_off
         or not holding.acting
         or bool(master and (master.is_downtimed or master.maintenance)),
         supposed=supposed,
-        hindrances=tuple(sorted(found, key=lambda one: order.index(one.effect))),
+        hindrances=tuple(sorted(obstacles, key=lambda obstacle: order.index(obstacle.effect))),
     )
 
 
-def _of_the_node(holding: Holding) -> Iterator[Hindrance]:
+def _node_blocks(holding: Holding) -> Iterator[Hindrance]:
     if not holding.acting:
         fix = "see `Error` and `Warnings` of /api/health on each node"
         yield Hindrance(Effect.PREVENTS, NoRecoveryReason("no-acting-node", "there is no leader", fix))
     if holding.store_error:
-        text = f"the store cannot be read, and a recovery is registered there first: {holding.store_error}"
+        text = f"the store cannot be read, and a recovery cannot start without it: {holding.store_error}"
         yield Hindrance(Effect.PREVENTS, NoRecoveryReason("store", text))
 
 
-def _of_the_cluster(supposed: Supposed, settings: Settings, holding: Holding) -> Iterator[Hindrance]:
+def _cluster_blocks(supposed: Supposed, settings: Settings, holding: Holding) -> Iterator[Hindrance]:
     cluster, finding = supposed.cluster, supposed.finding
     if settings.ObserveOnly:
         yield Hindrance(Effect.PREVENTS, OBSERVING)
     if finding is not None:
         enabled, off = holding.enabled, holding.off
         for why in exclusions(cluster, finding, supposed.master, settings, enabled=enabled, off=off):
-            ends = [one.ends_at for one in off if why == switched_off(one, cluster)]
+            ends = [switch.ends_at for switch in off if why == switched_off(switch, cluster)]
             yield Hindrance(Effect.PREVENTS, why, "".join(ends))
     for recovery in holding.recoveries:
         is_of_cluster = bool(cluster.id) and recovery.analysis_entry.cluster_id == cluster.id
         if recovery.is_running and is_of_cluster:
             what = recovery.type if recovery.recovery_type == OPERATION else "a recovery"
-            text = f"{what} of the cluster runs since {recovery.recovery_start_timestamp}"
+            text = f"{what} of the cluster has been running since {recovery.recovery_start_timestamp}"
             yield Hindrance(Effect.DELAYS, NoRecoveryReason("busy", text))
         elif recovery.recovery_type == NOT_MASTER_RECOVERY:
-            continue  # its block is no master's
+            continue  # a repair does not block a master failover
         elif not recovery.is_running and (is_of_cluster or recovery.successor_key == cluster.master_key):
             yield Hindrance(Effect.PREVENTS, blocked_by(recovery, cluster), recovery.blocked_until)
 
 
-def _lasting(
+def _topology_obstacles(
     cluster: Cluster,
     master: Instance,
     replicas: Sequence[Instance],
@@ -210,10 +210,10 @@ def _lasting(
         yield Hindrance(Effect.PREVENTS, NoRecoveryReason("replicas", f"{master.key} has no replicas"))
         return
     if finding is None:
-        text = f"the death of {master.key} would not be noticed: RecoveryIgnoreHostnameFilters matches it"
+        text = f"a failure of {master.key} would be ignored, because RecoveryIgnoreHostnameFilters matches it"
         yield Hindrance(Effect.PREVENTS, NoRecoveryReason("ignored", text, "remove the entry and reload"))
     elif finding.analysis not in RECOVERED_CODES and finding.recovery is not RecoveryKind.DEAD_CO_MASTER:
-        text = f"{finding.analysis.value} is reported, not recovered"
+        text = f"{finding.analysis.value} is only reported, and does not trigger a recovery"
         yield Hindrance(Effect.PREVENTS, NoRecoveryReason("kind", text))
     else:
         for reason in () if cluster.is_fragment else finding.obstacles:
@@ -235,12 +235,12 @@ def _delays(
         cluster.alias,
     )
     if milliseconds:
-        text = f"the failure has to last {milliseconds} ms (FailureHoldDownMilliseconds)"
+        text = f"the failure must last {milliseconds} ms (FailureHoldDownMilliseconds)"
         yield Hindrance(Effect.DELAYS, NoRecoveryReason("hold-down", text))
     seconds = settings.AheadReplicaWaitSeconds
     if seconds and (ahead := seen_ahead(master, replicas)):
-        names = ", ".join(f"{one.key} ({one.what})" for one in ahead)
-        text = f"up to {seconds} s for replicas that are unreachable and have more than all others: {names}"
+        names = ", ".join(f"{replica.key} ({replica.what})" for replica in ahead)
+        text = f"a failover waits up to {seconds} s for unreachable replicas that are ahead: {names}"
         yield Hindrance(
             Effect.DELAYS, NoRecoveryReason("ahead", text, "start them, or set AheadReplicaWaitSeconds")
         )

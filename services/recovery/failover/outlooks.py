@@ -1,4 +1,4 @@
-"""Keeps the outlook of each cluster until something changes in it, so that an overview of many is cheap."""
+"""Caches each cluster's failover outlook until the cluster changes, so that large overviews are cheap."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ from services.recovery.failover.outlook import Supposed, suppose_death
 
 __all__ = ["MANY_SERVERS", "Outlooks"]
 
-_MOVED_SECONDS = 30.0
-"""Where servers merely work, positions move with each poll: the outlook is that old at most."""
-_TURN_SECONDS = 0.005
+_MAX_AGE_SECONDS = 30.0
+"""The maximum age of a cached outlook when only positions have changed, as they do with every poll."""
+_YIELD_SECONDS = 0.005
 MANY_SERVERS = 50
-"""With more servers it takes so long that others must get their turn meanwhile."""
-_MOVING = MOVING_FIELDS | {
+"""Above this number of servers, computing an outlook is slow enough to block the event loop."""
+_VOLATILE_FIELDS = MOVING_FIELDS | {
     "channels", "checked_at", "seen_at", "last_seen_timestamp", "last_discovery_latency_ns",
     "binlog_coordinates_stale_seconds",
 }  # fmt: skip
-_state = attrgetter(*(field.name for field in fields(Instance) if field.name not in _MOVING))
+_state = attrgetter(*(field.name for field in fields(Instance) if field.name not in _VOLATILE_FIELDS))
 
 
 @dataclass(frozen=True, slots=True)
-class _Kept:
+class _CacheEntry:
     settings: Settings
     servers: tuple[Instance, ...]
     made_at: float
@@ -37,39 +37,39 @@ class _Kept:
 
 
 class Outlooks:
-    """Of one process. What was kept of clusters that are gone is dropped with ``all_of``."""
+    """A per-process cache of failover outlooks. ``all_of`` evicts the clusters that have disappeared."""
 
     def __init__(self) -> None:
-        self._kept: dict[str, _Kept] = {}
+        self._cache: dict[str, _CacheEntry] = {}
 
     async def all_of(self, topology: Topology, settings: Settings) -> tuple[Supposed, ...]:
-        """In the order of the clusters. Others get their turn in between."""
-        found, began = {}, time.monotonic()
+        """Return the prediction for each cluster, in order, yielding to the event loop regularly."""
+        entries, began = {}, time.monotonic()
         for cluster in topology.clusters:
-            found[cluster.name] = await self._of(cluster, topology, settings)
-            if time.monotonic() - began > _TURN_SECONDS:
+            entries[cluster.name] = await self._get_or_compute(cluster, topology, settings)
+            if time.monotonic() - began > _YIELD_SECONDS:
                 await asyncio.sleep(0)
                 began = time.monotonic()
-        self._kept = found
-        return tuple(kept.supposed for kept in found.values())
+        self._cache = entries
+        return tuple(cached.supposed for cached in entries.values())
 
-    async def _of(self, cluster: Cluster, topology: Topology, settings: Settings) -> _Kept:
-        kept, now = self._kept.get(cluster.name), time.monotonic()
+    async def _get_or_compute(self, cluster: Cluster, topology: Topology, settings: Settings) -> _CacheEntry:
+        cached, now = self._cache.get(cluster.name), time.monotonic()
         master = topology.instances.get(cluster.master_key)
         servers = (*((master,) if master is not None else ()), *topology.replicas_of(cluster.master_key))
-        if kept is not None and kept.settings is settings and kept.supposed.cluster == cluster:
-            if _are_same(servers, kept.servers):
-                return kept
-            if now - kept.made_at < _MOVED_SECONDS and _have_same_state(servers, kept.servers):
-                return kept
+        if cached is not None and cached.settings is settings and cached.supposed.cluster == cluster:
+            if _are_same_objects(servers, cached.servers):
+                return cached
+            if now - cached.made_at < _MAX_AGE_SECONDS and _have_same_state(servers, cached.servers):
+                return cached
         if len(servers) <= MANY_SERVERS:
             supposed = suppose_death(cluster, topology, settings)
         else:
             supposed = await asyncio.to_thread(suppose_death, cluster, topology, settings)
-        return _Kept(settings, servers, now, supposed)
+        return _CacheEntry(settings, servers, now, supposed)
 
 
-def _are_same(servers: Sequence[Instance], before: Sequence[Instance]) -> bool:
+def _are_same_objects(servers: Sequence[Instance], before: Sequence[Instance]) -> bool:
     return len(servers) == len(before) and all(map(is_, servers, before))
 
 

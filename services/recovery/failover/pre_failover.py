@@ -1,7 +1,7 @@
-"""Reads a cluster again after ``PreFailoverProcesses``, and checks that its failover is still due.
+"""Polls a cluster again after ``PreFailoverProcesses``, and checks that the failover is still needed.
 
-Such a hook may take an hour. It may apply transactions that only the binary logs of the dead master had, and
-register the server that is to be promoted. So everything that the choice depends on is read after it.
+These hooks can take an hour. They may apply transactions that were only in the dead master's binary logs, or
+register the candidate to promote. All inputs to the choice of candidate are therefore read afterwards.
 """
 
 from __future__ import annotations
@@ -30,20 +30,20 @@ _PAUSE_SECONDS = 0.2
 async def view_after_hooks(
     context: RecoveryContext, view: ClusterView, finding: ReplicationAnalysis, *, automatic: bool
 ) -> ClusterView:
-    """Raises ChangeRefusedError if the failover must not go on."""
-    after = await _read_again(context.runner.observer, view, finding.analyzed_instance_key)
-    if why := _why_not_any_more(context.preconditions, view, after, finding, automatic=automatic):
+    """Return the refreshed cluster view. Raises ChangeRefusedError if the failover must not continue."""
+    after = await _poll_cluster(context.runner.observer, view, finding.analyzed_instance_key)
+    if why := _why_abort(context.preconditions, view, after, finding, automatic=automatic):
         raise ChangeRefusedError(f"after PreFailoverProcesses: {why}")
     return replace(view, instances=after.instances, strays=after.strays, findings=after.findings)
 
 
-async def _read_again(views: FreshViews, view: ClusterView, failed: InstanceKey) -> ClusterView:
-    """With new polls of the replicas that answer; one of a server that hangs would cost a second."""
-    answering = tuple(one.key for one in view.replicas_of(failed) if one.is_last_check_valid)
-    deadline, keys = time.monotonic() + _READ_SECONDS, cycle((*answering, failed))
+async def _poll_cluster(views: FreshViews, view: ClusterView, failed: InstanceKey) -> ClusterView:
+    """Return a view with new polls of the reachable replicas. Polling a hung server would cost a second."""
+    reachable = tuple(replica.key for replica in view.replicas_of(failed) if replica.is_last_check_valid)
+    deadline, keys = time.monotonic() + _READ_SECONDS, cycle((*reachable, failed))
     while True:
         try:
-            return await views.fresh_view_of(next(keys), answering)
+            return await views.fresh_view_of(next(keys), reachable)
         except NodeError as error:
             if time.monotonic() > deadline:
                 text = f"the cluster could not be read again after PreFailoverProcesses: {error}"
@@ -51,7 +51,7 @@ async def _read_again(views: FreshViews, view: ClusterView, failed: InstanceKey)
         await asyncio.sleep(_PAUSE_SECONDS)
 
 
-def _why_not_any_more(
+def _why_abort(
     preconditions: Preconditions,
     before: ClusterView,
     after: ClusterView,
@@ -60,19 +60,21 @@ def _why_not_any_more(
     automatic: bool,
 ) -> str:
     if after.cluster.master_key != before.cluster.master_key:
-        return f"{after.cluster.master_key} is the master of the cluster now"
+        return f"{after.cluster.master_key} is now the master of the cluster"
     key = finding.analyzed_instance_key
-    again = _connected_again(before.replicas_of(key), after.replicas_of(key))
+    reconnected = _reconnected_replicas(before.replicas_of(key), after.replicas_of(key))
     master = after.instance(key)
-    if again and not (master is not None and master.is_last_check_valid and master.read_only):
-        return f"{key} is back: {', '.join(map(str, again))} replicate from it again"
+    if reconnected and not (master is not None and master.is_last_check_valid and master.read_only):
+        return f"{key} is reachable again, and these replicas reconnected: {', '.join(map(str, reconnected))}"
     if not automatic:
         return ""
-    now = next((one for one in after.findings if one.analyzed_instance_key == key), finding)
-    return str(preconditions.excluded(replace(after, cluster=before.cluster), now) or "")
+    current = next((entry for entry in after.findings if entry.analyzed_instance_key == key), finding)
+    return str(preconditions.excluded(replace(after, cluster=before.cluster), current) or "")
 
 
-def _connected_again(before: Iterable[Instance], after: Iterable[Instance]) -> tuple[InstanceKey, ...]:
-    """Receivers that had lost their connection. (Others may still believe in a master that hangs.)"""
-    lost = {one.key for one in before if one.receiver_state is not ThreadState.RUNNING}
-    return tuple(one.key for one in after if one.key in lost and one.receiver_state is ThreadState.RUNNING)
+def _reconnected_replicas(before: Iterable[Instance], after: Iterable[Instance]) -> tuple[InstanceKey, ...]:
+    """Return the replicas whose IO thread has reconnected. The others may not have noticed a hung master."""
+    lost = {peer.key for peer in before if peer.receiver_state is not ThreadState.RUNNING}
+    return tuple(
+        peer.key for peer in after if peer.key in lost and peer.receiver_state is ThreadState.RUNNING
+    )

@@ -1,10 +1,10 @@
-"""Sessions on the replicas of a master in doubt, so that a recovery finds them open.
+"""Opens sessions on the replicas of a suspect master in advance, so that a failover does not wait for them.
 
-A master that refuses connections, or has reset them, is dead as soon as a replica confirms it, some tens of
-milliseconds later: meanwhile the sessions can be opened. They change nothing, and hold the setup's lock on
-each server. If no recovery takes them they are closed, and not opened again before the master has answered.
+A master that refuses or resets connections is declared dead once a replica confirms it, which takes tens of
+milliseconds. The sessions are opened in that time. They change nothing, but hold the setup's lock on each
+server. Unused sessions are closed, and are not reopened until the master has been reachable again.
 
-Not if it does not answer at all: then a witness tests it first, in a session of its own.
+No sessions are opened if connections to the master time out: a witness tests it first, in its own session.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ from services.policies.recovery import timing
 
 __all__ = ["ReadySessions"]
 
-_KEPT_SECONDS = 2.0
+_EXPIRY_SECONDS = 2.0
 
 
 @dataclass(frozen=True, slots=True)
-class _Ready:
+class _Prepared:
     sessions: Sessions
     opening: asyncio.Future[None]
     term: int
@@ -39,11 +39,11 @@ class _Ready:
 
 
 class ReadySessions:
-    """Belongs to the leader's event loop."""
+    """Holds the pre-opened sessions of each cluster. Runs on the leader's event loop."""
 
     def __init__(self, settings: Callable[[], Settings]) -> None:
         self._settings = settings
-        self._ready: dict[str, _Ready] = {}
+        self._ready: dict[str, _Prepared] = {}
         self._done: set[InstanceKey] = set()
         self._closing = TaskSet()
         self._standby = StandbyConnections()
@@ -52,7 +52,7 @@ class ReadySessions:
         await self._standby.keep(keys, login(self._settings()))
 
     def consider(self, view: ClusterView, mandate: Mandate) -> None:
-        """Open them when the cluster's master begins to be in doubt. Returns at once."""
+        """Start opening sessions in the background when the cluster's master first becomes suspect."""
         master = view.instance(view.cluster.master_key)
         if master is None:
             return
@@ -62,23 +62,23 @@ class ReadySessions:
         elif master.key not in self._done:
             self._done.add(master.key)
             self._drop(view.cluster.id)
-            ready = self._opened(view, view.replicas_of(master.key), mandate)
+            ready = self._prepare(view, view.replicas_of(master.key), mandate)
             self._ready[view.cluster.id] = ready
-            seconds = _KEPT_SECONDS + round_trips.allowance(round_trips.LOGIN)
+            seconds = _EXPIRY_SECONDS + round_trips.allowance(round_trips.LOGIN)
             asyncio.get_running_loop().call_later(seconds, self._expire, view.cluster.id, ready)
 
     def take(
         self, view: ClusterView, replicas: tuple[Instance, ...], mandate: Mandate
     ) -> tuple[Sessions, asyncio.Future[None]]:
-        """Sessions on these replicas for a recovery, which closes them; and what to wait for."""
+        """Return sessions on the replicas, and a future for their opening. The caller must close them."""
         ready = self._ready.pop(view.cluster.id, None)
         if ready is not None and (ready.term, ready.keys) != (mandate.term, _keys(replicas)):
             self._close(ready)
             ready = None
-        ready = ready or self._opened(view, replicas, mandate)
+        ready = ready or self._prepare(view, replicas, mandate)
         return ready.sessions, ready.opening
 
-    def _opened(self, view: ClusterView, replicas: tuple[Instance, ...], mandate: Mandate) -> _Ready:
+    def _prepare(self, view: ClusterView, replicas: tuple[Instance, ...], mandate: Mandate) -> _Prepared:
         sessions = Sessions(
             login(self._settings()),
             mandate,
@@ -86,9 +86,9 @@ class ReadySessions:
             standby=self._standby,
         )
         opening = asyncio.ensure_future(sessions.prepare(replicas))
-        return _Ready(sessions, opening, mandate.term, _keys(replicas))
+        return _Prepared(sessions, opening, mandate.term, _keys(replicas))
 
-    def _expire(self, cluster_id: str, ready: _Ready) -> None:
+    def _expire(self, cluster_id: str, ready: _Prepared) -> None:
         if self._ready.get(cluster_id) is ready:
             self._drop(cluster_id)
 
@@ -97,7 +97,7 @@ class ReadySessions:
         if ready is not None:
             self._close(ready)
 
-    def _close(self, ready: _Ready) -> None:
+    def _close(self, ready: _Prepared) -> None:
         ready.opening.cancel()
         self._closing.start(ready.sessions.close())
 

@@ -1,1 +1,1 @@
-"""Starts the recoveries that promote no server."""
+"""Starts repairs, which are the recoveries that do not promote a server."""

@@ -1,4 +1,4 @@
-"""A recovery that promotes no server, as a change for the runner."""
+"""Implements a repair, a recovery without a promotion, as a change that the change runner executes."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from services.recovery.start_queue import Urgency
 
 __all__ = ["MASTER_FIRST", "RepairChange", "left_behind", "master_has_failed", "resume_repair", "run_rounds"]
 
-MASTER_FIRST = NoRecoveryReason("master", "the recovery of the cluster's master goes first", is_news=False)
+MASTER_FIRST = NoRecoveryReason("master", "the cluster's master must be recovered first", is_news=False)
 _ROUNDS_MAX = 20
 
 
@@ -45,18 +45,18 @@ class RepairChange(RecoveryChange):
         request: RecoveryRequest,
     ) -> None:
         super().__init__(context, view, finding, request)
-        self._repair, self._members = REPAIRS[finding.recovery], tuple(one.key for one in view.with_strays)
+        self._repair, self._members = REPAIRS[finding.recovery], tuple(peer.key for peer in view.with_strays)
         self._deposed: frozenset[InstanceKey] = frozenset()
         self.backoff_name = repair_name(view.cluster.id, self.subject)
         self.hooks_before = self.hooks_before if self._repair.runs_pre_hooks else ()
         self.left: str | None = None
-        """Once it has run: what it could not do."""
+        """A description of the replicas that could not be moved, or None until the repair has run."""
 
     def urgency(self) -> Urgency:
         return Urgency.NO_PROMOTION
 
     async def confirm(self) -> Registration:
-        self.finding = _still(await self._poll(), self.finding)
+        self.finding = _current_finding(await self._poll(), self.finding)
         self._deposed = await self.context.runner.deposed_masters()
         return Registration(entry_of(self.view, self.finding), self._repair.type, NOT_MASTER_RECOVERY)
 
@@ -70,12 +70,12 @@ class RepairChange(RecoveryChange):
         result = await run_rounds(
             run.env, self._repair, plan, self.view, poll=self._poll, stop_reason=run.lock.stop_reason
         )
-        self.left, conclusion = left_behind(result.failures.items()), _conclusion(self.context, run, result)
-        is_preempted = result.errors and run.lock.stop_reason()  # it begins again after the failover
+        self.left, conclusion = left_behind(result.failures.items()), _conclude(self.context, run, result)
+        is_preempted = result.errors and run.lock.stop_reason()  # it restarts after the failover
         return replace(conclusion, for_hooks=None) if is_preempted else conclusion
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
-        return replace(_conclusion(self.context, run, ChangeResult(errors=(why,))), for_hooks=None)
+        return replace(_conclude(self.context, run, ChangeResult(errors=(why,))), for_hooks=None)
 
     async def _poll(self) -> ClusterView:
         self.view = await self.context.runner.observer.fresh_view_of(self.subject, self._members)
@@ -85,7 +85,7 @@ class RepairChange(RecoveryChange):
 async def resume_repair(
     context: RecoveryContext, run: ChangeRun, entries: Sequence[JournalEntry]
 ) -> Conclusion:
-    """Complete the round that was begun. What is left after that is a failure of its own."""
+    """Complete the interrupted round of a repair. Any remaining problem is handled as a new failure."""
     resumed = OperationRun(run.env)
     outcome = await resumed.resume(entries)
     result = ChangeResult(
@@ -94,16 +94,16 @@ async def resume_repair(
         participants=resumed.plan.servers if resumed.plan is not None else (),
         errors=outcome.errors,
     )
-    return _conclusion(context, run, result)
+    return _conclude(context, run, result)
 
 
 @dataclass(slots=True)
 class _Progress:
-    """Of all rounds together."""
+    """The accumulated results of all rounds of a repair."""
 
     done: list[InstanceKey] = field(default_factory=list)
     failed: dict[tuple[InstanceKey, InstanceKey], str] = field(default_factory=dict)
-    """By server and the source that it was to have."""
+    """The error of each failed move, keyed by the server and its intended source."""
     first: InstanceKey = NO_KEY
     successor: InstanceKey = NO_KEY
     left: dict[InstanceKey, str] = field(default_factory=dict)
@@ -147,7 +147,7 @@ async def run_rounds(
     poll: Callable[[], Awaitable[ClusterView]],
     stop_reason: Callable[[], str],
 ) -> ChangeResult:
-    """Until a plan has no steps. What fails in one round is done otherwise in the next, if it can be."""
+    """Plan and run rounds until no steps remain. Each round tries alternatives to the steps that failed."""
     progress, number = _Progress(), 0
     for _ in range(_ROUNDS_MAX):
         plan = plan_of(view, Rounds(progress.failed, progress.first))
@@ -169,7 +169,7 @@ async def run_rounds(
     return progress.result(repair)
 
 
-def _conclusion(context: RecoveryContext, run: ChangeRun, result: ChangeResult) -> Conclusion:
+def _conclude(context: RecoveryContext, run: ChangeRun, result: ChangeResult) -> Conclusion:
     repair, errors = REPAIR_TYPES[run.recovery.type], "; ".join(result.errors)
     name = repair_name(run.recovery.analysis_entry.cluster_id, run.subject)
 
@@ -187,48 +187,48 @@ def _conclusion(context: RecoveryContext, run: ChangeRun, result: ChangeResult) 
 
     return Conclusion(
         outcome=outcome_of(result, is_successful=result.has_successor),
-        summary=_summary_of(repair, result, run.subject, run.seconds),
+        summary=_summarize(repair, result, run.subject, run.seconds),
         refusal="" if result.has_successor else errors or "nothing could be done",
         for_hooks=result,
         afterwards=afterwards,
-        blocks=repair.blocks and not result.failures,  # what was left behind is moved as soon as it can be
+        blocks=repair.blocks and not result.failures,  # lost replicas are moved as soon as possible
     )
 
 
 def left_behind(left: Iterable[tuple[InstanceKey, str]]) -> str:
-    """In words, the same for the same replicas and reasons."""
+    """Describe the lost replicas. The same replicas and reasons always produce the same text."""
     return "; ".join(f"{key} is lost: {why}" for key, why in sorted(left))
 
 
-def _summary_of(repair: Repair, result: ChangeResult, key: InstanceKey, took: float) -> str:
-    """The result in one line, for the audit and the events."""
+def _summarize(repair: Repair, result: ChangeResult, key: InstanceKey, took: float) -> str:
+    """Summarize the repair in one line for the audit log and the event log."""
     if not result.has_successor:
         return f"the recovery of {key} failed: {'; '.join(result.errors) or 'nothing could be done'}"
     if not repair.moves_replicas:
         return f"{repair.done} {key} in {took:.3f} s"
     moved = ", ".join(map(str, result.participants))
-    message = f"replicas of {key} replicate again after {took:.3f} s, most from {result.successor}: {moved}"
+    message = f"re-pointed replicas of {key} in {took:.3f} s, most of them to {result.successor}: {moved}"
     return f"{message}; {left_behind(result.failures.items())}" if result.failures else message
 
 
 def master_has_failed(view: ClusterView) -> bool:
-    """Also if co-masters swapped roles so recently that the read-only one is still recorded as the master."""
+    """Return whether the master has failed, even if a recent co-master role swap is not recorded yet."""
     master = view.instance(view.cluster.master_key)
     is_passive = master is not None and master.read_only
     return any(
-        replaces_master(view, one)
-        or (is_passive and one.recovery is RecoveryKind.DEAD_CO_MASTER and not one.is_read_only)
-        for one in view.findings
-        if one.actionable
+        replaces_master(view, finding)
+        or (is_passive and finding.recovery is RecoveryKind.DEAD_CO_MASTER and not finding.is_read_only)
+        for finding in view.findings
+        if finding.actionable
     )
 
 
-def _still(view: ClusterView, finding: ReplicationAnalysis) -> ReplicationAnalysis:
-    """The same failure as it is seen now."""
+def _current_finding(view: ClusterView, finding: ReplicationAnalysis) -> ReplicationAnalysis:
+    """Return the same failure from a newer view. Refuse the repair if it has ended or the master failed."""
     key = finding.analyzed_instance_key
     if master_has_failed(view):
         raise ChangeRefusedError(str(MASTER_FIRST))
-    for one in view.findings:
-        if one.analyzed_instance_key == key and one.actionable and one.recovery is finding.recovery:
-            return one
-    raise ChangeRefusedError(f"{finding.analysis} of {key} is over")
+    for latest in view.findings:
+        if latest.analyzed_instance_key == key and latest.actionable and latest.recovery is finding.recovery:
+            return latest
+    raise ChangeRefusedError(f"{finding.analysis} of {key} has already cleared")

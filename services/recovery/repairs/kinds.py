@@ -1,4 +1,4 @@
-"""The recoveries that promote no server: what each is called, how it is planned, and what runs around it."""
+"""Defines each kind of repair: its stored name, its planner, and its hook and blocking behaviour."""
 
 from __future__ import annotations
 
@@ -32,46 +32,46 @@ Planner = Callable[[InstanceKey, Servers, Rounds], Plan]
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Repair:
     type: str
-    """As the store has it, beside ``MASTER_RECOVERY``."""
+    """The recovery type as recorded in the store. Failovers use ``MASTER_RECOVERY``."""
     planner: Callable[[EffectiveSettings], Planner]
     moves_replicas: bool = False
-    """One that was moved is a success, and the others are lost."""
+    """Whether the repair moves replicas. It succeeds if any replica moves; the rest are reported as lost."""
     done: str = ""
-    """What was done to a master, in words."""
+    """The phrase that precedes the master's name in the summary of a successful repair."""
     runs_pre_hooks: bool = True
     blocks: bool = True
-    """A success blocks automatic ones of the same server, and of its successor, for
-    RecoveryPeriodBlockSeconds."""
+    """Whether success blocks automatic repairs of the same server and of its successor for
+    ``RecoveryPeriodBlockSeconds``."""
 
 
-def _always(planner: Planner) -> Callable[[EffectiveSettings], Planner]:
+def _constant(planner: Planner) -> Callable[[EffectiveSettings], Planner]:
     return lambda _settings: planner
 
 
-def _semi_sync(settings: EffectiveSettings) -> Planner:
+def _semi_sync_planner(settings: EffectiveSettings) -> Planner:
     return partial(plan_semi_sync, exact=settings.EnforceExactSemiSyncReplicas)
 
 
 _SEMI_SYNC = Repair(
     type="SemiSyncRecovery",
-    planner=_semi_sync,
-    done="changed which replicas acknowledge for",
+    planner=_semi_sync_planner,
+    done="changed the semi-sync replicas of",
     runs_pre_hooks=False,
     blocks=False,
 )
 
 REPAIRS: Mapping[RecoveryKind, Repair] = {
     RecoveryKind.DEAD_INTERMEDIATE_MASTER: Repair(
-        type="IntermediateMasterRecovery", planner=_always(plan_for_intermediate), moves_replicas=True
+        type="IntermediateMasterRecovery", planner=_constant(plan_for_intermediate), moves_replicas=True
     ),
     RecoveryKind.DEAD_CO_MASTER: Repair(
-        type="CoMasterRecovery", planner=_always(plan_for_co_master), moves_replicas=True
+        type="CoMasterRecovery", planner=_constant(plan_for_co_master), moves_replicas=True
     ),
     RecoveryKind.DEAD_GROUP_MEMBER: Repair(
-        type="ReplicationGroupMemberRecovery", planner=_always(plan_for_group_member), moves_replicas=True
+        type="ReplicationGroupMemberRecovery", planner=_constant(plan_for_group_member), moves_replicas=True
     ),
     RecoveryKind.SET_WRITEABLE: Repair(
-        type="ReadOnlyMasterRecovery", planner=_always(plan_opening), done="opened"
+        type="ReadOnlyMasterRecovery", planner=_constant(plan_opening), done="disabled read_only on"
     ),
     RecoveryKind.LOCKED_SEMI_SYNC: _SEMI_SYNC,
     RecoveryKind.EXACT_SEMI_SYNC: _SEMI_SYNC,
@@ -86,10 +86,10 @@ def plan_repair(
     view: ClusterView,
     before: Rounds = NO_ROUNDS,
 ) -> Plan:
-    """The next round."""
+    """Plan the next round of a repair, and check that the plan is safe."""
     key, servers = finding.analyzed_instance_key, operation_policy(settings, "").servers(view.with_strays)
     plan = REPAIRS[finding.recovery].planner(settings)(key, servers, before)
-    # A master that waits for its replicas is no worse than a read-only one.
+    # A master whose commits wait for semi-sync replicas is no worse than a read-only master.
     checked = reviewed(
         plan, view.instances, deposed, may_block=finding.recovery is RecoveryKind.SET_WRITEABLE
     )
@@ -97,7 +97,7 @@ def plan_repair(
 
 
 def replaces_master(view: ClusterView, finding: ReplicationAnalysis) -> bool:
-    """Whether another server has to be promoted. Of two co-masters one is the cluster's master."""
+    """Return whether the finding requires a promotion. Only one of two co-masters is the cluster's master."""
     if finding.recovery is RecoveryKind.DEAD_CO_MASTER:
         return view.cluster.master_key == finding.analyzed_instance_key
     return finding.recovery in (RecoveryKind.DEAD_MASTER, RecoveryKind.LOST_DATA)

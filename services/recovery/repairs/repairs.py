@@ -1,8 +1,7 @@
-"""Recoveries that promote no server: replicas of a dead server get another source, a master is opened, or
-more or fewer replicas acknowledge.
+"""Starts repairs: re-pointing orphaned replicas, making a master writable, or adjusting semi-sync replicas.
 
-They hold their cluster as an operation does. So the recovery of the cluster's master goes first: it ends a
-repair after the stage that runs, and the repair begins again when there is a master.
+A repair locks its cluster as an operation does, so a master failover takes precedence. The failover
+stops the repair after its current stage, and the repair restarts once the cluster has a master.
 """
 
 from __future__ import annotations
@@ -25,26 +24,26 @@ from services.recovery.repairs.kinds import plan_repair
 
 __all__ = ["Repairs"]
 
-_NO_ID = NoRecoveryReason("identity", "the cluster has no identity yet", is_news=False)
+_NO_ID = NoRecoveryReason("identity", "the cluster has no id yet", is_news=False)
 _PRIORITIES_SECONDS = 2.0
 _PRIORITIES = NoRecoveryReason(
-    "priorities", "waiting for what DetectSemiSyncEnforcedQuery returns on each replica", is_news=False
+    "priorities", "waiting for the result of DetectSemiSyncEnforcedQuery on each replica", is_news=False
 )
-"""A server is classified a moment after its first poll. Nobody waits because too many acknowledge."""
+"""Priorities are read just after the first poll. Waiting is safe: extra semi-sync replicas block nothing."""
 
 
 class Repairs:
-    """Belongs to the leader's event loop."""
+    """Handles automatic and requested repairs on the leader's event loop."""
 
     def __init__(self, context: RecoveryContext) -> None:
         self._context, self._runner, self._preconditions = context, context.runner, context.preconditions
         self._left: dict[InstanceKey, str] = {}
-        """What the last attempt could not do, and why: it is not tried again before that changes."""
+        """The replicas that the last attempt could not move, and why. A retry waits until this changes."""
 
     def consider(
         self, view: ClusterView, finding: ReplicationAnalysis, mandate: Mandate
     ) -> NoRecoveryReason | None:
-        """Begin what is due, or return the reason why not. None also while one runs."""
+        """Start a repair, or return why it cannot start. Return None if it is started or running."""
         if self._running(view, finding) is not None:
             return None
         why = self._why_not(view, finding)
@@ -59,10 +58,10 @@ class Repairs:
             return MASTER_FIRST
         settings = self._runner.settings_of(view)
         why = (
-            _left_to_policy(view, finding, settings)
-            or _switched_off(finding, settings)
+            _durability_policy_reason(view, finding, settings)
+            or _disabled_reason(finding, settings)
             or self._preconditions.why_not_repair(view, finding)
-            or self._awaits_priorities(finding)
+            or self._priorities_pending_reason(finding)
         )
         if why is not None:
             return why
@@ -70,21 +69,21 @@ class Repairs:
             return NoRecoveryReason("held", str(lock), is_news=False)
         if not self._runner.locks.is_free(view.cluster.id, RepairChange.state):
             return MASTER_FIRST
-        return self._nothing_new(view, finding)
+        return self._no_work_reason(view, finding)
 
-    def _awaits_priorities(self, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+    def _priorities_pending_reason(self, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         lasted = self._preconditions.lasted_for(finding.analyzed_instance_key)
         is_early = finding.recovery is RecoveryKind.EXACT_SEMI_SYNC and lasted < _PRIORITIES_SECONDS
         return _PRIORITIES if is_early else None
 
-    def _nothing_new(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
-        """There is nothing to do, or nothing that the last attempt could not do either."""
+    def _no_work_reason(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+        """Return a reason if there is nothing to do, or only work that the last attempt could not do."""
         key = finding.analyzed_instance_key
         plan = plan_repair(finding, self._runner.settings_of(view), frozenset(), view)
         if plan.steps:
             return only_observed(plan.summary) if self._runner.observes_only else None
         if not plan.left_out or self._runner.observes_only:
-            return NoRecoveryReason("done", "no replica is left to be moved", is_news=False)
+            return NoRecoveryReason("done", "there are no replicas left to move", is_news=False)
         left = left_behind(plan.left_out.items())
         return NoRecoveryReason("left", left) if self._left.get(key) == left else None
 
@@ -102,19 +101,19 @@ class Repairs:
     ) -> ActiveChange:
         change = RepairChange(self._context, view, finding, request)
 
-        def ended(_task: object) -> None:
+        def on_done(_task: object) -> None:
             if change.left is not None:
                 self._left[change.subject] = change.left
 
         active = change.start(mandate)
-        active.task.add_done_callback(ended)
+        active.task.add_done_callback(on_done)
         self._context.detections.report(view, finding, skip_hooks=request.skip_hooks)
         return active
 
     async def request(
         self, view: ClusterView, finding: ReplicationAnalysis, request: RecoveryRequest, mandate: Mandate
     ) -> Recovery:
-        """Without the preconditions of automatic repairs. Raises ChangeRefusedError."""
+        """Run a requested repair, skipping the automatic preconditions. Raises ChangeRefusedError."""
         if not view.cluster.id:
             raise ChangeRefusedError(str(_NO_ID))
         return await (self._running(view, finding) or self._start(view, finding, request, mandate)).result()
@@ -124,26 +123,26 @@ class Repairs:
             self._left.pop(key, None)
 
     def reset(self) -> None:
-        """A new term, or an operator acknowledged recoveries."""
+        """Forget earlier attempts, after a new term starts or an operator acknowledges recoveries."""
         self._left.clear()
 
 
-def _left_to_policy(
+def _durability_policy_reason(
     view: ClusterView, finding: ReplicationAnalysis, settings: EffectiveSettings
 ) -> NoRecoveryReason | None:
-    """A managed policy includes these repairs, and enables semi-sync before it makes a master writable."""
+    """Return a reason if ``DurabilityPolicy`` covers the repair. It enables semi-sync before writes."""
     master = view.instance(finding.analyzed_instance_key)
     is_included = finding.recovery in (RecoveryKind.LOCKED_SEMI_SYNC, RecoveryKind.EXACT_SEMI_SYNC) or (
         finding.recovery is RecoveryKind.SET_WRITEABLE and master is not None and awaits_reopening(master)
     )
     if settings.DurabilityPolicy == "unmanaged" or not is_included:
         return None
-    text = f"DurabilityPolicy handles it, with OnLastReplicaLost {settings.OnLastReplicaLost}"
+    text = f"this is handled by DurabilityPolicy (OnLastReplicaLost is {settings.OnLastReplicaLost})"
     return NoRecoveryReason("policy", text, is_news=False)
 
 
-def _switched_off(finding: ReplicationAnalysis, settings: EffectiveSettings) -> NoRecoveryReason | None:
-    """The other kinds have filters, or are found only if they are switched on."""
+def _disabled_reason(finding: ReplicationAnalysis, settings: EffectiveSettings) -> NoRecoveryReason | None:
+    """Return a reason if this repair is disabled. Other kinds have filters, or are detected only if on."""
     is_on = settings.RecoverLockedSemiSyncMaster or settings.EnforceExactSemiSyncReplicas
     if finding.recovery is not RecoveryKind.LOCKED_SEMI_SYNC or is_on:
         return None

@@ -1,9 +1,9 @@
-"""Asks the raft members what they see of a master that seems dead (``RaftQuorumOfEyes``).
+"""Implements the failure quorum: the raft members must agree that a master is dead (``RaftQuorumOfEyes``).
 
-Each connects to the master and some of its replicas, and so does this one; ``analysis.majority`` judges. If
-no majority sees it dead, the finding is *DisputedMaster*: nothing is done, and the members are asked again
-after 1, 2, 4 … s. They are asked as soon as the master is in doubt, while sessions are opened and the
-replicas polled: most have answered by the time that the recovery could begin.
+Every member, including this one, connects to the master and some of its replicas, and ``analysis.majority``
+evaluates the results. Without a majority the finding becomes *DisputedMaster*: no recovery starts, and the
+query is repeated after 1, 2, 4 … seconds. The first query is sent as soon as the master is suspect, while
+sessions are opened and replicas are polled, so most members have replied before the recovery could start.
 """
 
 from __future__ import annotations
@@ -28,30 +28,30 @@ from services.recovery.silent_master.own_view import REPLICAS_MAX, question_abou
 
 __all__ = ["AskMembers", "Disputed", "MemberViews"]
 
-_ASK_SECONDS = 0.5  # in all, plus the round trips
+_ASK_SECONDS = 0.5  # total, excluding the allowance for round trips
 _ASK_ROUND_TRIPS = round_trips.LOGIN + 2
 _ASK_SECONDS_MAX = _ASK_SECONDS + _ASK_ROUND_TRIPS * round_trips.SECONDS_MAX
-_FRESH_ROUND_TRIPS = 4  # for the question and a connection that fails
+_FRESH_ROUND_TRIPS = 4  # the query and one failed connection
 _FRESH_SECONDS = 1.0
-"""So old an agreement may be when a recovery begins: if the master hangs, the members are asked before the
-witness, which takes longer."""
-_AGAIN_SECONDS = (1.0, 60.0)
+"""The maximum age of a quorum result at the start of a recovery. If the master hangs, the members are queried
+before the slower witness test."""
+_BACKOFF_SECONDS = (1.0, 60.0)
 _PROMOTES = frozenset({RecoveryKind.DEAD_MASTER, RecoveryKind.DEAD_CO_MASTER})
 _DISPUTED = AnalysisCode.DISPUTED_MASTER
 _DISPUTED_BEFORE = NoRecoveryReason(
-    "disputed", "a majority of the raft members did not see it dead a moment ago", is_news=False
+    "disputed", "a majority of the raft members did not confirm the failure at the last check", is_news=False
 )
 _log = structlog.get_logger(__name__)
 
 AskMembers = Callable[[bytes, float, Callable[[str, bytes], bool]], Awaitable[None]]
-"""Ask all other members: the question, for how many seconds, and what receives each answer until it returns
-True. As ``raft.member_queries``."""
+"""A function that queries all other members, like ``raft.member_queries``. It takes the query, a timeout in
+seconds, and a callback that receives each reply until it returns True."""
 Disputed = Callable[[InstanceKey, tuple[str, ...]], None]
-"""Receives a dispute with what each member saw; without that, its end."""
+"""A callback that receives a disputed master and each member's observation. An empty tuple ends a dispute."""
 
 
 @dataclass(slots=True)
-class _Question:
+class _Query:
     at: float
     agreement: asyncio.Task[Agreement]
 
@@ -64,7 +64,7 @@ class _Dispute:
 
 
 class MemberViews:
-    """Belongs to the leader's event loop. ``own`` is this node's name among the voting ``members``."""
+    """Runs the failure quorum on the leader's event loop. ``own`` names this node among the ``members``."""
 
     def __init__(
         self,
@@ -76,15 +76,15 @@ class MemberViews:
     ) -> None:
         self._members, self._own = members, own
         self._ask_members, self._settings, self._disputed = ask, settings, disputed
-        self._questions: dict[InstanceKey, _Question] = {}
-        self._doubted: set[InstanceKey] = set()
+        self._queries: dict[InstanceKey, _Query] = {}
+        self._suspected: set[InstanceKey] = set()
         self._disputes: dict[InstanceKey, _Dispute] = {}
         self._reconsidered: set[InstanceKey] = set()
         self._tasks = TaskSet()
 
     @classmethod
     def of_one(cls, settings: Callable[[], Settings]) -> MemberViews:
-        """Of a node that is no raft member: it decides alone."""
+        """Create an instance for a node without raft, which decides alone."""
 
         async def ask_none(*_: object) -> None: ...
 
@@ -95,60 +95,59 @@ class MemberViews:
         return len(self._members()) > 1 and self._settings().RaftQuorumOfEyes
 
     def decide_on(self, finding: ReplicationAnalysis) -> bool:
-        """Whether this failure is recovered only if a majority sees it."""
+        """Return whether a majority of the members must confirm this failure before it is recovered."""
         return self.is_enabled and finding.recovery in _PROMOTES
 
     def reset(self) -> None:
-        """A new term."""
+        """Forget the disputes and suspect masters at the start of a new term."""
         self._disputes.clear()
-        self._doubted.clear()
+        self._suspected.clear()
 
     def ask_early(self, view: ClusterView) -> None:
-        """Ask when the cluster's master begins to be in doubt. Returns at once."""
+        """Query the members in the background when the cluster's master first becomes suspect."""
         master = view.instance(view.cluster.master_key)
         if master is None or not self.is_enabled:
             return
         if not master.last_check_outcome.is_silence:
-            self._doubted.discard(master.key)
-        elif master.key not in self._doubted:
-            self._doubted.add(master.key)
-            self._ask(view, master.key)
+            self._suspected.discard(master.key)
+        elif master.key not in self._suspected:
+            self._suspected.add(master.key)
+            self._start_query(view, master.key)
 
     def undisputed(self, findings: Iterable[ReplicationAnalysis]) -> tuple[ReplicationAnalysis, ...]:
-        """The findings without the failures that the members have yet to agree on."""
-        return tuple(one for one in findings if not (one.actionable and self.decide_on(one)))
+        """Return the findings, excluding the failures that the members still have to confirm."""
+        return tuple(finding for finding in findings if not (finding.actionable and self.decide_on(finding)))
 
     def why_not(self, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
-        """Why the members are not asked about this failure now, None if they may be."""
+        """Return why the members cannot be queried about this failure yet, or None if they can."""
         key = finding.analyzed_instance_key
         dispute = self._disputes.get(key)
         if not self.decide_on(finding) or dispute is None or time.monotonic() >= dispute.not_before:
             return None
-        self._disputed(key, dispute.facts)  # again, for a Topology that was restarted meanwhile
+        self._disputed(key, dispute.facts)  # repeated in case the Topology actor has restarted
         return _DISPUTED_BEFORE
 
     def consider(self, view: ClusterView) -> None:
-        """Ask as soon as the master is in doubt, so that a recovery need not wait; and again about a disputed
-        one. Returns at once."""
+        """Query the members in the background about a suspect or disputed master, ahead of any recovery."""
         self.ask_early(view)
         for finding in view.findings:
             if finding.analysis == _DISPUTED:
                 self.reconsider(view, finding)
 
     def reconsider(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
-        """While a dispute lasts: ask again when the pause is over. Returns at once."""
+        """Query the members about a disputed master again in the background, once the backoff has elapsed."""
         key = finding.analyzed_instance_key
         if not self.is_enabled:
             self._disputes.pop(key, None)
             self._disputed(key, ())
         elif self._is_due(key) and key not in self._reconsidered:
             self._reconsidered.add(key)
-            self._tasks.start(self._settle(view, key))
+            self._tasks.start(self._recheck_dispute(view, key))
 
-    async def _settle(self, view: ClusterView, key: InstanceKey) -> None:
+    async def _recheck_dispute(self, view: ClusterView, key: InstanceKey) -> None:
         try:
             if (await self.agree(view, key)).is_dead:
-                self._disputed(key, ())  # an earlier Leader process may have reported it
+                self._disputed(key, ())  # an earlier Leader process may have reported the dispute
         finally:
             self._reconsidered.discard(key)
 
@@ -157,36 +156,38 @@ class MemberViews:
         return dispute is None or time.monotonic() >= dispute.not_before
 
     def healthy(self, keys: Collection[InstanceKey], findings: Iterable[ReplicationAnalysis]) -> None:
-        """These servers have no failure that is acted upon; it may still be disputed."""
+        """End the disputes about the servers in ``keys``, except those still reported as DisputedMaster."""
         disputed = {
-            one.analyzed_instance_key for one in findings if one.analysis == AnalysisCode.DISPUTED_MASTER
+            entry.analyzed_instance_key
+            for entry in findings
+            if entry.analysis == AnalysisCode.DISPUTED_MASTER
         }
         for key in (self._disputes.keys() & set(keys)) - disputed:
             del self._disputes[key]
             self._disputed(key, ())
 
     async def agree(self, view: ClusterView, key: InstanceKey) -> Agreement:
-        """Whether a majority sees this master dead, as of now or a moment ago."""
-        question = self._questions.get(key)
+        """Return whether a majority considers the master dead. A very recent confirmation is reused."""
+        query = self._queries.get(key)
         agreement = None
         fresh = _FRESH_SECONDS + round_trips.allowance(_FRESH_ROUND_TRIPS)
-        if question is not None and time.monotonic() - question.at <= fresh:
-            agreement = await asyncio.shield(question.agreement)
-        if agreement is None or not agreement.is_dead:  # it may have changed since
-            agreement = await asyncio.shield(self._ask(view, key))
+        if query is not None and time.monotonic() - query.at <= fresh:
+            agreement = await asyncio.shield(query.agreement)
+        if agreement is None or not agreement.is_dead:  # the master may have failed since
+            agreement = await asyncio.shield(self._start_query(view, key))
         if agreement.is_dead:
             self._disputes.pop(key, None)
         else:
-            self._dispute(key, agreement.facts)
+            self._record_dispute(key, agreement.facts)
         return agreement
 
-    def _ask(self, view: ClusterView, key: InstanceKey) -> asyncio.Task[Agreement]:
-        near = sorted(view.replicas_of(key), key=lambda one: (not one.is_last_check_valid, one.key))
-        task = self._tasks.start(self._ask_all(key, [one.key for one in near[:REPLICAS_MAX]]))
-        self._questions[key] = _Question(time.monotonic(), task)
+    def _start_query(self, view: ClusterView, key: InstanceKey) -> asyncio.Task[Agreement]:
+        peers = sorted(view.replicas_of(key), key=lambda peer: (not peer.is_last_check_valid, peer.key))
+        task = self._tasks.start(self._query_members(key, [peer.key for peer in peers[:REPLICAS_MAX]]))
+        self._queries[key] = _Query(time.monotonic(), task)
         return task
 
-    async def _ask_all(self, master: InstanceKey, replicas: Sequence[InstanceKey]) -> Agreement:
+    async def _query_members(self, master: InstanceKey, replicas: Sequence[InstanceKey]) -> Agreement:
         views: dict[str, MemberView] = {}
         settled = asyncio.Event()
 
@@ -196,24 +197,24 @@ class MemberViews:
                 settled.set()
             return settled.is_set()
 
-        def answered(member: str, answer: bytes) -> bool:
+        def on_reply(member: str, answer: bytes) -> bool:
             try:
                 return add(member, view_from(answer))
             except (ValueError, KeyError, TypeError) as error:
-                _log.warning("a raft member sent an invalid answer", member=member, reason=repr(error))
+                _log.warning("a raft member sent an invalid reply", member=member, reason=repr(error))
                 return False
 
-        async def others() -> None:
-            await self._ask_members(question_about(master, replicas), _ASK_SECONDS_MAX, answered)
+        async def query_others() -> None:
+            await self._ask_members(question_about(master, replicas), _ASK_SECONDS_MAX, on_reply)
 
-        async def own() -> None:
+        async def check_locally() -> None:
             add(self._own, await view_of(master, replicas, login(self._settings())))
 
-        asking: asyncio.Future[Any] = asyncio.gather(others(), own())
+        asking: asyncio.Future[Any] = asyncio.gather(query_others(), check_locally())
         deciding: asyncio.Future[Any] = asyncio.ensure_future(settled.wait())
         try:
             await asyncio.wait({asking, deciding}, timeout=_ASK_SECONDS, return_when=asyncio.FIRST_COMPLETED)
-            # Computed only now: this member's own connections have just measured the servers.
+            # Computed here, because this member's own connections have just measured the round-trip times.
             if more := round_trips.allowance(_ASK_ROUND_TRIPS):
                 await asyncio.wait({asking, deciding}, timeout=more, return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -223,16 +224,16 @@ class MemberViews:
                 await asking
             except asyncio.CancelledError:
                 pass
-            except Exception:  # a defect of ours: the missing answers do not count
-                _log.exception("the raft members could not be asked", instance=str(master))
+            except Exception:  # a bug in orchestray; the missing replies do not count
+                _log.exception("could not query the raft members", instance=str(master))
         return judge(self._members(), views)
 
-    def _dispute(self, key: InstanceKey, facts: tuple[str, ...]) -> None:
+    def _record_dispute(self, key: InstanceKey, facts: tuple[str, ...]) -> None:
         before = self._disputes.get(key)
-        longest = min(_AGAIN_SECONDS[1], float(self._settings().RecoveryRetryMaxSeconds))
-        pause = min(max(_AGAIN_SECONDS[0], 2 * before.pause if before else 0.0), longest)
+        longest = min(_BACKOFF_SECONDS[1], float(self._settings().RecoveryRetryMaxSeconds))
+        pause = min(max(_BACKOFF_SECONDS[0], 2 * before.pause if before else 0.0), longest)
         self._disputes[key] = _Dispute(facts, pause, time.monotonic() + pause)
-        _log.info("a master is disputed", instance=str(key), facts="; ".join(facts))
+        _log.info("the failure of a master is disputed", instance=str(key), facts="; ".join(facts))
         self._disputed(key, facts)
 
     async def stop(self) -> None:

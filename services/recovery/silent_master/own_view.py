@@ -1,7 +1,7 @@
-"""What one raft member sees of a master: it connects to it, and to some of its replicas.
+"""Checks whether this raft member can connect to a master and to some of its replicas.
 
-The acting node does this itself, and sends the other members a question; each answers with its own view. Both
-are JSON, and members of different versions exchange them.
+The leader runs this check itself, and sends the other members a query to do the same. The query and the reply
+are JSON, and are exchanged between members of different versions.
 """
 
 from __future__ import annotations
@@ -28,35 +28,36 @@ _logins = TaskSet()
 
 
 async def view_of(master: InstanceKey, replicas: Sequence[InstanceKey], login: Login) -> MemberView:
-    """Connect to all of them at once; return once the master, and one replica that answers, is known."""
+    """Connect to all servers at once. If the master is unreachable, wait for one reachable replica."""
     dialled = replicas[:REPLICAS_MAX]
-    at_master = asyncio.ensure_future(_dial(master, login))
+    master_check = asyncio.ensure_future(_try_connect(master, login))
     waiting = {asyncio.ensure_future(_is_reachable(key, login)) for key in dialled}
-    every: list[asyncio.Task[Any]] = [at_master, *waiting]
+    tasks: list[asyncio.Task[Any]] = [master_check, *waiting]
     reached = 0
     try:
-        outcome, error = await at_master
+        outcome, error = await master_check
         if not outcome.is_answer:
             while waiting and not reached:
                 done, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
                 reached += sum(task.result() for task in done)
         return MemberView(outcome=outcome, error=error, reached=reached, dialled=len(dialled), at=utc_now())
     finally:
-        for task in every:
+        for task in tasks:
             task.cancel()
-        await asyncio.gather(*every, return_exceptions=True)
+        await asyncio.gather(*tasks, return_exceptions=True)
 
 
 async def _is_reachable(key: InstanceKey, login: Login) -> bool:
-    """Known at the greeting. The login goes on: aborted handshakes count towards ``max_connect_errors``."""
+    """Return whether the server is reachable, as soon as its greeting arrives. The login continues in the
+    background, because aborted handshakes count towards ``max_connect_errors``."""
     known = asyncio.Event()
-    task = _logins.start(_dial(key, login, known.set))
+    task = _logins.start(_try_connect(key, login, known.set))
     task.add_done_callback(lambda _: known.set())
     await known.wait()
     return not task.done() or task.result()[0].is_answer
 
 
-async def _dial(
+async def _try_connect(
     key: InstanceKey, login: Login, greeted: Callable[[], None] = lambda: None
 ) -> tuple[CheckOutcome, str]:
     try:
@@ -68,12 +69,12 @@ async def _dial(
 
 
 async def answer_with(login: Login, question: bytes) -> bytes:
-    """This member's answer to another one's question. Raises ValueError if it is none."""
+    """Run the check that another member requests, and return the reply. Raises ValueError if invalid."""
     asked = json.loads(question)
     if not isinstance(asked, dict) or asked.get("ask") != "look":
-        raise ValueError("this is a question of another version of orchestray")
+        raise ValueError("the query comes from a different version of orchestray")
     seen = await view_of(
-        InstanceKey(*asked["master"]), [InstanceKey(*one) for one in asked["replicas"]], login
+        InstanceKey(*asked["master"]), [InstanceKey(*pair) for pair in asked["replicas"]], login
     )
     return json.dumps(
         {"outcome": seen.outcome.value, "error": seen.error, "reached": seen.reached, "dialled": seen.dialled}
@@ -89,7 +90,7 @@ def _pair(key: InstanceKey) -> list[Any]:
 
 
 def view_from(answer: bytes) -> MemberView:
-    """Another member's view. Raises ValueError, KeyError or TypeError if the answer has none."""
+    """Parse another member's reply. Raises ValueError, KeyError or TypeError if it is malformed."""
     values = json.loads(answer)
     return MemberView(
         outcome=CheckOutcome(values["outcome"]),

@@ -19,7 +19,7 @@ __all__ = ["Traffic", "replies", "wait_for_acknowledgement"]
 _TIMEOUT_SECONDS = 2.0
 _RETRY_SECONDS = 1.0
 _ACKNOWLEDGEMENT_SECONDS = 1.5
-"""A MySQL master that had no semi-sync replica reads the acknowledgements of a new one after up to 1 s."""
+"""A MySQL master that had no semi-sync replica takes up to 1 s to read a new replica's acknowledgements."""
 _POLL_SECONDS = 0.05
 
 
@@ -31,7 +31,7 @@ class _Reading(NamedTuple):
 
 
 class Traffic:
-    """What one replica receives from its master. Keeps a connection until `close`."""
+    """Monitors the traffic that a replica receives from its master. Holds a connection until `close`."""
 
     def __init__(self, replica: Instance, login: Login) -> None:
         self._replica = replica
@@ -40,7 +40,7 @@ class Traffic:
         self._last: _Reading | None = None
 
     async def has_advanced(self) -> bool:
-        """Whether the replica has connected, or received events or a heartbeat, since the last call."""
+        """Return whether the replica connected or received an event or heartbeat since the last call."""
         last = self._last
         try:
             now = await self._read()
@@ -78,7 +78,7 @@ class Traffic:
 
 
 async def replies(master: InstanceKey, login: Login, *, timeout: float) -> bool:
-    """Whether the server answers a new connection, even with an error."""
+    """Return whether the server responds to a new connection, even with an error."""
     try:
         connection = await Connection.open(master, login, timeout=timeout)
     except ConnectError as error:
@@ -88,7 +88,7 @@ async def replies(master: InstanceKey, login: Login, *, timeout: float) -> bool:
 
 
 async def wait_for_acknowledgement(master: Instance, login: Login) -> None:
-    """Return when no commit waits on the master or one is acknowledged, but at the latest after a limit."""
+    """Wait, for a limited time, until a commit on the master is acknowledged or none is waiting."""
     if not master.semi_sync_master_enabled:
         return
     waiting, done = (

@@ -1,11 +1,11 @@
-"""One period in which a master does not answer this node, and the evidence gathered during it.
+"""Gathers evidence during one period in which a master does not respond to this node.
 
-The *deadline* is ``UnresponsiveMasterSeconds`` after the last sign of life. Every check is timed to end
-there, so that a short stall changes as little as possible and a failover loses no time:
+The *deadline* is ``UnresponsiveMasterSeconds`` after the last sign of life. Every check is timed to finish at
+the deadline, so that a short stall causes as few changes as possible and a failover is not delayed:
 
-- Throughout, the replicas are read. Any event or heartbeat that one of them receives moves the deadline.
-- Witnesses are restarted so that their connects time out just before it. They can then be re-pointed at once.
-- Around it, this node connects to the master several times, because a lost SYN is resent only after a second.
+- The replicas are read throughout. Any event or heartbeat that a replica receives extends the deadline.
+- Witnesses are restarted so that their connections time out just before the deadline, ready to be re-pointed.
+- Near the deadline, this node connects to the master repeatedly, as a lost SYN is resent only after a second.
 """
 
 from __future__ import annotations
@@ -41,16 +41,16 @@ _TICK_SECONDS = 0.05
 _READ_SECONDS = 0.15
 _CONNECT_EVERY_SECONDS = 0.1
 _CRASH_SECONDS = 0.5
-"""After a refused connection, replicas get this long to notice a crash by themselves."""
+"""The time that replicas get to notice a crash by themselves after a refused connection."""
 _HEAD_START_SECONDS = 0.15
-"""Of the first witness: if it connects, the others are left alone."""
+"""The head start of the first witness. If it connects, the other witnesses are not restarted."""
 _MARGIN_SECONDS = 0.1
 _PAUSE_SECONDS = 5.0
-"""After a witness has connected, and between renewals of a result."""
+"""The pause after a witness has connected, and the interval at which a verdict is reported again."""
 _RETRY_SECONDS = 1.5
-"""After a test that gave no evidence."""
+"""The delay before an inconclusive test is repeated."""
 _STALE_SECONDS = 5.0
-"""Topology reports a silent master each second."""
+"""The watch ends after this long without an update. Topology reports an unresponsive master every second."""
 
 
 class SilenceObserver(Protocol):
@@ -59,7 +59,7 @@ class SilenceObserver(Protocol):
     def poll_again(self, key: InstanceKey) -> None: ...
 
     def witnessed(self, master: InstanceKey, failed: bool = True) -> None:
-        """Record whether the witnesses of this master failed, and have its cluster considered at once."""
+        """Record whether the witnesses failed to reach this master, and re-evaluate its cluster at once."""
         ...
 
 
@@ -73,7 +73,7 @@ class SilenceContext:
 
 
 class Silence:
-    """`run` watches the master until `is_over`. Times are of the monotonic clock."""
+    """Watches one unresponsive master until `is_over` is set. Times use the monotonic clock."""
 
     def __init__(self, context: SilenceContext, view: ClusterView, master: Instance) -> None:
         self._context = context
@@ -82,12 +82,12 @@ class Silence:
         self._was_alive = False
         self.restarted: dict[InstanceKey, Instance] = {}
         self.update(view, may_test=True)
-        # An older check says nothing about the time since.
+        # An older check does not prove that the master has been unresponsive ever since.
         self._since = max(master.checked_at, self._updated_at - 2 * self._heartbeat)
         self._not_before = 0.0
         self._is_confirmed = False  # by witnesses, since the last sign of life
         self._concluded_at = -math.inf
-        self._connects: list[float] = []  # when the unanswered ones began
+        self._connects: list[float] = []  # start times of the pending connection attempts
         self._must_resume = False
         self._reported = ""
         self._tasks = TaskSet()
@@ -106,10 +106,10 @@ class Silence:
 
     @property
     def is_connect_unanswered(self) -> bool:
-        """Whether a connection attempt has been waiting for a heartbeat, and no later one was answered."""
+        """Whether a connection attempt has hung for a heartbeat interval, and no later one got a response."""
         oldest = min(self._connects, default=math.inf)
-        patience = self._heartbeat + round_trips.allowance(round_trips.LOGIN, self.master.key.hostname)
-        return self.has_lasted and time.monotonic() - oldest >= patience
+        limit = self._heartbeat + round_trips.allowance(round_trips.LOGIN, self.master.key.hostname)
+        return self.has_lasted and time.monotonic() - oldest >= limit
 
     @property
     def _deadline(self) -> float:
@@ -117,7 +117,7 @@ class Silence:
 
     @property
     def _wait_seconds(self) -> float:
-        """For a witness to log in. Its distance to the master is unknown: the longest measured counts."""
+        """The time allowed for a witness to log in. Its latency is unknown, so the worst measured is used."""
         return self._settings.WitnessWaitMilliseconds / 1000 + round_trips.allowance(round_trips.LOGIN)
 
     async def run(self) -> None:
@@ -144,22 +144,22 @@ class Silence:
         if self._is_view_outdated:
             return
         witnesses = choose_witnesses(self.master, self._view.replicas_of(self.master.key))
-        for replica in (one.replica for one in witnesses if one.replica.key not in self._read):
+        for replica in (witness.replica for witness in witnesses if witness.replica.key not in self._read):
             self._read.add(replica.key)
             self._spawn(self._read_traffic(replica))
         if self._must_resume:
             await self._resume_witnesses()
-        begin = min(map(self._restart_at, witnesses), default=self._deadline) - _HEAD_START_SECONDS
+        begin = min(map(self._restart_time, witnesses), default=self._deadline) - _HEAD_START_SECONDS
         is_due = not self._is_confirmed and time.monotonic() >= max(begin, self._not_before)
         if is_due and self._may_test and context.states.may_enter(cluster_id, State.CHECKING_BY_WITNESS):
-            await self._test(witnesses)
+            await self._test_witnesses(witnesses)
         if self.has_lasted and time.monotonic() - self._concluded_at >= _PAUSE_SECONDS:
             self._concluded_at = time.monotonic()
             if self._is_confirmed:
-                self._report(f"{self.master.key} is dead: no replica receives from it or can connect to it")
+                self._report(f"{self.master.key} is dead: no replica receives data from it or can connect")
             context.observer.witnessed(self.master.key, self._is_confirmed)
 
-    def _alive(self, sign: str) -> None:
+    def _record_sign_of_life(self, sign: str) -> None:
         self._since, self._concluded_at = time.monotonic(), -math.inf
         self._not_before = max(self._not_before, self._since + 2 * _READ_SECONDS)
         self._must_resume = True
@@ -174,11 +174,11 @@ class Silence:
         with contextlib.closing(Traffic(replica, login(self._settings))) as traffic:
             while True:
                 if await traffic.has_advanced():
-                    self._alive(f"{replica.key} receives from it")
+                    self._record_sign_of_life(f"{replica.key} is receiving data from it")
                 await asyncio.sleep(_READ_SECONDS)
 
     async def _connect_around_deadline(self) -> None:
-        """Only a few times: the master counts abandoned handshakes against ``max_connect_errors``."""
+        """Connect only a few times, because aborted handshakes count towards ``max_connect_errors``."""
         last = -math.inf
         while True:
             now, left = time.monotonic(), self._deadline - time.monotonic()
@@ -192,32 +192,32 @@ class Silence:
         self._connects.append(began)
         try:
             if await replies(self.master.key, login(self._settings), timeout=2 * self._heartbeat):
-                self._alive("it accepts connections")
+                self._record_sign_of_life("it accepts connections")
         finally:
             self._connects.remove(began)
 
-    def _restart_at(self, witness: Witness) -> float:
+    def _restart_time(self, witness: Witness) -> float:
         connect_seconds = math.ceil(self._wait_seconds)
         return self._deadline - _MARGIN_SECONDS - connect_seconds - stop_seconds(witness.replica)
 
-    async def _test(self, witnesses: tuple[Witness, ...]) -> None:
+    async def _test_witnesses(self, witnesses: tuple[Witness, ...]) -> None:
         began = time.monotonic()
         if self.has_lasted and self._was_alive:  # an idle master may have been up until now
             self._since, self._concluded_at = began, -math.inf
         since = self._since
         hold = self._context.states.enter(self._view.cluster.id, State.CHECKING_BY_WITNESS)
         try:
-            times = [max(self._restart_at(one), began + _HEAD_START_SECONDS) for one in witnesses]
+            times = [max(self._restart_time(witness), began + _HEAD_START_SECONDS) for witness in witnesses]
             if times:
                 times[0] = min(times) - _HEAD_START_SECONDS
-            reports = await asyncio.gather(*map(self._ask, witnesses, times))
+            reports = await asyncio.gather(*map(self._test_witness_at, witnesses, times))
         finally:
             hold.end()
         if any(report.found is Found.ALIVE for report in reports):
             self._not_before = time.monotonic() + _PAUSE_SECONDS
         if self._since != since or self.is_over:
             return
-        # A replica that was already disconnected does not outweigh a connected one whose test broke down.
+        # An already disconnected replica does not outweigh a connected one whose test was inconclusive.
         is_contested = any(
             report.found is Found.UNKNOWN
             and not witness.obstacle
@@ -228,10 +228,10 @@ class Silence:
         self._is_confirmed = any(report.was_restarted or not is_contested for report in failed)
         self._not_before = time.monotonic() + (0.0 if self._is_confirmed else _RETRY_SECONDS)
         self._concluded_at, self._was_alive = -math.inf, False
-        found = "; ".join(report.text for report in reports) or "no reachable replica has a running IO thread"
-        self._report(f"{self.master.key} is unreachable, testing whether it hangs: {found}")
+        text = "; ".join(report.text for report in reports) or "no reachable replica has a running IO thread"
+        self._report(f"{self.master.key} is unreachable, testing it through its replicas: {text}")
 
-    async def _ask(self, witness: Witness, at: float) -> Report:
+    async def _test_witness_at(self, witness: Witness, at: float) -> Report:
         since = self._since
         while self._since == since and not self.is_over and (left := at - time.monotonic()) > 0:
             pause = min(_TICK_SECONDS, left)
@@ -242,7 +242,7 @@ class Silence:
             self._view.cluster.id, self.master, witness, self._wait_seconds
         )
         if report.found is Found.ALIVE:
-            self._alive(report.text)
+            self._record_sign_of_life(report.text)
         if report.was_restarted:
             self.restarted[witness.replica.key] = witness.replica
         return report
@@ -257,7 +257,7 @@ class Silence:
         hold = context.states.enter(cluster_id, State.CHECKING_BY_WITNESS)
         try:
             await asyncio.gather(
-                *(context.witnesses.resume(cluster_id, self.master, one) for one in replicas)
+                *(context.witnesses.resume(cluster_id, self.master, replica) for replica in replicas)
             )
         finally:
             hold.end()

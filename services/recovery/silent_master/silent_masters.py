@@ -1,4 +1,4 @@
-"""Holds back the failover of a silent master until `Silence` has found no sign of life for long enough."""
+"""Delays the failover of an unresponsive master until it has shown no sign of life for long enough."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ __all__ = ["SilentMasters"]
 
 
 class SilentMasters:
-    """Belongs to the leader's event loop."""
+    """Watches the unresponsive master of each cluster. Runs on the leader's event loop."""
 
     def __init__(self, context: SilenceContext) -> None:
         self._context = context
@@ -27,7 +27,7 @@ class SilentMasters:
         self._tasks = TaskSet()
 
     def consider(self, view: ClusterView, *, may_test: bool) -> None:
-        """Start or stop watching the cluster's master. Returns at once."""
+        """Start or stop watching the cluster's master in the background."""
         cluster, master = view.cluster, view.instance(view.cluster.master_key)
         if master is None or cluster.is_fragment:
             return
@@ -41,42 +41,42 @@ class SilentMasters:
             if is_same and not has_answered and not silence.is_over:
                 return
             self._silences.pop(cluster.id).is_over = True
-        if may_test and _is_in_doubt(view, master):
+        if may_test and _needs_proof(view, master):
             silence = self._silences[cluster.id] = Silence(self._context, view, master)
             self._tasks.start(silence.run())
 
     def replaced(self, cluster_id: str) -> None:
-        """The cluster has a new master. Topology may never report the old one again."""
+        """Stop watching a master that has been replaced, because Topology may never report it again."""
         if cluster_id in self._silences:
             self._silences.pop(cluster_id).is_over = True
 
     def why_not(self, view: ClusterView, key: InstanceKey) -> NoRecoveryReason | None:
-        """Why this master may not be fenced or replaced yet."""
+        """Return why this master must not be fenced or replaced yet, or None."""
         master, silence = view.instance(key), self._silences.get(view.cluster.id)
-        if master is None or not _is_in_doubt(view, master) or (silence is not None and silence.has_lasted):
+        if master is None or not _needs_proof(view, master) or (silence is not None and silence.has_lasted):
             return None
         settings = settings_for(self._context.settings(), view.cluster.name, view.cluster.alias)
-        text = (
-            f"it has not been silent for {settings.UnresponsiveMasterSeconds} s (UnresponsiveMasterSeconds)"
-        )
+        text = f"UnresponsiveMasterSeconds ({settings.UnresponsiveMasterSeconds} s) has not elapsed yet"
         return NoRecoveryReason("silent", text, is_news=False)
 
     def is_connect_unanswered(self, key: InstanceKey) -> bool:
-        return any(one.master.key == key and one.is_connect_unanswered for one in self._silences.values())
+        return any(
+            watch.master.key == key and watch.is_connect_unanswered for watch in self._silences.values()
+        )
 
     async def check_ended(self, cluster_id: str) -> None:
-        """Wait until no witness of the cluster is being restarted. The statements' timeouts bound this."""
+        """Wait until no witness in the cluster is being restarted. Statement timeouts bound the wait."""
         while self._context.states.of(cluster_id) is State.CHECKING_BY_WITNESS:  # noqa: ASYNC110
             await asyncio.sleep(0.02)
 
     def as_they_were(self, replicas: Iterable[Instance]) -> tuple[Instance, ...]:
-        """An IO thread that a poll caught in the middle of our restart was not stopped by an operator."""
+        """Return the replicas, correcting IO threads that appear stopped only due to a witness restart."""
         restarted = {key for silence in self._silences.values() for key in silence.restarted}
         return tuple(
-            replace(one, receiver_state=ThreadState.OTHER)
-            if one.key in restarted and one.receiver_state is ThreadState.STOPPED
-            else one
-            for one in replicas
+            replace(replica, receiver_state=ThreadState.OTHER)
+            if replica.key in restarted and replica.receiver_state is ThreadState.STOPPED
+            else replica
+            for replica in replicas
         )
 
     async def stop(self) -> None:
@@ -85,11 +85,12 @@ class SilentMasters:
             await asyncio.wait(self._tasks, timeout=2.0)
 
 
-def _is_in_doubt(view: ClusterView, master: Instance) -> bool:
-    """A refused connection is conclusive, unless a replica is still connected: a firewall can refuse too."""
+def _needs_proof(view: ClusterView, master: Instance) -> bool:
+    """Return whether the master timed out, or refused connections while a replica is still connected to it.
+    Neither proves a failure, because a firewall can refuse connections too."""
     outcome = master.last_check_outcome
     connected = (
-        one.is_last_check_valid and one.receiver_state is ThreadState.RUNNING
-        for one in view.replicas_of(master.key)
+        replica.is_last_check_valid and replica.receiver_state is ThreadState.RUNNING
+        for replica in view.replicas_of(master.key)
     )
     return outcome.is_unanswered or (outcome.is_silence and any(connected))

@@ -1,7 +1,7 @@
-"""Restarts the IO thread of a witness, and restores the replica afterwards.
+"""Restarts the IO thread of a witness replica to test its master, and restores the replica afterwards.
 
-The witness connects with a short ``replica_net_timeout``, because a failover cannot re-point it while the
-connect hangs. The original value is in the store until it is restored, so that a later term can do that.
+The witness uses a short ``replica_net_timeout``, because a failover cannot re-point it while its connection
+attempt hangs. The original value stays in the store until it is restored, so that a later term can do so.
 """
 
 from __future__ import annotations
@@ -42,12 +42,12 @@ __all__ = ["Witnesses"]
 _ERRORS = (MySQLError, MandateOverError, StoreError)
 _SETTLE_SECONDS = 0.2
 _OPEN_SECONDS = 1.0
-"""A witness that was lost with the master must not delay the verdict of the others."""
+"""The connect timeout. A witness that went down with the master must not delay the other witnesses."""
 _log = structlog.get_logger(__name__)
 
 
 class Witnesses:
-    """Belongs to the leader's event loop. Callers of `test` and `resume` hold the cluster."""
+    """Runs witness tests on the leader's event loop. Callers of `test` and `resume` must hold the cluster."""
 
     def __init__(
         self,
@@ -63,23 +63,23 @@ class Witnesses:
         self._event = event
         self._states = states
         self._net_timeouts: dict[InstanceKey, int] = {}  # still to be restored
-        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._restart_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def test(self, cluster_id: str, master: Instance, witness: Witness, wait_seconds: float) -> Report:
-        """Whether the witness can connect to the master."""
+        """Test whether the witness can connect to the master."""
         key = witness.replica.key
         try:
             async with self._session(key) as session:
                 now = await choose_channel(session)
-                if not _follows(now, witness.replica, master):
-                    text = f"{key} gives no evidence: it replicates from {now.master_key} now"
+                if not _replicates_from(now, witness.replica, master):
+                    text = f"{key} gives no evidence: it now replicates from {now.master_key}"
                     return Report(Found.UNKNOWN, text)
                 if now.receiver_state is not ThreadState.RUNNING:
                     return await watch(session, wait_seconds, was_restarted=False)
                 if witness.obstacle or not _keeps_relay_log(session, now):
                     why = witness.obstacle or "its SQL thread is stopped"
                     return Report(Found.UNKNOWN, f"{key} gives no evidence: {why}")
-                async with self._recorded(cluster_id, session) as net_timeout:
+                async with self._saved_net_timeout(cluster_id, session) as net_timeout:
                     await reconnect(session, math.ceil(wait_seconds))
                     report = await watch(session, wait_seconds, was_restarted=True)
                     await set_net_timeout(session, net_timeout)
@@ -88,27 +88,27 @@ class Witnesses:
             return Report(Found.UNKNOWN, f"{key} gives no evidence: {error}")
 
     async def resume(self, cluster_id: str, master: Instance, replica: Instance) -> None:
-        """Reconnect a witness, with its own timeout, to a master that is up.
+        """Reconnect a witness to a master that is up, using the witness's original timeout.
 
-        After a failed connect it would wait a minute by default; a connection with the short timeout would
-        break whenever the master is idle. Connected witnesses take turns, so that others keep acknowledging.
-        Each waits until the master has read what it acknowledged: after a restart, it does not acknowledge a
-        transaction again, and the commit would wait for the next one.
+        After a failed attempt, the witness would wait a minute by default. With the short timeout, it would
+        disconnect whenever the master is idle. Connected witnesses restart one at a time, so that the others
+        keep acknowledging. Each first waits until the master has read its acknowledgements: after a restart
+        it does not acknowledge a transaction again, so the commit would wait for the next transaction.
         """
         try:
             async with self._session(replica.key) as session, contextlib.AsyncExitStack() as turn:
                 now = await choose_channel(session)
                 if not now.last_io_errno:
-                    await turn.enter_async_context(self._turns.setdefault(cluster_id, asyncio.Lock()))
+                    await turn.enter_async_context(self._restart_locks.setdefault(cluster_id, asyncio.Lock()))
                     await asyncio.sleep(_SETTLE_SECONDS)
                     await wait_for_acknowledgement(master, login(self._settings()))
                     now = await choose_channel(session)
                 is_started = now.receiver_state is not ThreadState.STOPPED
-                if is_started and _follows(now, replica, master) and _keeps_relay_log(session, now):
-                    async with self._recorded(cluster_id, session) as net_timeout:
+                if is_started and _replicates_from(now, replica, master) and _keeps_relay_log(session, now):
+                    async with self._saved_net_timeout(cluster_id, session) as net_timeout:
                         await reconnect(session, net_timeout)
         except _ERRORS as error:
-            _log.warning("a witness was not reconnected", instance=str(replica.key), reason=str(error))
+            _log.warning("could not reconnect a witness", instance=str(replica.key), reason=str(error))
 
     def _current_mandate(self) -> Mandate:
         mandate = self._mandate()
@@ -126,8 +126,8 @@ class Witnesses:
             await session.close()
 
     @contextlib.asynccontextmanager
-    async def _recorded(self, cluster_id: str, session: ActingSession) -> AsyncIterator[int]:
-        """Yields the replica's own timeout. If the body fails, the record stays for `restore`."""
+    async def _saved_net_timeout(self, cluster_id: str, session: ActingSession) -> AsyncIterator[int]:
+        """Store and yield the replica's original timeout. If the body fails, `restore` finds the record."""
         key = session.key
         # A host name may be too long for the store.
         name = f"{cluster_id}/{zlib.crc32(str(key).encode()):08x}"
@@ -136,7 +136,7 @@ class Witnesses:
         await self._store.witnesses.begin(name, key, net_timeout, term=self._current_mandate().term)
         self._net_timeouts[key] = net_timeout
         yield net_timeout
-        with contextlib.suppress(StoreError):  # then `restore` repeats it
+        with contextlib.suppress(StoreError):  # `restore` retries it
             await self._forget(name, key)
 
     async def _forget(self, name: str, key: InstanceKey) -> None:
@@ -144,10 +144,10 @@ class Witnesses:
         await self._store.witnesses.end(name)
 
     async def restore(self, left: Mapping[str, tuple[InstanceKey, int]]) -> None:
-        """Restore the stored witnesses of interrupted tests, unless a recovery is running."""
+        """Restore the witnesses of interrupted tests, except in clusters where a recovery is running."""
         self._net_timeouts = dict(left.values())
 
-        async def of_cluster(cluster_id: str) -> None:
+        async def restore_cluster(cluster_id: str) -> None:
             if not self._states.may_enter(cluster_id, State.RESTORING_WITNESS):
                 return
             hold = self._states.enter(cluster_id, State.RESTORING_WITNESS)
@@ -161,11 +161,11 @@ class Witnesses:
             finally:
                 hold.end()
 
-        await asyncio.gather(*map(of_cluster, {name.partition("/")[0] for name in left}))
+        await asyncio.gather(*map(restore_cluster, {name.partition("/")[0] for name in left}))
 
     async def _restore(self, name: str, key: InstanceKey, net_timeout: int) -> None:
         try:
-            deposed = {one.key for one in await self._store.clusters.deposed_masters()}
+            deposed = {master.key for master in await self._store.clusters.deposed_masters()}
             async with self._session(key) as session:
                 now = await choose_channel(session)
                 # A failover may have promoted it since, or left it behind with a stopped IO thread.
@@ -174,12 +174,12 @@ class Witnesses:
                 await restore(session, net_timeout)
             await self._forget(name, key)
         except _ERRORS as error:
-            _log.warning("a witness was not restored", instance=str(key), reason=str(error))
+            _log.warning("could not restore a witness", instance=str(key), reason=str(error))
         else:
             self._event("witness", f"{key} was restored after an interrupted witness test", key, "")
 
 
-def _follows(now: Instance, known: Instance, master: Instance) -> bool:
+def _replicates_from(now: Instance, known: Instance, master: Instance) -> bool:
     as_configured = InstanceKey(known.source_host, master.key.port)
     return now.master_key in (master.key, as_configured, *master.also_known_as)
 
