@@ -1,6 +1,6 @@
-"""What must survive: instances, identities, registrations, recoveries and their journal, audit.
+"""Persistent state: instances, cluster identities, registrations, recoveries, journals and the audit log.
 
-SQLAlchemy Core over SQLite, MySQL or MariaDB. Start with ``store.Store``; ``errors`` lists what its methods
-raise. Each method is one transaction, which may be refused: there is one recovery of a cluster at a time, for
-instance. Knows nothing of the inventory, of actors, or of why a recovery is begun.
+The store uses SQLAlchemy Core on SQLite, MySQL or MariaDB. Start with ``store.Store``; ``errors`` lists its
+exceptions. Each method is one transaction, which may be refused, for example if the cluster already has a
+running recovery. This package is independent of the inventory, the actors and the decision to recover.
 """

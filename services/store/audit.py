@@ -1,4 +1,4 @@
-"""The general audit, and the removal of old audit entries, detections and recoveries."""
+"""Stores the audit log, and purges old audit entries, detections and recoveries."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from services.store.schema import AUDIT_LOG, FAILURE_DETECTIONS, RECOVERIES
 __all__ = ["AuditStore", "note_in", "upserting"]
 
 _DAY_SECONDS = 86_400
-_AT_ONCE = 500
+_BATCH_SIZE = 500
 
 
 class AuditStore:
@@ -30,7 +30,7 @@ class AuditStore:
         await self._database.write(lambda connection: note_in(connection, [entry]))
 
     async def page(self, *, page: int = 0, instance: InstanceKey | None = None) -> tuple[AuditEntry, ...]:
-        """Entries, newest first, PAGE_SIZE to a page from 0."""
+        """Return one page of PAGE_SIZE audit entries, newest first. Pages are numbered from 0."""
         table = AUDIT_LOG
         statement = paged(table, page)
         if instance is not None:
@@ -38,22 +38,22 @@ class AuditStore:
         return await self._database.read(lambda connection: tuple(map(_entry, connection.execute(statement))))
 
     async def after(self, last: int) -> tuple[AuditEntry, ...]:
-        """The next entries after this id, oldest first."""
-        statement = select(AUDIT_LOG).where(AUDIT_LOG.c.id > last).order_by(AUDIT_LOG.c.id).limit(_AT_ONCE)
+        """Return the next batch of audit entries with an id greater than ``last``, oldest first."""
+        statement = select(AUDIT_LOG).where(AUDIT_LOG.c.id > last).order_by(AUDIT_LOG.c.id).limit(_BATCH_SIZE)
         return await self._database.read(lambda connection: tuple(map(_entry, connection.execute(statement))))
 
     async def history(self, which: HistoryFilter) -> tuple[HistoryRow, ...]:
-        """Audit entries, detections and recoveries in one order, the newest first."""
+        """Return the matching audit entries, detections and recoveries as one list, newest first."""
         return await self._database.read(lambda connection: history_in(connection, which))
 
     async def purge(self, now: str, *, days: float) -> int:
-        """Remove audit, detections and recoveries (with steps and journal) older than ``days``.
+        """Delete audit entries, detections and recoveries (with steps and journal) older than ``days``.
 
-        Never a recovery that runs or still blocks its cluster.
-        Returns how many rows were removed, steps and journal not counted.
+        Recoveries that are running or still block their cluster are kept.
+        Returns the number of deleted rows, not counting steps and journal entries.
         """
         before = shifted(now, -days * _DAY_SECONDS)
-        over: tuple[tuple[Table, tuple[ColumnElement[bool], ...]], ...] = (
+        expired: tuple[tuple[Table, tuple[ColumnElement[bool], ...]], ...] = (
             (AUDIT_LOG, (AUDIT_LOG.c.at < before,)),
             (
                 FAILURE_DETECTIONS,
@@ -68,7 +68,7 @@ class AuditStore:
         )
 
         def work(connection: Connection) -> int:
-            removed = sum(affected(connection, delete(table).where(*past)) for table, past in over)
+            removed = sum(affected(connection, delete(table).where(*past)) for table, past in expired)
             return removed + delete_recoveries(connection, *recoveries)
 
         return await self._database.write(work)
@@ -79,7 +79,7 @@ def _entry(row: Any) -> AuditEntry:
 
 
 def note_in(connection: Connection, entries: Iterable[AuditEntry | None]) -> None:
-    """Write audit entries in the transaction of the change that they describe. None is no entry."""
+    """Write audit entries in the same transaction as the change they describe. None values are skipped."""
     rows = [
         {**key_columns(entry.instance), "at": entry.at, "type": entry.type, "message": entry.message}
         for entry in entries
@@ -90,7 +90,7 @@ def note_in(connection: Connection, entries: Iterable[AuditEntry | None]) -> Non
 
 
 def upserting(table: Table, row: Mapping[str, Any], audit: AuditEntry | None) -> Callable[[Connection], None]:
-    """A transaction that writes a row and its audit entry."""
+    """Return a transaction function that upserts a row and writes its audit entry."""
 
     def work(connection: Connection) -> None:
         upsert(connection, table, [row])

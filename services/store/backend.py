@@ -1,4 +1,4 @@
-"""Where the store is: the one place that chooses between SQLite and MySQL."""
+"""Describes the store's backend. Only this module chooses between SQLite and MySQL."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class SQLiteBackend:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MySQLBackend:
-    """A database on a server; ``connections`` counts for each process of a node."""
+    """Connection settings for a MySQL or MariaDB backend. The ``connections`` limit applies per process."""
 
     host: str
     port: int
@@ -33,21 +33,21 @@ class MySQLBackend:
     connect_timeout_seconds: float = 2.0
     read_timeout_seconds: float = 30.0
     connections: int = 128
-    lifetime_seconds: float = 0.0  # 0: for ever
+    lifetime_seconds: float = 0.0  # 0 means unlimited
     rejects_read_only: bool = False
-    """A connection that finds the server read-only is replaced: a proxy may lead to another server by now."""
+    """Whether to reconnect if the server is read-only, since a proxy may then route to another server."""
     deploys_schema: bool = True
     engine: str = "InnoDB"
     isolation: str = "REPEATABLE READ"
 
     @property
     def name(self) -> str:
-        """Its name in errors."""
+        """Return the backend's name as shown in error messages."""
         return f"{self.endpoint}/{self.database}"
 
     @property
     def endpoint(self) -> str:
-        """Its name in the API."""
+        """Return the backend's address as shown in the API."""
         return f"{self.host}:{self.port}"
 
 
@@ -55,7 +55,6 @@ Backend = SQLiteBackend | MySQLBackend
 
 
 def backend_of(settings: Settings) -> Backend:
-    """The backend that the settings ask for."""
     if settings.uses_sqlite:
         return SQLiteBackend(Path(settings.SQLite3DataFile))
     files = TlsFiles(

@@ -20,8 +20,8 @@ _VARIABLES = (
 )
 _GALERA = "SHOW GLOBAL STATUS LIKE 'wsrep_cluster_status'"
 _GROUP = "SELECT group_replication_get_communication_protocol()"
-"""Fails unless the member is online in a majority. Unlike the group's tables, it needs no privilege."""
-_FUNCTION_REFUSES = 1123
+"""Fails unless the member is online and in the majority. Unlike the group's tables, it needs no privilege."""
+_ER_CANT_INITIALIZE_UDF = 1123
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,10 +33,10 @@ class BackendServer:
     is_in_group: bool
 
     def among(self, watched: Iterable[Instance]) -> frozenset[InstanceKey]:
-        """Find it among the watched servers, unless its group keeps the store available without it."""
-        return frozenset() if self.is_in_group else frozenset(one.key for one in watched if self._is(one))
+        """Find this server among the monitored servers, unless its group keeps the store up without it."""
+        return frozenset() if self.is_in_group else frozenset(db.key for db in watched if self._matches(db))
 
-    def _is(self, server: Instance) -> bool:
+    def _matches(self, server: Instance) -> bool:
         if self.server_uuid:
             return server.server_uuid == self.server_uuid
         return (server.server_id, server.reported_hostname, server.key.port) == (
@@ -47,22 +47,23 @@ class BackendServer:
 
 
 def checked_server(cursor: Any, name: str) -> BackendServer:
-    """Raises StoreUnavailableError for a member outside its group: it would be a separate store.
+    """Identify the connected server. Raises StoreUnavailableError if it is a member outside its group.
 
-    A running member that leaves its group refuses writes by itself, so only new connections are checked.
+    Such a member would act as a separate store. Only new connections need this check, because a running
+    member that leaves its group rejects writes by itself.
     """
     cursor.execute(_VARIABLES)
     values = dict(cursor.fetchall())
     group, galera = values.get("group_replication_group_name"), values.get("wsrep_cluster_address")
     if group and not _is_in_majority(cursor):
         raise StoreUnavailableError(
-            f"the store {name} is not an online member of the majority of its replication group, and is not "
-            "used: run START GROUP_REPLICATION there, or unset group_replication_group_name if it has none"
+            f"the store {name} is not used because it is not an online member of its group's majority: run "
+            "START GROUP_REPLICATION on it, or unset group_replication_group_name if it is standalone"
         )
     if galera and not _is_in_primary_component(cursor):
         raise StoreUnavailableError(
-            f"the store {name} is outside the primary component of its Galera cluster, and is not used: "
-            "restart it as a member, or unset wsrep_cluster_address if it has none"
+            f"the store {name} is not used because it is outside the primary component of its Galera "
+            "cluster: restart it as a member, or unset wsrep_cluster_address if it is standalone"
         )
     return BackendServer(
         server_uuid=values.get("server_uuid", ""),
@@ -77,7 +78,7 @@ def _is_in_majority(cursor: Any) -> bool:
     try:
         cursor.execute(_GROUP)
     except pymysql.err.MySQLError as error:
-        if error.args[0] != _FUNCTION_REFUSES:
+        if error.args[0] != _ER_CANT_INITIALIZE_UDF:
             raise
         return False
     return True

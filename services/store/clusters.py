@@ -1,4 +1,4 @@
-"""The identities of clusters: the master of each, and its deposed masters."""
+"""Stores the identity of each cluster, with its current master and its deposed masters."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ _DEPOSED = select(DEPOSED_MASTERS).order_by(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterRecord:
-    """A cluster by its generated id, which stays when its master changes."""
+    """A cluster's stored identity. The id is generated, and stays the same when the master changes."""
 
     id: str
     master_key: InstanceKey
     alias: str = ""
     domain: str = ""
-    promoted_at: str = ""  # UTC; empty while the master is the one that was discovered first
+    promoted_at: str = ""  # UTC; empty until the originally discovered master is replaced
 
 
 class ClusterStore:
@@ -42,30 +42,30 @@ class ClusterStore:
         self._database = database
 
     async def load(self) -> tuple[ClusterRecord, ...]:
-        """All clusters, sorted by id."""
+        """Return all clusters, sorted by id."""
         return await self._database.read(
-            lambda connection: tuple(_record(row) for row in connection.execute(_CLUSTERS))
+            lambda connection: tuple(_cluster_from_row(row) for row in connection.execute(_CLUSTERS))
         )
 
     async def deposed_masters(self) -> tuple[DeposedMaster, ...]:
-        """All deposed masters of all clusters, the longest deposed first."""
+        """Return the deposed masters of all clusters, in the order in which they were deposed."""
         return await self._database.read(
-            lambda connection: tuple(_deposed(row) for row in connection.execute(_DEPOSED))
+            lambda connection: tuple(_deposed_from_row(row) for row in connection.execute(_DEPOSED))
         )
 
     async def create(self, record: ClusterRecord) -> ClusterRecord:
-        """Add a cluster. If the id exists already, that record stays, and is returned."""
+        """Add a cluster and return its record. If the id already exists, return the stored record instead."""
 
         def work(connection: Connection) -> ClusterRecord:
-            found = _found(connection, record.id)
-            if found is None:
-                upsert(connection, CLUSTERS, [_columns(record)])
-            return found or record
+            stored = _read_for_update(connection, record.id)
+            if stored is None:
+                upsert(connection, CLUSTERS, [_cluster_columns(record)])
+            return stored or record
 
         return await self._database.write(work)
 
     async def set_alias(self, cluster_id: str, alias: str, audit: AuditEntry | None = None) -> bool:
-        """Set the alias; with "" its servers suggest one again. False if there is no such cluster."""
+        """Set a cluster's alias; "" reverts to the suggested alias. Returns False for an unknown cluster."""
         statement = update(CLUSTERS).where(CLUSTERS.c.id == cluster_id).values(alias=alias)
 
         def work(connection: Connection) -> bool:
@@ -76,7 +76,7 @@ class ClusterStore:
         return await self._database.write(work)
 
     async def forget(self, cluster_id: str) -> None:
-        """Forget a cluster and its deposed masters; its recoveries stay in the audit."""
+        """Delete a cluster and its deposed masters. Its recoveries remain in the history."""
 
         def work(connection: Connection) -> None:
             connection.execute(delete(DEPOSED_MASTERS).where(DEPOSED_MASTERS.c.cluster_id == cluster_id))
@@ -96,10 +96,10 @@ class ClusterStore:
         term: int,
         deposed: DeposedMaster | None = None,
     ) -> ClusterRecord:
-        """In one transaction: ``master`` becomes the cluster's master, and ``deposed`` is recorded.
+        """Record the cluster's new master and its deposed master in one transaction.
 
-        ``expected`` is the master that the plan was made for. A repetition changes nothing. The new master is
-        no longer deposed, if it was. Raises MasterChangedError, StaleTermError.
+        ``expected`` is the master that the plan was made for. The call is idempotent. If the new master was
+        deposed earlier, that record is removed. Raises MasterChangedError or StaleTermError.
         """
         return await self._database.write(
             partial(
@@ -116,16 +116,16 @@ class ClusterStore:
     async def change_master(
         self, cluster_id: str, *, expected: InstanceKey, master: InstanceKey, at: str
     ) -> bool:
-        """Record another master that people or other tools gave the cluster.
+        """Record a change of master that an operator or another tool made.
 
-        False if ``expected`` is not the stored master: a promotion came first, and counts.
+        Returns False if ``expected`` is not the stored master: an earlier promotion takes precedence.
         """
 
         def work(connection: Connection) -> bool:
-            found = _found(connection, cluster_id)
-            if found is None or found.master_key != expected:
+            stored = _read_for_update(connection, cluster_id)
+            if stored is None or stored.master_key != expected:
                 return False
-            _with_master(connection, found, master, at)
+            _set_master(connection, stored, master, at)
             return True
 
         return await self._database.write(work)
@@ -133,20 +133,23 @@ class ClusterStore:
     async def follow_failover(
         self, deposed: DeposedMaster, *, master: InstanceKey, expected: InstanceKey
     ) -> bool:
-        """Record a failover that another tool made. False if ``expected`` is not the stored master."""
+        """Record a failover made by another tool. Returns False if ``expected`` is not the stored master."""
 
         def work(connection: Connection) -> bool:
-            found = _found(connection, deposed.cluster_id)
-            if found is None or found.master_key != expected:
+            stored = _read_for_update(connection, deposed.cluster_id)
+            if stored is None or stored.master_key != expected:
                 return False
-            _with_master(connection, found, master, deposed.deposed_at)
+            _set_master(connection, stored, master, deposed.deposed_at)
             upsert(connection, DEPOSED_MASTERS, [_deposed_columns(deposed)])
             return True
 
         return await self._database.write(work)
 
     async def seen_again(self, cluster_id: str, key: InstanceKey, at: str) -> bool:
-        """A deposed master answered. True the first time, when its lost transactions are to be reported."""
+        """Record that a deposed master is reachable again.
+
+        Returns True only the first time, which is when its lost transactions must be reported.
+        """
         table = DEPOSED_MASTERS
         statement = (
             update(table)
@@ -156,9 +159,9 @@ class ClusterStore:
         return await self._database.write(lambda connection: affected(connection, statement) > 0)
 
     async def rejoined(self, cluster_id: str, key: InstanceKey) -> bool:
-        """A deposed master is an ordinary replica again. False if it was not deposed."""
+        """Record that a deposed master has rejoined as a replica. Returns False if it was not deposed."""
         return await self._database.write(
-            lambda connection: affected(connection, _deposal_end(cluster_id, key)) > 0
+            lambda connection: affected(connection, _delete_deposed(cluster_id, key)) > 0
         )
 
 
@@ -172,40 +175,40 @@ def promote_in(
     term: int,
     deposed: DeposedMaster | None,
 ) -> ClusterRecord:
-    """`ClusterStore.promote` within a transaction."""
+    """Run `ClusterStore.promote` inside the caller's transaction."""
     refuse_stale_term(connection, term)
-    found = _found(connection, cluster_id) or ClusterRecord(id=cluster_id, master_key=expected)
-    if found.master_key not in (expected, master):
-        raise MasterChangedError(cluster_id, expected, found.master_key)
-    moved = _with_master(connection, found, master, at)
+    stored = _read_for_update(connection, cluster_id) or ClusterRecord(id=cluster_id, master_key=expected)
+    if stored.master_key not in (expected, master):
+        raise MasterChangedError(cluster_id, expected, stored.master_key)
+    updated = _set_master(connection, stored, master, at)
     if deposed is not None:
         upsert(connection, DEPOSED_MASTERS, [_deposed_columns(deposed)])
-    return moved
+    return updated
 
 
-def _found(connection: Connection, cluster_id: str) -> ClusterRecord | None:
+def _read_for_update(connection: Connection, cluster_id: str) -> ClusterRecord | None:
     statement = select(CLUSTERS).where(CLUSTERS.c.id == cluster_id).with_for_update()
     row = connection.execute(statement).one_or_none()
-    return None if row is None else _record(row)
+    return None if row is None else _cluster_from_row(row)
 
 
-def _with_master(connection: Connection, found: ClusterRecord, master: InstanceKey, at: str) -> ClusterRecord:
-    if found.master_key == master and found.promoted_at:
-        return found  # the second time
-    moved = ClusterRecord(
-        id=found.id, master_key=master, alias=found.alias, domain=found.domain, promoted_at=at
+def _set_master(connection: Connection, stored: ClusterRecord, master: InstanceKey, at: str) -> ClusterRecord:
+    if stored.master_key == master and stored.promoted_at:
+        return stored  # a repeated call
+    updated = ClusterRecord(
+        id=stored.id, master_key=master, alias=stored.alias, domain=stored.domain, promoted_at=at
     )
-    upsert(connection, CLUSTERS, [_columns(moved)])
-    connection.execute(_deposal_end(found.id, master))
-    return moved
+    upsert(connection, CLUSTERS, [_cluster_columns(updated)])
+    connection.execute(_delete_deposed(stored.id, master))
+    return updated
 
 
-def _deposal_end(cluster_id: str, key: InstanceKey) -> Delete:
+def _delete_deposed(cluster_id: str, key: InstanceKey) -> Delete:
     table = DEPOSED_MASTERS
     return delete(table).where(and_(table.c.cluster_id == cluster_id, is_server(table, key)))
 
 
-def _record(row: Any) -> ClusterRecord:
+def _cluster_from_row(row: Any) -> ClusterRecord:
     return ClusterRecord(
         id=row.id,
         master_key=InstanceKey(row.master_host, row.master_port) if row.master_host else NO_KEY,
@@ -215,7 +218,7 @@ def _record(row: Any) -> ClusterRecord:
     )
 
 
-def _columns(record: ClusterRecord) -> dict[str, Any]:
+def _cluster_columns(record: ClusterRecord) -> dict[str, Any]:
     return {
         "id": record.id,
         "master_host": record.master_key.hostname,
@@ -226,7 +229,7 @@ def _columns(record: ClusterRecord) -> dict[str, Any]:
     }
 
 
-def _deposed(row: Any) -> DeposedMaster:
+def _deposed_from_row(row: Any) -> DeposedMaster:
     return DeposedMaster(
         cluster_id=row.cluster_id,
         key=key_of(row),

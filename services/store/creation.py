@@ -1,4 +1,4 @@
-"""Creates a new store directly from the current schema. Old migrations use features that NDB refuses."""
+"""Creates a new store directly from the current schema, since NDB does not support the old migrations."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ _VERSION = Table(  # as Alembic defines it
 
 
 def create_schema(connection: Connection, progressed: Callable[[], None] = lambda: None) -> None:
-    """Create what is missing, then record the version. ``progressed`` is called after each change.
+    """Create missing tables and indexes, then record the version. Calls ``progressed`` after each change.
 
-    DDL commits implicitly on MySQL, so this completes what an interrupted or concurrent attempt has left.
-    That includes the first migration: later ones only added tables and removed foreign keys.
+    DDL commits implicitly on MySQL, so this function also completes an interrupted or concurrent attempt.
+    That works for the first migration too, because later ones only add tables and drop foreign keys.
     """
 
     def execute(statement: Executable) -> None:
@@ -41,7 +41,7 @@ def create_schema(connection: Connection, progressed: Callable[[], None] = lambd
 
     schema = inspect(connection)
     existing = set(schema.get_table_names())
-    for table in (_VERSION, *METADATA.sorted_tables):  # the first one marks the database as ours
+    for table in (_VERSION, *METADATA.sorted_tables):  # the version table marks the database as orchestray's
         indexes: set[str | None] = set()
         if table.name in existing:
             indexes = {index["name"] for index in schema.get_indexes(table.name)}
@@ -49,7 +49,7 @@ def create_schema(connection: Connection, progressed: Callable[[], None] = lambd
                 execute(text(f"ALTER TABLE {table.name} DROP FOREIGN KEY {key['name']}"))
         else:
             execute(CreateTable(table))
-        for index in sorted(table.indexes, key=lambda one: str(one.name)):
+        for index in sorted(table.indexes, key=lambda index: str(index.name)):
             if index.name not in indexes:
                 execute(CreateIndex(index))
     connection.execute(insert(_VERSION).values(version_num=SCHEMA_VERSION))

@@ -1,12 +1,12 @@
-"""What the store's transactions guarantee, on SQLite (``sqlite``) and on MySQL and MariaDB (``mysql``).
+"""Defines the transaction guarantees of the store, on SQLite (``sqlite``) and MySQL or MariaDB (``mysql``).
 
-- A transaction is a plain function of a connection; it commits when the function returns and rolls
-  back when it raises. No statement runs outside one. On MySQL the function may be called again, after a
-  conflict rolled it back: it must have no other effect than through its connection.
-- Writes are serial, among all processes that share the store. A read sees what was committed when it
-  began, and neither waits for writes nor makes them wait.
-- Every call ends within its limit. A write that was cut off while it was committing may have done so:
-  then its outcome is not known (StoreTimeoutError).
+- A transaction is a plain function that takes a connection. It commits when the function returns, and rolls
+  back when it raises. No statement runs outside a transaction. On MySQL the function may be called again
+  after a conflict, so it must have no side effects except through its connection.
+- Writes are serialized across all processes that share the store. A read sees the data that was committed
+  when it began. Reads and writes never block each other.
+- Every call returns within its time limit. If a write is interrupted during its commit, the outcome is
+  unknown (StoreTimeoutError).
 """
 
 from __future__ import annotations
@@ -31,56 +31,56 @@ CALL_LIMIT_SECONDS = 5.0
 
 
 class Database(ABC):
-    """The connections of one process to the store, whose schema is ready."""
+    """One process's connections to a store whose schema is already in place."""
 
     def __init__(self, path: str, *, read_only: bool) -> None:
         self.path = path
-        """The file, or ``host:port/database``: what errors name."""
+        """The file path or ``host:port/database``, as shown in error messages."""
         self.read_only = read_only
         self.on_transaction: Callable[[float, float, str], None] | None = None
-        """Called after each transaction: seconds until it began, seconds it took, its error."""
+        """Called after each transaction with its wait time and duration in seconds, and its error message."""
 
     @property
     @abstractmethod
     def last_error(self) -> str:
-        """The text of the last write's failure, or the last read's; empty if they went well."""
+        """Return the error of the last write, or else of the last read. Empty if both succeeded."""
 
     @abstractmethod
     async def read(self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS) -> T:
-        """Run ``work`` on one consistent view. Raises StoreError."""
+        """Run ``work`` on a consistent snapshot. Raises StoreError."""
 
     @abstractmethod
     async def write(self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS) -> T:
-        """Run ``work`` in one transaction, all or nothing. Raises StoreError, or what ``work`` raises."""
+        """Run ``work`` in one atomic transaction. Raises StoreError, or any exception from ``work``."""
 
     async def write_own(
         self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS
     ) -> T:
-        """As ``write``, for rows that no other process writes: need not wait for other writes."""
+        """Write rows that no other process writes. Unlike ``write``, this need not wait for other writes."""
         return await self.write(work, limit_seconds=limit_seconds)
 
     async def apart(self, work: Callable[[Connection], T], *, limit_seconds: float, writes: bool) -> T:
-        """For reading and renewing the lease, which must not queue behind other transactions."""
+        """Run a transaction that reads or renews the lease, and so must not queue behind other work."""
         return await (self.write if writes else self.read)(work, limit_seconds=limit_seconds)
 
     async def keep_ready(self) -> None:  # noqa: B027
-        """Call this each second, so that the next write need not connect first. Raises StoreError."""
+        """Keep the write connection open. Call this once per second. Raises StoreError."""
 
     def watched_among(self, servers: Iterable[Instance]) -> frozenset[InstanceKey]:
-        """Return those of the servers without which the store cannot be written."""
+        """Return the given servers that the store depends on for writes."""
         return frozenset()
 
     async def writes(self) -> int | None:
-        """How many there have been, where that is counted; the number never decreases. Raises StoreError."""
+        """Return the write count, which never decreases, or None if it is not kept. Raises StoreError."""
         return None
 
     async def warning(self) -> str:
-        """What is unsafe about where the tables are; "" if nothing is. Raises StoreError."""
+        """Return a warning if the tables are stored unsafely, or "" otherwise. Raises StoreError."""
         return ""
 
     @abstractmethod
     async def close(self) -> None:
-        """Wait for what runs, then close all connections. Bounded; a connection that hangs is abandoned."""
+        """Wait a limited time for running transactions, then close all connections, abandoning hung ones."""
 
 
 class _Pool(Protocol):
@@ -91,12 +91,12 @@ L = TypeVar("L", bound=_Pool)
 
 
 class PooledDatabase(Database, Generic[L]):
-    """Reads and writes have a pool of connections each, and do not wait for each other."""
+    """A database with separate connection pools for reads and writes, so that neither blocks the other."""
 
     def __init__(self, path: str, *, read_only: bool, reader: L, writer: L) -> None:
         super().__init__(path, read_only=read_only)
         self._reader, self._writer = reader, writer
-        self._under_way: set[asyncio.Task[Any]] = set()
+        self._running: set[asyncio.Task[Any]] = set()
         self.is_closed = False
 
     @property
@@ -104,20 +104,20 @@ class PooledDatabase(Database, Generic[L]):
         return self._writer.last_error or self._reader.last_error
 
     async def read(self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS) -> T:
-        return await self._measured(self._reader, work, limit_seconds)
+        return await self._run_with_metrics(self._reader, work, limit_seconds)
 
     async def write(self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS) -> T:
         self._refuse_if_read_only()
-        return await self._measured(self._writer, work, limit_seconds)
+        return await self._run_with_metrics(self._writer, work, limit_seconds)
 
     def _refuse_if_read_only(self) -> None:
         if self.read_only:
-            raise StorePathError(f"the store {self.path} was opened for reading only")
+            raise StorePathError(f"the store {self.path} was opened in read-only mode")
 
-    async def _measured(self, pool: L, work: Callable[[Connection], T], limit_seconds: float) -> T:
+    async def _run_with_metrics(self, pool: L, work: Callable[[Connection], T], limit_seconds: float) -> T:
         on_transaction = self.on_transaction
         if on_transaction is None:
-            return await self._within(pool, work, limit_seconds)
+            return await self._run_bounded(pool, work, limit_seconds)
         called = begun = time.monotonic()
         error = ""
 
@@ -127,7 +127,7 @@ class PooledDatabase(Database, Generic[L]):
             return work(connection)
 
         try:
-            return await self._within(pool, timed, limit_seconds)
+            return await self._run_bounded(pool, timed, limit_seconds)
         except BaseException as failure:
             error = str(failure) or type(failure).__name__
             raise
@@ -135,31 +135,31 @@ class PooledDatabase(Database, Generic[L]):
             on_transaction(begun - called, time.monotonic() - begun, error)
 
     @abstractmethod
-    async def _within(self, pool: L, work: Callable[[Connection], T], limit_seconds: float) -> T: ...
+    async def _run_bounded(self, pool: L, work: Callable[[Connection], T], limit_seconds: float) -> T: ...
 
-    def _begin(self, transaction: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        """It runs to its end, even if its caller stops waiting."""
-        if self.is_closed:  # it would open connections that nobody closes
+    def _start_task(self, transaction: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Start a transaction as a task that runs to completion, even if the caller stops waiting."""
+        if self.is_closed:  # new connections would never be closed
             transaction.close()
             raise StoreUnavailableError(f"the store {self.path} is closed")
         task = asyncio.create_task(transaction)
-        self._under_way.add(task)
-        task.add_done_callback(self._ended)
+        self._running.add(task)
+        task.add_done_callback(self._on_task_done)
         return task
 
-    def _ended(self, task: asyncio.Task[Any]) -> None:
-        self._under_way.discard(task)
+    def _on_task_done(self, task: asyncio.Task[Any]) -> None:
+        self._running.discard(task)
         if not task.cancelled():
-            task.exception()  # or asyncio logs it, if no caller waits any more
+            task.exception()  # otherwise asyncio logs the exception if the caller has stopped waiting
 
-    async def _await_under_way(self) -> None:
+    async def _wait_for_transactions(self) -> None:
         self.is_closed = True
-        if self._under_way:
-            await asyncio.wait(self._under_way, timeout=CALL_LIMIT_SECONDS)
+        if self._running:
+            await asyncio.wait(self._running, timeout=CALL_LIMIT_SECONDS)
 
 
 class TooLateError(Exception):
-    """The limit of a transaction has passed; it rolls back."""
+    """The transaction exceeded its time limit and is rolled back."""
 
 
 class Limit:

@@ -1,8 +1,8 @@
-"""Failure detections: while one is active, no second one of the same server and actionability.
+"""Stores failure detections. Each server has at most one active actionable and one non-actionable detection.
 
-So a failure that lasts is reported once. An unactionable one (the master is unreachable) does not hide the
-actionable one that follows (the master is dead). Detections never delay a recovery: the recovery may be
-begun first, and the detection is linked to it afterwards.
+A persistent failure is therefore reported once, and a non-actionable detection (unreachable master) does not
+hide the actionable one that follows (dead master). Detections never delay a recovery: the recovery may start
+first, and the detection is linked to it afterwards.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from services.store.schema import FAILURE_DETECTIONS, RECOVERIES
 
 __all__ = ["ActiveDetection", "DetectionStore", "add_detection_in"]
 
-_RECOVERY_FIRST_SECONDS = 5.0
-"""A recovery that began at most so long before a detection of the same server belongs to it."""
+_LINK_WINDOW_SECONDS = 5.0
+"""A detection is linked to a recovery of the same server that started at most this long before it."""
 
 
 @dataclass(frozen=True, slots=True)
 class ActiveDetection:
-    """The active detection of a server, and whether it was added by this call."""
+    """A server's active detection, and whether the current call created it."""
 
     detection: FailureDetection
     is_new: bool
@@ -39,7 +39,7 @@ class DetectionStore:
         self._database = database
 
     async def add(self, detection: FailureDetection, *, active_seconds: float) -> ActiveDetection:
-        """Add a detection, active for so long from its start, unless one is active already."""
+        """Add a detection that stays active for ``active_seconds``, unless a matching one is still active."""
 
         def work(connection: Connection) -> ActiveDetection:
             return add_detection_in(connection, detection, active_seconds)
@@ -49,7 +49,7 @@ class DetectionStore:
     async def page(
         self, *, page: int = 0, now: str, detection_id: int | None = None, cluster_alias: str | None = None
     ) -> tuple[FailureDetection, ...]:
-        """Detections, newest first, PAGE_SIZE to a page from 0. ``is_active`` is as of ``now``."""
+        """Return PAGE_SIZE detections, newest first. Pages start at 0, and ``is_active`` is as of ``now``."""
         table = FAILURE_DETECTIONS
         statement = paged(table, page)
         if detection_id is not None:
@@ -57,7 +57,7 @@ class DetectionStore:
         if cluster_alias is not None:
             statement = statement.where(table.c.cluster_alias == cluster_alias)
         return await self._database.read(
-            lambda connection: tuple(_detection(row, now) for row in connection.execute(statement))
+            lambda connection: tuple(_detection_from_row(row, now) for row in connection.execute(statement))
         )
 
 
@@ -79,35 +79,35 @@ def add_detection_in(
         "related_recovery_id": detection.related_recovery_id,
     }
     if connection.execute(select(table.c.id).where(table.c.active_slot == slot)).first() is not None:
-        return ActiveDetection(_one(connection, table.c.active_slot == slot, now), is_new=False)
+        return ActiveDetection(_read_detection(connection, table.c.active_slot == slot, now), is_new=False)
     insert_in_slot(connection, table, columns)
-    added = _one(connection, table.c.active_slot == slot, now)
-    if detection.is_actionable and _link(connection, added.id, entry.analyzed_instance_key, now):
-        added = _one(connection, table.c.id == added.id, now)
+    added = _read_detection(connection, table.c.active_slot == slot, now)
+    if detection.is_actionable and _link_recovery(connection, added.id, entry.analyzed_instance_key, now):
+        added = _read_detection(connection, table.c.id == added.id, now)
     return ActiveDetection(added, is_new=True)
 
 
-def _link(connection: Connection, number: int, failed: InstanceKey, detected_at: str) -> bool:
-    """Link a detection and a recovery that was begun before it. Return whether there is one."""
-    since = shifted(detected_at, -_RECOVERY_FIRST_SECONDS)
+def _link_recovery(connection: Connection, detection_id: int, failed: InstanceKey, detected_at: str) -> bool:
+    """Link a detection to a recovery that started before it. Return whether such a recovery exists."""
+    since = shifted(detected_at, -_LINK_WINDOW_SECONDS)
     unlinked = (RECOVERIES.c.started_at >= since, RECOVERIES.c.last_detection_id == 0)
     recovery = find(connection, detected_at, is_server(RECOVERIES, failed), *unlinked)
     if recovery is None:
         return False
-    this, table = FAILURE_DETECTIONS.c.id == number, FAILURE_DETECTIONS
-    of_it = RECOVERIES.c.id == recovery.id
-    connection.execute(update(RECOVERIES).where(of_it).values(last_detection_id=number))
-    connection.execute(update(table).where(this).values(related_recovery_id=recovery.id))
+    is_detection, table = FAILURE_DETECTIONS.c.id == detection_id, FAILURE_DETECTIONS
+    is_recovery = RECOVERIES.c.id == recovery.id
+    connection.execute(update(RECOVERIES).where(is_recovery).values(last_detection_id=detection_id))
+    connection.execute(update(table).where(is_detection).values(related_recovery_id=recovery.id))
     if recovery.is_successful:
-        release_detections(connection, this)
+        release_detections(connection, is_detection)
     return True
 
 
-def _one(connection: Connection, condition: ColumnElement[bool], now: str) -> FailureDetection:
-    return _detection(connection.execute(select(FAILURE_DETECTIONS).where(condition)).one(), now)
+def _read_detection(connection: Connection, condition: ColumnElement[bool], now: str) -> FailureDetection:
+    return _detection_from_row(connection.execute(select(FAILURE_DETECTIONS).where(condition)).one(), now)
 
 
-def _detection(row: Any, now: str) -> FailureDetection:
+def _detection_from_row(row: Any, now: str) -> FailureDetection:
     return FailureDetection(
         id=row.id,
         analysis_entry=entry_of(row),

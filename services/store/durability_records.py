@@ -1,4 +1,4 @@
-"""The durability records of managed clusters: of the master, and during a failover also of its successor."""
+"""Stores the durability record of each managed cluster's master and, during a failover, of its successor."""
 
 from __future__ import annotations
 
@@ -24,26 +24,26 @@ class DurabilityStore:
         self._database = database
 
     async def put(self, cluster_id: str, master: InstanceKey, record: DurabilityRecord, *, term: int) -> None:
-        """NO_RECORD removes it. Raises StaleTermError."""
+        """Store a master's durability record, or delete it if given NO_RECORD. Raises StaleTermError."""
 
         def work(connection: Connection) -> None:
             refuse_stale_term(connection, term)
             row = connection.execute(select(CLUSTERS).where(CLUSTERS.c.id == cluster_id)).one_or_none()
             current = InstanceKey(row.master_host, row.master_port) if row is not None else master
-            kept = {current: _records_in(connection, cluster_id).get(current, NO_RECORD), master: record}
-            value = [(key.hostname, key.port, one.to_json()) for key, one in kept.items() if one != NO_RECORD]
+            kept = {current: _read_records(connection, cluster_id).get(current, NO_RECORD), master: record}
+            value = [(key.hostname, key.port, rec.to_json()) for key, rec in kept.items() if rec != NO_RECORD]
             upsert(connection, SETTINGS, [{"name": row_name(cluster_id), "value": json.dumps(value)}])
 
         await self._database.write(work)
 
     async def of_cluster(self, cluster_id: str) -> Records:
-        return await self._database.read(lambda connection: _records_in(connection, cluster_id))
+        return await self._database.read(lambda connection: _read_records(connection, cluster_id))
 
     async def load(self) -> dict[str, Records]:
-        """By cluster id."""
+        """Return the durability records of all clusters, keyed by cluster id."""
         return await self._database.read(
             lambda connection: {
-                row.name.removeprefix(_PREFIX): _parsed(row.value) for row in connection.execute(_ALL)
+                row.name.removeprefix(_PREFIX): _parse_records(row.value) for row in connection.execute(_ALL)
             }
         )
 
@@ -52,12 +52,12 @@ def row_name(cluster_id: str) -> str:
     return _PREFIX + cluster_id
 
 
-def _records_in(connection: Connection, cluster_id: str) -> Records:
+def _read_records(connection: Connection, cluster_id: str) -> Records:
     statement = select(SETTINGS.c.value).where(SETTINGS.c.name == row_name(cluster_id))
-    return _parsed(connection.execute(statement).scalar() or "[]")
+    return _parse_records(connection.execute(statement).scalar() or "[]")
 
 
-def _parsed(value: str) -> Records:
+def _parse_records(value: str) -> Records:
     return {
         InstanceKey(host, port): DurabilityRecord.from_json(text) for host, port, text in json.loads(value)
     }

@@ -1,4 +1,4 @@
-"""What monitoring reads of recoveries and takeovers: which have ended, and which nobody acknowledged."""
+"""Reads finished and unacknowledged recoveries and takeovers for monitoring."""
 
 from __future__ import annotations
 
@@ -15,28 +15,28 @@ from services.store.schema import RECOVERIES
 
 __all__ = ["EndedRecoveries", "EndedRecovery", "ended_recoveries"]
 
-_AT_ONCE = 1000
+_BATCH_SIZE = 1000
 
-# Made once: to make a statement takes longer than to run it.
+# Built once, because building a statement takes longer than running it.
 _TABLE = RECOVERIES
 _IS_SHOWN = or_(_TABLE.c.recovery_type != OPERATION, _TABLE.c.type.in_(sorted(TAKEOVERS)))
-_WHAT = (_TABLE.c.type, _TABLE.c.analysis, _TABLE.c.is_successful)
+_KIND_COLUMNS = (_TABLE.c.type, _TABLE.c.analysis, _TABLE.c.is_successful)
 _ENDED = (
-    select(_TABLE.c.uid, _TABLE.c.started_at, _TABLE.c.ended_at, *_WHAT)
+    select(_TABLE.c.uid, _TABLE.c.started_at, _TABLE.c.ended_at, *_KIND_COLUMNS)
     .where(_TABLE.c.ended_at >= bindparam("since"), _IS_SHOWN)
     .order_by(_TABLE.c.ended_at, _TABLE.c.id)
-    .limit(_AT_ONCE)
+    .limit(_BATCH_SIZE)
 )
 _UNACKNOWLEDGED = (
-    select(*_WHAT, func.count().label("number"))
+    select(*_KIND_COLUMNS, func.count().label("number"))
     .where(_TABLE.c.acknowledged.is_(False), _TABLE.c.active_slot.is_(None), _IS_SHOWN)
-    .group_by(*_WHAT)
+    .group_by(*_KIND_COLUMNS)
 )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EndedRecovery:
-    """``kind`` is the code of the failure, or the name of the takeover."""
+    """A finished recovery or takeover. ``kind`` is the failure's analysis code or the takeover's name."""
 
     uid: str
     kind: str
@@ -47,17 +47,17 @@ class EndedRecovery:
 
 @dataclass(frozen=True, slots=True)
 class EndedRecoveries:
-    """``unacknowledged`` counts all that nobody acknowledged, by kind and success."""
+    """Recently finished recoveries, and the count of all unacknowledged ones by kind and success."""
 
     found: tuple[EndedRecovery, ...]
     unacknowledged: Mapping[tuple[str, bool], int]
 
 
 async def ended_recoveries(database: Database, since: str) -> EndedRecoveries:
-    """Those that ended then or later, in that order, the first thousand. Raises StoreError."""
+    """Return the first 1000 recoveries that ended at or after ``since``, by end time. Raises StoreError."""
 
     def work(connection: Connection) -> EndedRecoveries:
-        found = tuple(
+        ended = tuple(
             EndedRecovery(
                 uid=row.uid,
                 kind=_kind(row.type, row.analysis),
@@ -67,13 +67,13 @@ async def ended_recoveries(database: Database, since: str) -> EndedRecoveries:
             )
             for row in connection.execute(_ENDED, {"since": since})
         )
-        waiting = Counter[tuple[str, bool]]()
+        unacknowledged = Counter[tuple[str, bool]]()
         for row in connection.execute(_UNACKNOWLEDGED):
-            waiting[_kind(row.type, row.analysis), bool(row.is_successful)] += row.number
-        return EndedRecoveries(found, waiting)
+            unacknowledged[_kind(row.type, row.analysis), bool(row.is_successful)] += row.number
+        return EndedRecoveries(ended, unacknowledged)
 
     return await database.read(work)
 
 
-def _kind(what: str, analysis: str) -> str:
-    return what if kind_of(what).is_takeover else analysis
+def _kind(recovery_type: str, analysis: str) -> str:
+    return recovery_type if kind_of(recovery_type).is_takeover else analysis

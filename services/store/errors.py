@@ -1,24 +1,24 @@
-"""Why the store did not do what was requested.
+"""The exceptions that the store raises.
 
 StoreError
-├── StoreUnusableError         an operator must repair it first; the text says what and how
-│   ├── StorePathError         no such file, a directory, no permission, no WAL there
-│   ├── StoreAccessError       a MySQL backend refuses the account, or lacks the database
-│   ├── StoreCorruptError      not a database, or a damaged one
-│   └── StoreSchemaError       of a newer or an unknown program, or not made ready yet
-├── StoreUnavailableError      not now; a later try may succeed
+├── StoreUnusableError         an operator must fix the problem; the message says how
+│   ├── StorePathError         the file is missing, a directory or inaccessible, or WAL is unsupported
+│   ├── StoreAccessError       a MySQL backend denies access, or the database does not exist
+│   ├── StoreCorruptError      the file is damaged or not a database
+│   └── StoreSchemaError       the schema is newer, belongs to another program, or is not ready yet
+├── StoreUnavailableError      a temporary failure; a retry may succeed
 │   ├── StoreFullError         the disk is full
-│   ├── StoreBusyError         another process holds it for too long
-│   │   └── StoreConflictError another process wrote first, again and again
-│   ├── StoreReadOnlyError     a MySQL backend that takes no writes now
-│   ├── StoreNotUpgradedError  a raft member of an earlier release could not apply it
-│   └── StoreTimeoutError      no answer in time: whether it happened is not known
-└── StoreRefusedError          the store works; this change is not allowed
-    ├── ClusterBusyError       a recovery of the cluster runs
-    ├── ClusterBlockedError    an earlier recovery of the cluster blocks automatic ones
-    ├── StaleTermError         a newer term was elected
-    ├── MasterChangedError     the cluster has another master than the caller expects
-    └── UnknownRecoveryError   no recovery with this uid
+│   ├── StoreBusyError         another process held a lock for too long
+│   │   └── StoreConflictError every attempt conflicted with another process's write
+│   ├── StoreReadOnlyError     a MySQL backend is currently read-only
+│   ├── StoreNotUpgradedError  a raft member on an earlier release could not apply the change
+│   └── StoreTimeoutError      the call timed out, and its outcome is unknown
+└── StoreRefusedError          the store is working, but the change is not allowed
+    ├── ClusterBusyError       the cluster has a running recovery
+    ├── ClusterBlockedError    an earlier recovery blocks automatic recoveries of the cluster
+    ├── StaleTermError         a leader was elected in a newer term
+    ├── MasterChangedError     the cluster's master is not the expected server
+    └── UnknownRecoveryError   no recovery has the given uid
 """
 
 from __future__ import annotations
@@ -53,14 +53,14 @@ __all__ = [
 
 
 class StoreError(Exception):
-    """Base of all; the text names the file or backend and, where there is one, the remedy."""
+    """Base class of store errors. The message names the file or backend and, if possible, the fix."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """With all attributes: the constructors of most take other arguments than the text."""
-        return _restored, (type(self), self.args, self.__dict__)
+        """Pickle the error with its attributes, because most subclass constructors do not take a message."""
+        return _unpickle_error, (type(self), self.args, self.__dict__)
 
 
-def _restored(kind: type[StoreError], arguments: tuple[Any, ...], state: dict[str, Any]) -> StoreError:
+def _unpickle_error(kind: type[StoreError], arguments: tuple[Any, ...], state: dict[str, Any]) -> StoreError:
     error = kind.__new__(kind, *arguments)
     error.args = arguments
     error.__dict__.update(state)
@@ -68,27 +68,27 @@ def _restored(kind: type[StoreError], arguments: tuple[Any, ...], state: dict[st
 
 
 class StoreUnusableError(StoreError):
-    """Another attempt fails too, until an operator has repaired it."""
+    """The store cannot be used until an operator fixes it. Retrying does not help."""
 
 
 class StorePathError(StoreUnusableError):
-    """The file cannot be opened where it is."""
+    """The SQLite file cannot be opened at the configured path."""
 
 
 class StoreAccessError(StoreUnusableError):
-    """The backend does not let the account in, or not into the database."""
+    """The backend denies the account access to the server or to the database."""
 
 
 class StoreCorruptError(StoreUnusableError):
-    """The file is not a database, or a damaged one."""
+    """The file is damaged or is not a database."""
 
 
 class StoreSchemaError(StoreUnusableError):
-    """The tables are not those of this program."""
+    """The tables do not match the schema that this version of orchestray needs."""
 
 
 class StoreUnavailableError(StoreError):
-    """The store does not work at the moment; a later attempt may succeed."""
+    """The store is temporarily unavailable. A retry may succeed."""
 
 
 class StoreFullError(StoreUnavailableError):
@@ -96,11 +96,11 @@ class StoreFullError(StoreUnavailableError):
 
 
 class StoreBusyError(StoreUnavailableError):
-    """Another process held the store for too long. Nothing was written."""
+    """Another process kept the store locked for too long. Nothing was written."""
 
 
 class StoreConflictError(StoreBusyError):
-    """Other processes, perhaps on other servers, wrote first each time. Nothing was written."""
+    """Every attempt conflicted with another process, possibly on another server. Nothing was written."""
 
 
 class StoreReadOnlyError(StoreUnavailableError):
@@ -108,19 +108,19 @@ class StoreReadOnlyError(StoreUnavailableError):
 
 
 class StoreNotUpgradedError(StoreUnavailableError):
-    """Another node could not read this change. Nothing was written."""
+    """A node on an earlier release could not read this change. Nothing was written."""
 
 
 class StoreTimeoutError(StoreUnavailableError):
-    """No answer within the limit. Whether a write happened is not known."""
+    """The store did not respond within the time limit. The outcome of a write is unknown."""
 
 
 class StoreRefusedError(StoreError):
-    """The store works, and does not allow this change."""
+    """The store is working, but does not allow this change."""
 
 
 class ClusterBusyError(StoreRefusedError):
-    """``running`` is the recovery that has the cluster."""
+    """The cluster is locked by the recovery in ``running``."""
 
     def __init__(self, running: Recovery) -> None:
         entry = running.analysis_entry
@@ -132,23 +132,23 @@ class ClusterBusyError(StoreRefusedError):
 
 
 class ClusterBlockedError(StoreRefusedError):
-    """``blocking`` is the ended recovery whose block lasts."""
+    """Automatic recovery of the cluster is still blocked by the finished recovery in ``blocking``."""
 
     def __init__(self, blocking: Recovery) -> None:
         entry = blocking.analysis_entry
         super().__init__(
             f"cluster {entry.cluster_name} was recovered at {blocking.recovery_end_timestamp} and is "
             f"blocked for automatic recovery until {blocking.blocked_until}: acknowledge recovery "
-            f"{blocking.id} to allow it before"
+            f"{blocking.id} to lift the block earlier"
         )
         self.blocking = blocking
 
 
 class StaleTermError(StoreRefusedError):
-    """Another node leads: the caller must stop acting."""
+    """Another node is the leader, so the caller must stop making changes."""
 
     def __init__(self, term: int, newest: int) -> None:
-        super().__init__(f"term {term} is over: term {newest} was elected")
+        super().__init__(f"term {term} is over: a leader was elected in term {newest}")
         self.term = term
         self.newest = newest
 
@@ -173,7 +173,7 @@ class UnknownRecoveryError(StoreRefusedError):
 _BUSY, _LOCKED, _READONLY, _INTERRUPT = 5, 6, 8, 9
 _CORRUPT, _FULL, _CANTOPEN, _NOTADB = 11, 13, 14, 26
 
-# Python 3.10 does not hand the code on; SQLite's own texts do not change with the locale
+# Python 3.10 does not expose the result code. SQLite's messages do not depend on the locale.
 _CODE_OF_TEXT = {
     "database is locked": _BUSY,
     "database table is locked": _LOCKED,
@@ -188,32 +188,32 @@ _CODE_OF_TEXT = {
 
 _DAMAGED = (
     StoreCorruptError,
-    "the store {path} is damaged or not a database ({error}): move it away and put a backup in its place, "
-    "or start without it; servers are then discovered again from the seeds, registrations and audit are lost",
+    "the store {path} is damaged or not a database ({error}): move it away, then restore a backup or start "
+    "empty; an empty store rediscovers servers from the seeds, but registrations and the audit log are lost",
 )
-_HELD = (StoreBusyError, "the store {path} is held by another process ({error})")
+_LOCK_ERROR = (StoreBusyError, "the store {path} is locked by another process ({error})")
 _ERROR_OF_CODE: dict[int, tuple[type[StoreError], str]] = {
     _CORRUPT: _DAMAGED,
     _NOTADB: _DAMAGED,
-    _BUSY: _HELD,
-    _LOCKED: _HELD,
-    _FULL: (StoreFullError, "no room for the store {path}: free space on its disk"),
+    _BUSY: _LOCK_ERROR,
+    _LOCKED: _LOCK_ERROR,
+    _FULL: (StoreFullError, "the store {path} is out of disk space: free space on its disk"),
     _CANTOPEN: (
         StorePathError,
-        "the store {path} cannot be opened: see that this user may write it and its directory",
+        "the store {path} cannot be opened: check the write permissions of the file and its directory",
     ),
     _READONLY: (
         StorePathError,
-        "the store {path} may not be written: let this user write it and its directory",
+        "the store {path} is not writable: check the write permissions of the file and its directory",
     ),
-    _INTERRUPT: (StoreTimeoutError, "the store {path} took too long, the statement was stopped"),
+    _INTERRUPT: (StoreTimeoutError, "a statement on the store {path} took too long and was interrupted"),
 }
-_ANY_OTHER = (StoreUnavailableError, "the store {path} failed: {error}")
+_DEFAULT_ERROR = (StoreUnavailableError, "the store {path} failed: {error}")
 
 
 def from_sqlite(error: BaseException, path: str) -> StoreError:
-    """The error for what SQLite (``sqlite3.Error``) raised while it worked on the file ``path``."""
+    """Convert a ``sqlite3.Error`` that occurred on the file ``path`` into a StoreError."""
     code = getattr(error, "sqlite_errorcode", None)
-    code = _CODE_OF_TEXT.get(str(error), 0) if code is None else code & 0xFF  # extended codes lie above
-    kind, text = _ERROR_OF_CODE.get(code, _ANY_OTHER)
+    code = _CODE_OF_TEXT.get(str(error), 0) if code is None else code & 0xFF  # drop the extended code
+    kind, text = _ERROR_OF_CODE.get(code, _DEFAULT_ERROR)
     return kind(text.format(path=path, error=error))

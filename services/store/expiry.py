@@ -1,4 +1,4 @@
-"""Removes registrations whose time is over, with an audit entry for each. Used inside a transaction."""
+"""Deletes expired registrations and writes an audit entry for each, inside the caller's transaction."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ __all__ = ["expire_in", "is_any_over"]
 
 
 @dataclass(frozen=True, slots=True)
-class _Lasting:
-    """``message`` describes a row in the audit; equal messages about one server make one entry."""
+class _ExpiryRule:
+    """The expiry rule of a table. ``message`` builds the audit text; duplicates per server are merged."""
 
     table: Table
     end: str
@@ -36,45 +36,45 @@ class _Lasting:
     of_server: bool = True
 
 
-_LASTING = (
-    _Lasting(PROMOTION_RULES, "expires_at", "expire-candidate", lambda row: str(row.promotion_rule)),
-    _Lasting(
+_EXPIRY_RULES = (
+    _ExpiryRule(PROMOTION_RULES, "expires_at", "expire-candidate", lambda row: str(row.promotion_rule)),
+    _ExpiryRule(
         DOWNTIMES, "ends_at", "expire-downtime", lambda row: f"owner: {row.owner}, reason: {row.reason}"
     ),
-    _Lasting(
+    _ExpiryRule(
         MAINTENANCES,
         "ends_at",
         "expire-maintenance",
         lambda row: f"maintenance {row.id}, owner: {row.owner}, reason: {row.reason}",
     ),
-    _Lasting(
+    _ExpiryRule(
         HOSTNAME_UNRESOLVES,
         "expires_at",
         "expire-hostname-unresolve",
         lambda row: f"{row.host} is not known as {row.unresolved_host} any more",
         of_server=False,
     ),
-    _Lasting(POOL_MEMBERS, "expires_at", "expire-pool", lambda row: f"pool {row.pool}", of_server=False),
+    _ExpiryRule(POOL_MEMBERS, "expires_at", "expire-pool", lambda row: f"pool {row.pool}", of_server=False),
 )
 
-_IS_OVER = select(1).where(
-    or_(*(exists().where(one.table.c[one.end] <= bindparam("now")) for one in _LASTING))
+_EXPIRED = select(1).where(
+    or_(*(exists().where(rule.table.c[rule.end] <= bindparam("now")) for rule in _EXPIRY_RULES))
 )
 
 
 def is_any_over(connection: Connection, now: str) -> bool:
-    return connection.execute(_IS_OVER, {"now": now}).scalar() is not None or is_switch_over(connection, now)
+    return connection.execute(_EXPIRED, {"now": now}).scalar() is not None or is_switch_over(connection, now)
 
 
 def expire_in(connection: Connection, now: str) -> int:
-    """Remove what is over at ``now``; returns how many entries the audit got."""
+    """Delete the registrations that have expired by ``now``. Returns the number of audit entries written."""
     entries: Counter[AuditEntry] = Counter()
-    for one in _LASTING:
-        past = one.table.c[one.end] <= now
-        for row in connection.execute(select(one.table).where(past).order_by(*one.table.primary_key)):
-            key = key_of(row) if one.of_server else NO_KEY
-            entries[AuditEntry(at=now, type=one.audit_type, instance=key, message=one.message(row))] += 1
-        connection.execute(delete(one.table).where(past))
+    for rule in _EXPIRY_RULES:
+        is_expired = rule.table.c[rule.end] <= now
+        for row in connection.execute(select(rule.table).where(is_expired).order_by(*rule.table.primary_key)):
+            key = key_of(row) if rule.of_server else NO_KEY
+            entries[AuditEntry(at=now, type=rule.audit_type, instance=key, message=rule.message(row))] += 1
+        connection.execute(delete(rule.table).where(is_expired))
     for off in expire_switches_in(connection, now):
         message = f"automatic recoveries are switched on again; they were off{off.details}"
         entries[AuditEntry(at=now, type="enable-recoveries", message=message)] += 1

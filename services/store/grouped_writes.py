@@ -1,9 +1,9 @@
-"""Writes that come while another one runs go together in one transaction.
+"""Group commit: writes that arrive while another write is running share one transaction.
 
-Each commit waits for the disk, and writes are serial. So without this a lease would be renewed too late when
-many clusters are recovered at once. One write alone is a transaction as always.
+Writes are serialized and each commit waits for the disk. Without grouping, the lease would be renewed too
+late when many clusters are recovered at once. A single write runs as an ordinary transaction.
 
-If one of a group raises, all are rolled back and each runs again alone: nobody sees another's failure.
+If one write raises, the group is rolled back and each write is retried alone, so failures stay isolated.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ __all__ = ["GroupedWrites"]
 
 T = TypeVar("T")
 Transact = Callable[[Callable[[Connection], Any], Limit], Awaitable[Any]]
-"""Run this function in one transaction; its limit is checked before the commit."""
+"""A callable that runs a function in one transaction, and checks the time limit before the commit."""
 
-_MOST = 64  # so that none waits for long for the others
+_MAX_GROUP_SIZE = 64  # limits how long a write waits for the rest of its group
 
 
 @dataclass(slots=True, eq=False)
@@ -35,12 +35,12 @@ class _Write:
     error: BaseException | None = None
     is_done: bool = False
 
-    def ended(self, result: Any = None, error: BaseException | None = None) -> None:
+    def finish(self, result: Any = None, error: BaseException | None = None) -> None:
         self.result, self.error, self.is_done = result, error, True
 
 
-class _LimitOfAll(Limit):
-    """Over with the first of them: then each runs alone, and that one is refused."""
+class _GroupLimit(Limit):
+    """The earliest time limit in a group. When it expires, each write runs alone and the late one fails."""
 
     def __init__(self, limits: Sequence[Limit]) -> None:
         super().__init__(max(limit.deadline for limit in limits))
@@ -52,65 +52,65 @@ class _LimitOfAll(Limit):
 
 
 class GroupedWrites:
-    """Belongs to one event loop. Writes take effect in the order in which they came."""
+    """A write queue for use in a single event loop. Writes take effect in order of arrival."""
 
     def __init__(self, transact: Transact) -> None:
         self._transact = transact
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._waiting: list[_Write] = []
 
     async def run(self, work: Callable[[Connection], T], limit: Limit) -> T:
-        """Raises what ``work`` or the transaction raises, and TooLateError if the limit has passed."""
-        mine = _Write(work, limit)
-        self._waiting.append(mine)
-        async with self._turn:  # whoever has it writes what waits by then, its own first
-            if not mine.is_done:
-                group, self._waiting = self._waiting[:_MOST], self._waiting[_MOST:]
+        """Queue a write and return its result. Propagates its errors, and raises TooLateError on timeout."""
+        write = _Write(work, limit)
+        self._waiting.append(write)
+        async with self._lock:  # the lock holder runs the queued writes, starting with its own
+            if not write.is_done:
+                group, self._waiting = self._waiting[:_MAX_GROUP_SIZE], self._waiting[_MAX_GROUP_SIZE:]
                 await self._write(group)
-        if mine.error is not None:
-            raise mine.error
-        return cast(T, mine.result)
+        if write.error is not None:
+            raise write.error
+        return cast(T, write.result)
 
     async def _write(self, group: Sequence[_Write]) -> None:
         try:
-            if len(group) > 1 and await self._together(group):
+            if len(group) > 1 and await self._try_group_commit(group):
                 return
-            for each in group:
-                await self._alone(each)
+            for write in group:
+                await self._write_single(write)
         finally:
-            for each in group:
-                if not each.is_done:  # this task was cancelled
-                    each.ended(error=TooLateError())
+            for write in group:
+                if not write.is_done:  # this task was cancelled
+                    write.finish(error=TooLateError())
 
-    async def _alone(self, write: _Write) -> None:
+    async def _write_single(self, write: _Write) -> None:
         try:
             write.limit.check()
-            write.ended(await self._transact(write.work, write.limit))
+            write.finish(await self._transact(write.work, write.limit))
         except Exception as error:
-            write.ended(error=error)
+            write.finish(error=error)
 
-    async def _together(self, group: Sequence[_Write]) -> bool:
-        """False if nothing was done, because one of them failed."""
-        limit, is_committing = _LimitOfAll([each.limit for each in group]), False
+    async def _try_group_commit(self, group: Sequence[_Write]) -> bool:
+        """Run the writes in one transaction. Returns False if it was rolled back because a write failed."""
+        limit, is_committing = _GroupLimit([write.limit for write in group]), False
 
-        def all_of_them(connection: Connection) -> list[Any]:
+        def run_all(connection: Connection) -> list[Any]:
             nonlocal is_committing
             results = []
-            for each in group:
+            for write in group:
                 limit.check()
-                results.append(each.work(connection))
+                results.append(write.work(connection))
             limit.check()
             is_committing = True
             return results
 
         try:
-            results = await self._transact(all_of_them, limit)
+            results = await self._transact(run_all, limit)
         except Exception as error:
             if not is_committing or isinstance(error, StoreRefusedError):  # a deferred statement was refused
                 return False
-            for each in group:
-                each.ended(error=error)
+            for write in group:
+                write.finish(error=error)
         else:
-            for each, result in zip(group, results, strict=True):
-                each.ended(result)
+            for write, result in zip(group, results, strict=True):
+                write.finish(result)
         return True

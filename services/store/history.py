@@ -1,4 +1,4 @@
-"""What happened, of all kinds and in one order: audit entries, detections and recoveries."""
+"""Merges audit entries, detections and recoveries into one chronological history."""
 
 from __future__ import annotations
 
@@ -17,48 +17,48 @@ from services.store.schema import AUDIT_LOG, FAILURE_DETECTIONS, RECOVERIES
 __all__ = ["HISTORY_PAGE", "HistoryFilter", "HistoryRow", "history_in"]
 
 HISTORY_PAGE = 50
-_LONGEST_TEXT = 200
+_MAX_SEARCH_LENGTH = 200
 
 HistoryRow = AuditEntry | FailureDetection | Recovery
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HistoryFilter:
-    """Selects what matches everything that is given."""
+    """A history filter. A row must match all the given criteria."""
 
     text: str = ""
-    """In a message, a kind, or the name of a server or cluster; letters of both sizes are the same."""
+    """Case-insensitive text to find in a message, a type, or the name of a server or cluster."""
     since: str = ""
     until: str = ""
     servers: Sequence[InstanceKey] | None = None
-    """None: all, and what is about no server."""
+    """The servers to include. None selects all rows, including those that concern no server."""
     cluster_id: str = ""
-    """Recoveries and detections of this cluster, whatever its master was."""
+    """Selects this cluster's recoveries and detections, whichever server was its master at the time."""
     types: Sequence[str] = ()
-    """Audit entries of these types only, or ``without_types`` only of others; empty: of all."""
+    """The audit entry types to include, or to exclude if ``without_types`` is set. Empty selects all."""
     without_types: bool = False
     audit: bool = True
     detections: bool = True
     recoveries: bool = True
     skip: int = 0
-    """Of the time ``until``, so many rows are known already."""
+    """The number of rows with the timestamp ``until`` that the caller has already received."""
 
 
 def history_in(connection: Connection, which: HistoryFilter) -> tuple[HistoryRow, ...]:
-    """The newest first, HISTORY_PAGE at most."""
-    found: list[tuple[str, int, int, HistoryRow]] = []
+    """Return up to HISTORY_PAGE matching rows, newest first."""
+    merged: list[tuple[str, int, int, HistoryRow]] = []
     if which.audit:
         table = AUDIT_LOG
         texts: tuple[Column[Any], ...] = (table.c.message, table.c.type, table.c.host)
         chosen = table.c.type.not_in(which.types) if which.without_types else table.c.type.in_(which.types)
         more: tuple[ColumnElement[bool], ...] = (chosen,) if which.types else ()
-        for row in _rows(connection, table, table.c.at, which, texts=texts, more=more):
+        for row in _select_matching(connection, table, table.c.at, which, texts=texts, more=more):
             entry = AuditEntry(id=row.id, at=row.at, type=row.type, instance=key_of(row), message=row.message)
-            found.append((row.at, 0, row.id, entry))
+            merged.append((row.at, 0, row.id, entry))
     if which.detections:
         table = FAILURE_DETECTIONS
         texts = (table.c.cluster_alias, table.c.analysis, table.c.host)
-        for row in _rows(connection, table, table.c.detected_at, which, texts=texts):
+        for row in _select_matching(connection, table, table.c.detected_at, which, texts=texts):
             detection = FailureDetection(
                 id=row.id,
                 analysis_entry=entry_of(row),
@@ -66,18 +66,18 @@ def history_in(connection: Connection, which: HistoryFilter) -> tuple[HistoryRow
                 recovery_start_timestamp=row.detected_at,
                 related_recovery_id=row.related_recovery_id,
             )
-            found.append((row.detected_at, 1, row.id, detection))
+            merged.append((row.detected_at, 1, row.id, detection))
     if which.recoveries:
         table = RECOVERIES
         texts = (table.c.cluster_alias, table.c.type, table.c.host, table.c.successor_host)
-        more = (table.c.recovery_type != OPERATION,)  # the audit has these
-        for row in _rows(connection, table, table.c.started_at, which, texts=texts, more=more):
-            found.append((row.started_at, 2, row.id, recovery_of(row, row.started_at)))
-    found.sort(key=lambda one: one[:3], reverse=True)
-    return tuple(row for *_, row in found[which.skip : which.skip + HISTORY_PAGE])
+        more = (table.c.recovery_type != OPERATION,)  # operations already appear in the audit log
+        for row in _select_matching(connection, table, table.c.started_at, which, texts=texts, more=more):
+            merged.append((row.started_at, 2, row.id, recovery_of(row, row.started_at)))
+    merged.sort(key=lambda item: item[:3], reverse=True)
+    return tuple(row for *_, row in merged[which.skip : which.skip + HISTORY_PAGE])
 
 
-def _rows(
+def _select_matching(
     connection: Connection,
     table: Table,
     at: Column[Any],
@@ -92,7 +92,7 @@ def _rows(
     if which.until:
         conditions.append(at <= which.until)
     if which.text:
-        text = which.text[:_LONGEST_TEXT]
+        text = which.text[:_MAX_SEARCH_LENGTH]
         conditions.append(or_(*(column.icontains(text, autoescape=True) for column in texts)))
     if which.servers is not None:
         if "cluster_id" in table.c and which.cluster_id:

@@ -1,4 +1,4 @@
-"""What the store has of failures since a time: detections, recoveries that ended, and acknowledgements."""
+"""Reads the failures since a given time: detections, finished recoveries and acknowledgements."""
 
 from __future__ import annotations
 
@@ -28,24 +28,24 @@ __all__ = [
 ]
 
 FAILURE_ENDED, FAILURE_RETURNED = "failure-ended", "failure-returned"
-"""Types of audit entries. A failure that returns while its detection is active is not detected again."""
-_AT_ONCE = 500
-_RECOVERY_FIRST_SECONDS = 5.0
-"""A detection may be stored after its recovery."""
+"""Audit entry types. A failure that recurs while its detection is active is not detected again."""
+_BATCH_SIZE = 500
+_DETECTION_DELAY_SECONDS = 5.0
+"""A detection may be stored up to this long after its recovery."""
 _REPORTED_OPERATIONS = sorted({*TAKEOVERS, Transition.SUSPEND.value, Transition.RESTORE.value})
 
-# Made once: to make a statement takes longer than to run it.
+# Built once, because building a statement takes longer than running it.
 _DETECTED = (
     select(FAILURE_DETECTIONS)
     .where(FAILURE_DETECTIONS.c.detected_at >= bindparam("since"))
     .order_by(FAILURE_DETECTIONS.c.id)
-    .limit(_AT_ONCE)
+    .limit(_BATCH_SIZE)
 )
 _RECOVERIES = (
     select(RECOVERIES)
     .where(or_(RECOVERIES.c.recovery_type != OPERATION, RECOVERIES.c.type.in_(_REPORTED_OPERATIONS)))
     .order_by(RECOVERIES.c.id)
-    .limit(_AT_ONCE)
+    .limit(_BATCH_SIZE)
 )
 _ENDED = _RECOVERIES.where(RECOVERIES.c.ended_at >= bindparam("since"))
 _ACKNOWLEDGED = _RECOVERIES.where(RECOVERIES.c.acknowledged_at >= bindparam("since"))
@@ -61,7 +61,7 @@ class DetectedFailure:
 
 @dataclass(frozen=True, slots=True)
 class RecentFailures:
-    """Oldest first. A recovery may be in both lists of recoveries."""
+    """Recent detections and recoveries, oldest first. A recovery may be both ended and acknowledged."""
 
     detected: tuple[DetectedFailure, ...]
     ended: tuple[Recovery, ...]
@@ -69,7 +69,7 @@ class RecentFailures:
 
 
 async def recent_failures(database: Database, since: str) -> RecentFailures:
-    """Raises StoreError."""
+    """Return the detections, finished recoveries and acknowledgements since a time. Raises StoreError."""
 
     def work(connection: Connection) -> RecentFailures:
         def read(statement: Select[Any]) -> Sequence[Any]:
@@ -89,23 +89,23 @@ async def recent_failures(database: Database, since: str) -> RecentFailures:
 
 @dataclass(frozen=True, slots=True)
 class UnrecoveredFailure:
-    """The latest detection of a server that called for a recovery, of which none has succeeded."""
+    """A server's latest actionable detection, for which no recovery has succeeded."""
 
     detected: DetectedFailure
     is_active: bool
     change: AuditEntry | None
-    """When it last ended or returned."""
+    """The audit entry that records when the failure last ended or recurred."""
 
 
 async def unrecovered_failures(database: Database, since: str, now: str) -> tuple[UnrecoveredFailure, ...]:
-    """Raises StoreError."""
-    found, audit = FAILURE_DETECTIONS, AUDIT_LOG
+    """Return the failures detected since a time that have no successful recovery. Raises StoreError."""
+    table, audit = FAILURE_DETECTIONS, AUDIT_LOG
     detections = (
-        select(found).where(found.c.detected_at >= since, found.c.is_actionable).order_by(found.c.id.desc())
+        select(table).where(table.c.detected_at >= since, table.c.is_actionable).order_by(table.c.id.desc())
     )
 
     def work(connection: Connection) -> tuple[UnrecoveredFailure, ...]:
-        rows = connection.execute(detections.limit(_AT_ONCE)).all()
+        rows = connection.execute(detections.limit(_BATCH_SIZE)).all()
         latest = {key_of(row): row for row in reversed(rows)}
         if not latest:
             return ()
@@ -128,7 +128,7 @@ async def unrecovered_failures(database: Database, since: str, now: str) -> tupl
                 change if (change := changes.get(key)) and change.at > row.detected_at else None,
             )
             for key, row in latest.items()
-            if recovered.get(key, "") < shifted(row.detected_at, -_RECOVERY_FIRST_SECONDS)
+            if recovered.get(key, "") < shifted(row.detected_at, -_DETECTION_DELAY_SECONDS)
         )
 
     return await database.read(work)

@@ -1,4 +1,4 @@
-"""Known instances, so that a node that starts need not discover them again."""
+"""Stores the known instances, so that a node does not have to rediscover them at startup."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ _UNOBSERVED = select(KNOWN_INSTANCES.c.host, KNOWN_INSTANCES.c.port).where(KNOWN
 
 @dataclass(frozen=True, slots=True)
 class KnownInstance:
-    """One server as of its last poll; ``facts`` is JSON by `services.monitoring.instance_json`."""
+    """A server's state at its last poll. ``facts`` is JSON from `services.monitoring.instance_json`."""
 
     key: InstanceKey
     facts: str
     cluster_id: str = ""
-    last_seen: str = ""  # UTC; empty if never
+    last_seen: str = ""  # UTC; empty if never seen
 
 
 class InstanceStore:
@@ -32,7 +32,7 @@ class InstanceStore:
         self._database = database
 
     async def upsert_many(self, instances: Sequence[KnownInstance]) -> None:
-        """Write all of them, or none, over what was known of the same keys."""
+        """Insert or replace the given instances atomically."""
         rows = [
             {
                 **key_columns(known.key),
@@ -45,7 +45,7 @@ class InstanceStore:
         await self._database.write(lambda connection: upsert(connection, KNOWN_INSTANCES, rows))
 
     async def load_all(self) -> tuple[KnownInstance, ...]:
-        """All that are known, sorted by key."""
+        """Return all known instances, sorted by key."""
         table = KNOWN_INSTANCES
 
         def work(connection: Connection) -> tuple[KnownInstance, ...]:
@@ -55,7 +55,6 @@ class InstanceStore:
         return await self._database.read(work)
 
     async def keys(self) -> frozenset[InstanceKey]:
-        """Those of all that are known."""
         table = KNOWN_INSTANCES
 
         def work(connection: Connection) -> frozenset[InstanceKey]:
@@ -64,7 +63,7 @@ class InstanceStore:
         return await self._database.read(work)
 
     async def unobserved(self) -> tuple[InstanceKey, ...]:
-        """Servers that were added and that no node has polled with success, sorted."""
+        """Return the sorted keys of servers that were added but never polled successfully by any node."""
 
         def work(connection: Connection) -> tuple[InstanceKey, ...]:
             return tuple(sorted(key_of(row) for row in connection.execute(_UNOBSERVED)))
@@ -72,7 +71,7 @@ class InstanceStore:
         return await self._database.read(work)
 
     async def update_many(self, instances: Sequence[KnownInstance]) -> None:
-        """As `upsert_many`, but only for servers that the store has: in raft only the log adds servers."""
+        """Update the given instances, skipping unknown ones. With raft, only the log may add servers."""
         table = KNOWN_INSTANCES
         rows = [
             {
@@ -91,21 +90,21 @@ class InstanceStore:
             await self._database.write(lambda connection: connection.execute(statement, rows))
 
     async def add(self, keys: Iterable[InstanceKey]) -> None:
-        """Add servers that have not been polled yet. Those that are known stay as they are."""
+        """Add servers that have not been polled yet. Servers that are already known are left unchanged."""
         table = KNOWN_INSTANCES
         wanted = sorted(set(keys))
 
         def work(connection: Connection) -> None:
-            there = {key_of(row) for row in connection.execute(select(table.c.host, table.c.port))}
+            existing = {key_of(row) for row in connection.execute(select(table.c.host, table.c.port))}
             unseen = {"facts": "", "cluster_id": "", "last_seen": ""}
-            rows = [{**key_columns(key), **unseen} for key in wanted if key not in there]
+            rows = [{**key_columns(key), **unseen} for key in wanted if key not in existing]
             upsert(connection, table, rows)
 
         if wanted:
             await self._database.write(work)
 
     async def forget(self, keys: Iterable[InstanceKey]) -> None:
-        """Remove them; unknown ones are no error. Registrations of the servers stay."""
+        """Delete the given servers, ignoring unknown keys. Their registrations are kept."""
         table = KNOWN_INSTANCES
         rows = [{"of_host": key.hostname, "of_port": key.port} for key in keys]
         statement = delete(table).where(

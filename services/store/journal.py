@@ -1,7 +1,7 @@
-"""The steps of recoveries for people, and the journal of their execution: both are only appended to.
+"""Stores the human-readable steps of recoveries and their execution journal. Both are append-only.
 
-A journal entry is durable when ``write`` returns: an intent is written before a step, the outcome after it.
-After a crash ``open_recoveries`` returns the recoveries that were running, and how far each had come.
+A journal entry is durable once ``write`` returns. The intent is written before a step, and the outcome after.
+After a crash, ``open_recoveries`` returns the recoveries that were running, and the progress of each.
 """
 
 from __future__ import annotations
@@ -48,17 +48,17 @@ class JournalStore:
         self._database = database
 
     async def add_step(self, uid: str, message: str, *, at: str) -> None:
-        """Add a step of a recovery, for people. Raises UnknownRecoveryError."""
+        """Append a human-readable step to a recovery. Raises UnknownRecoveryError."""
         await self.add_steps(uid, [(at, message)])
 
     async def add_steps(self, uid: str, lines: Sequence[tuple[str, str]]) -> None:
-        """The same for several, each with its time, in one transaction."""
+        """Append several steps, each given as a time and a message, in one transaction."""
         rows = [{"recovery_uid": uid, "at": at, "message": message} for at, message in lines]
         if rows:
             await self._database.write(lambda connection: append_in(connection, RECOVERY_STEPS, rows))
 
     async def steps(self, uid: str) -> tuple[RecoveryStep, ...]:
-        """The steps of a recovery, oldest first."""
+        """Return the steps of a recovery, oldest first."""
         table = RECOVERY_STEPS
         statement = select(table).where(table.c.recovery_uid == uid).order_by(table.c.id)
         return await self._database.read(
@@ -69,10 +69,7 @@ class JournalStore:
         )
 
     async def write(self, *entries: JournalEntry) -> None:
-        """Append entries in the name of their terms, all or none.
-
-        Raises StaleTermError, UnknownRecoveryError.
-        """
+        """Append journal entries atomically. Raises StaleTermError or UnknownRecoveryError."""
         rows = [
             {
                 "recovery_uid": entry.recovery_uid,
@@ -91,7 +88,7 @@ class JournalStore:
             await self._database.write(lambda connection: append_in(connection, RECOVERY_JOURNAL, rows))
 
     async def entries(self, uid: str) -> tuple[JournalEntry, ...]:
-        """The journal of a recovery, oldest first."""
+        """Return the journal of a recovery, oldest entry first."""
         table = RECOVERY_JOURNAL
         statement = select(table).where(table.c.recovery_uid == uid).order_by(table.c.id)
         return await self._database.read(
@@ -99,14 +96,13 @@ class JournalStore:
         )
 
     async def open_recoveries(self) -> tuple[OpenRecovery, ...]:
-        """Every recovery that has not ended, oldest first, on one consistent view."""
-
+        """Return all unfinished recoveries with their journals, oldest first, from one snapshot."""
         return await self._database.read(open_recoveries_in)
 
     async def unfinished(self, kind: str) -> tuple[OpenRecovery, ...]:
-        """Recoveries that have ended and whose journal has an intent of this kind without an outcome.
+        """Return the finished recoveries whose journal has an intent of the given kind but no outcome.
 
-        Oldest first, each with its entries of this kind only.
+        They are sorted oldest first, and each includes only its journal entries of that kind.
         """
         journal = RECOVERY_JOURNAL
         ended = RECOVERIES.c.active_slot.is_(None)
@@ -116,7 +112,7 @@ class JournalStore:
             entries: defaultdict[str, list[JournalEntry]] = defaultdict(list)
             for row in connection.execute(of_kind):
                 entries[row.recovery_uid].append(journal_entry_of(row))
-            uids = [uid for uid, of_one in entries.items() if of_one[-1].phase is JournalPhase.INTENT]
+            uids = [uid for uid, written in entries.items() if written[-1].phase is JournalPhase.INTENT]
             recoveries = select(RECOVERIES).where(ended, RECOVERIES.c.uid.in_(uids)).order_by(RECOVERIES.c.id)
             return tuple(
                 OpenRecovery(recovery_of(row, row.started_at), tuple(entries[row.uid]))
@@ -127,7 +123,6 @@ class JournalStore:
 
 
 def open_recoveries_in(connection: Connection) -> tuple[OpenRecovery, ...]:
-    """As `JournalStore.open_recoveries`."""
     entries: defaultdict[str, list[JournalEntry]] = defaultdict(list)
     recoveries = connection.execute(_OPEN).all()
     for row in connection.execute(_JOURNAL_OF_OPEN) if recoveries else ():
@@ -138,12 +133,12 @@ def open_recoveries_in(connection: Connection) -> tuple[OpenRecovery, ...]:
 
 
 def append_in(connection: Connection, table: Table, rows: Sequence[Mapping[str, Any]]) -> None:
-    """Raises UnknownRecoveryError, and StaleTermError for rows with an older term."""
+    """Append step or journal rows. Raises UnknownRecoveryError, or StaleTermError for an outdated term."""
     for uid in sorted({row["recovery_uid"] for row in rows}):
-        if (found := connection.execute(_TERM_IF_EXISTS, {"uid": uid}).first()) is None:
+        if (term_row := connection.execute(_TERM_IF_EXISTS, {"uid": uid}).first()) is None:
             raise UnknownRecoveryError(uid)
         for term in {row["term"] for row in rows if "term" in row}:
-            refuse_older(term, found[0])
+            refuse_older(term, term_row[0])
     connection.execute(_INSERTS[table], rows)
 
 

@@ -1,7 +1,7 @@
-"""The lease's row in the store.
+"""Reads and writes the leader lease row.
 
-The servers of a pair may both have been written to, and then apply each other's statements. So a lease
-replaces only a lesser one, by term, holder and counter: in any order, both servers end with the same row.
+Both servers of a replicated pair may have taken writes, and then apply each other's statements. So a lease
+only replaces a lower one, compared by term, holder and counter. Both servers converge in any order.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _RELEASE = update(LEASE).where(LEASE.c.name == NAME, _IS_SAME_TERM, LEASE.c.node
 
 @dataclass(frozen=True, slots=True)
 class Lease:
-    """The row. ``node_id`` is empty when no node holds it."""
+    """The lease row. ``node_id`` is empty when no node holds the lease."""
 
     node_id: str
     term: int
@@ -52,13 +52,13 @@ def read(connection: Connection) -> Lease | None:
 
 
 def renew(connection: Connection, lease: Lease) -> bool:
-    """Write the lease unless the row has a greater one. Returns whether it was written."""
+    """Write the lease unless the stored lease is higher. Returns whether it was written."""
     bound = {"new_term": lease.term, "new_holder": lease.node_id, "new_counter": lease.counter}
     return affected(connection, _ADVANCE, {**asdict(lease), **bound}) == 1
 
 
 def replace(connection: Connection, expected: Lease | None, lease: Lease) -> bool:
-    """Take or release the lease. False, and nothing done, if the row is not ``expected`` any more."""
+    """Acquire or release the lease. Returns False and changes nothing if the row is not ``expected``."""
     row = connection.execute(_READ.with_for_update()).one_or_none()
     if (row and (row.term, row.counter)) != (expected and (expected.term, expected.counter)):
         return False

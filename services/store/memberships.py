@@ -24,7 +24,7 @@ class MembershipStore:
         self._database = database
 
     async def put(self, records: Sequence[tuple[str, str]]) -> None:
-        """Write records, each as cluster id and JSON. Those of forgotten clusters are skipped."""
+        """Store cluster records, given as (cluster id, JSON) pairs. Forgotten clusters are skipped."""
 
         def work(connection: Connection) -> None:
             wanted = CLUSTERS.c.id.in_([cluster_id for cluster_id, _ in records])
@@ -32,7 +32,7 @@ class MembershipStore:
             for cluster_id, text in records:
                 if cluster_id in known:
                     delete_membership(connection, cluster_id)
-                    upsert(connection, SETTINGS, _rows(cluster_id, text))
+                    upsert(connection, SETTINGS, _split_into_rows(cluster_id, text))
 
         await self._database.write(work)
 
@@ -53,7 +53,7 @@ def delete_membership(connection: Connection, cluster_id: str) -> None:
     connection.execute(delete(SETTINGS).where(SETTINGS.c.name.between(f"{name}000", f"{name}999")))
 
 
-def _rows(cluster_id: str, text: str) -> list[dict[str, str]]:
+def _split_into_rows(cluster_id: str, text: str) -> list[dict[str, str]]:
     return [
         {"name": f"{_PREFIX}{cluster_id}:{part:03d}", "value": text[start : start + _PART_CHARACTERS]}
         for part, start in enumerate(range(0, len(text), _PART_CHARACTERS))

@@ -1,7 +1,7 @@
-"""Prepares a SQLite file: creates it, brings its schema up to date, refuses a file of another program.
+"""Creates or upgrades a SQLite store, and rejects a file that belongs to another program.
 
-Blocking, for a thread. Several processes may do it to one file at once: the first holds the file
-exclusively while it migrates, in one transaction; the others wait and find the work done.
+These functions block, so call them in a thread. Several processes may prepare one file at once: the first
+migrates it in one exclusive transaction, while the others wait and then find the schema up to date.
 """
 
 from __future__ import annotations
@@ -41,43 +41,43 @@ MIGRATIONS = Path(__file__).parent / "migrations"
 OPEN_LIMIT_SECONDS = 10.0
 _RETRY_SECONDS = 0.05
 
-# orchestrator's own store may be used: none of the tables here has the name of one of its tables
-_ORCHESTRATORS_TABLE = "database_instance"
+# orchestrator's database can be shared, because none of its table names is used here.
+_ORCHESTRATOR_TABLE = "database_instance"
 
-_alembic = Lock()  # it has a global for the running migration
+_alembic = Lock()  # Alembic keeps the running migration in a global variable
 
 
 def prepare(path: Path) -> None:
-    """Create the store at ``path``, or bring it up to date. Raises StoreError."""
+    """Create the store at ``path``, or upgrade its schema. Raises StoreError."""
     try:
-        _refuse_directory(path)
+        _reject_directory(path)
         path.parent.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise StorePathError(
-            f"the store {path} cannot be made ({error.strerror}): make its directory, writable for this "
-            "user, or name another file"
+            f"the store {path} cannot be created ({error.strerror}): create its directory and make it "
+            "writable for this user, or configure another file"
         ) from error
-    _on_connection(path, "rwc", _upgrade)
+    _run_with_retries(path, "rwc", _upgrade)
 
 
 def verify(path: Path) -> None:
-    """Check that ``path`` exists and has the schema of this program. Raises StoreError."""
+    """Check that the store at ``path`` exists and has the current schema. Raises StoreError."""
     try:
-        _refuse_directory(path)
+        _reject_directory(path)
         if not path.exists():
-            raise StorePathError(f"there is no store {path} yet: the node's leader makes it when it starts")
+            raise StorePathError(f"the store {path} does not exist yet: the leader creates it at startup")
     except OSError as error:
         raise StorePathError(f"the store {path} cannot be read ({error.strerror})") from error
-    _on_connection(path, "rw", _compare)
+    _run_with_retries(path, "rw", _check_version)
 
 
-def _refuse_directory(path: Path) -> None:
+def _reject_directory(path: Path) -> None:
     if path.is_dir():
-        raise StorePathError(f"the store {path} is a directory: name a file in it")
+        raise StorePathError(f"the store {path} is a directory: specify a file instead")
 
 
-def _on_connection(path: Path, mode: str, work: Callable[[Connection, Path], None]) -> None:
-    """Run ``work`` on a connection; again, for a while, when another process holds the file."""
+def _run_with_retries(path: Path, mode: str, work: Callable[[Connection, Path], None]) -> None:
+    """Run ``work`` on a new connection, retrying for a limited time while another process locks the file."""
     engine = create_engine(
         sqlite_url("sqlite+pysqlite", str(path), mode),
         connect_args={"isolation_level": None, "timeout": BUSY_LIMIT_SECONDS},
@@ -90,13 +90,13 @@ def _on_connection(path: Path, mode: str, work: Callable[[Connection, Path], Non
                 work(connection, path)
                 return
         except (SQLAlchemyError, sqlite3.Error) as error:
-            failure = _translated(error, path)
+            failure = _to_store_error(error, path)
             if not isinstance(failure, StoreBusyError) or time.monotonic() > deadline:
                 raise failure from error
-        time.sleep(_RETRY_SECONDS)  # for a change of the journal mode SQLite does not wait by itself
+        time.sleep(_RETRY_SECONDS)  # SQLite's busy timeout does not apply to a change of journal mode
 
 
-def _translated(error: Exception, path: Path) -> StoreError:
+def _to_store_error(error: Exception, path: Path) -> StoreError:
     if isinstance(error, DBAPIError) and error.orig is not None:
         return from_sqlite(error.orig, str(path))
     if isinstance(error, sqlite3.Error):
@@ -105,16 +105,16 @@ def _translated(error: Exception, path: Path) -> StoreError:
 
 
 def _upgrade(connection: Connection, path: Path) -> None:
-    if _version(connection, path) == SCHEMA_VERSION:
+    if _read_version(connection, path) == SCHEMA_VERSION:
         return
     journal = connection.exec_driver_sql("PRAGMA journal_mode=WAL").scalar()
     if journal != "wal":
         raise StorePathError(
-            f"the store {path} cannot have a write-ahead log there (journal mode {journal}): put it on a "
-            "local disk"
+            f"the store {path} cannot use a write-ahead log on this file system (journal mode {journal}): "
+            "put it on a local disk"
         )
     connection.exec_driver_sql("BEGIN EXCLUSIVE")
-    version = _version(connection, path)  # another process may have done it meanwhile
+    version = _read_version(connection, path)  # another process may have migrated it in the meantime
     if not version:
         create_schema(connection)
     elif version != SCHEMA_VERSION:
@@ -122,31 +122,31 @@ def _upgrade(connection: Connection, path: Path) -> None:
     connection.commit()
 
 
-def _compare(connection: Connection, path: Path) -> None:
-    version = _version(connection, path)
+def _check_version(connection: Connection, path: Path) -> None:
+    version = _read_version(connection, path)
     if version != SCHEMA_VERSION:
         raise StoreSchemaError(
-            f"the store {path} has schema {version or 'none'}, this program needs {SCHEMA_VERSION}: the "
-            "node's leader brings it up to date when it starts"
+            f"the store {path} has schema {version or 'none'}, but {SCHEMA_VERSION} is required: the "
+            "node's leader upgrades it at startup"
         )
 
 
-def _version(connection: Connection, path: Path) -> str:
-    return version_in(connection, str(path), what="file", remedy="name another file for the store")
+def _read_version(connection: Connection, path: Path) -> str:
+    return version_in(connection, str(path), what="file", remedy="configure another file for the store")
 
 
 def version_in(
     connection: Connection, name: str, *, what: str, remedy: str, ours: frozenset[str] = frozenset()
 ) -> str:
-    """The schema of the store ``name``, empty if it has none yet; tables of ``ours`` are no schema.
+    """Return the store's schema version, or "" if it has no schema yet. Tables in ``ours`` are ignored.
 
-    Raises StoreSchemaError if it is not for this program: with ``what`` it is and the ``remedy``, if it is
-    another's.
+    Raises StoreSchemaError if the schema is newer or belongs to another program. In the latter case, the
+    message uses ``what`` ("file" or "database") and ``remedy``.
     """
     tables = set(inspect(connection).get_table_names())
     if VERSION_TABLE not in tables:
         foreign = tables - ours
-        if foreign and _ORCHESTRATORS_TABLE not in tables:
+        if foreign and _ORCHESTRATOR_TABLE not in tables:
             raise StoreSchemaError(
                 f"the {what} {name} belongs to another program (it has a table {min(foreign)}): {remedy}"
             )
@@ -154,15 +154,15 @@ def version_in(
     version = str(connection.execute(text(f"SELECT version_num FROM {VERSION_TABLE}")).scalar() or "")  # noqa: S608
     if version and (not version.isdigit() or int(version) > int(SCHEMA_VERSION)):
         raise StoreSchemaError(
-            f"the store {name} was written by a newer version (schema {version}, this program knows up to "
-            f"{SCHEMA_VERSION}): run that version, or put back the copy made before the upgrade"
+            f"the store {name} was written by a newer version (schema {version}; this version supports up to "
+            f"{SCHEMA_VERSION}): run the newer version, or restore the backup made before the upgrade"
         )
     return version
 
 
 def run_migrations(connection: Connection, version: str = "head") -> None:
-    """All that are missing, up to ``version``. Raises StoreConflictError if others migrate it too."""
-    from alembic import command  # 0.1 s, and seldom needed
+    """Apply pending migrations up to ``version``. Raises StoreConflictError on a concurrent migration."""
+    from alembic import command  # the import takes 0.1 s and is rarely needed
     from alembic.config import Config
     from alembic.util.exc import CommandError
 
@@ -173,5 +173,5 @@ def run_migrations(connection: Connection, version: str = "head") -> None:
     with _alembic:
         try:
             command.upgrade(config, version)
-        except CommandError as error:  # the version has changed since it began
-            raise StoreConflictError(f"others change the schema of the store too ({error})") from error
+        except CommandError as error:  # the version changed during the migration
+            raise StoreConflictError(f"another process is also migrating the store ({error})") from error

@@ -1,21 +1,20 @@
-"""The store on a MySQL or MariaDB server that several nodes may share.
+"""Implements the store on a MySQL or MariaDB server, which several nodes may share.
 
-The rules it keeps, beside those of ``database``:
+These rules apply in addition to those in ``database``:
 
-- Every write begins by incrementing a counter in one row, the guard. On one server that is a lock: writes
-  follow one another, and each sees all earlier ones. Where several servers accept writes (Galera, Group
-  Replication), two writes that did not see each other conflict in that row, and one is rolled back: a write
-  that commits has seen all earlier ones, on whatever server. ``write_own`` and ``apart`` do without, each in
-  a session of its own.
-- If the server is distant, limits grow with the round trip, waiting writes share a transaction, and
+- Every write first increments a counter in the guard row. On a single server this acts as a lock, so writes
+  are serialized. If several servers accept writes (Galera, Group Replication), concurrent writes conflict on
+  that row and one is rolled back. Either way, a committed write has seen all earlier writes on any server.
+  ``write_own`` and ``apart`` bypass the guard row, and each uses a dedicated session.
+- On a high-latency link, time limits grow with the round-trip time, queued writes share a transaction, and
   statements share packets (``mysql_pipeline``).
-- A transaction that was rolled back (deadlock, failed certification, lock wait time-out) is repeated, a
-  bounded number of times and within the limit of the call (``mysql_retries``). So is one whose session had
-  ended, or led to a server that is not an active member of its cluster.
-- A call that reaches its limit has its session's socket shut down, so that no thread hangs with the
-  server. There are as many threads as sessions, a few.
-- No transaction goes on after a failed statement, and none has savepoints: NDB has no partial rollback.
-- Every statement is one that ``binlog_format=STATEMENT`` replicates safely.
+- A transaction that was rolled back (deadlock, certification failure, lock wait timeout) is retried a limited
+  number of times within the call's time limit (``mysql_retries``). It is also retried if its session was
+  closed, or was connected to a server that is not an active member of its cluster.
+- When a call times out, its socket is shut down, so that a hung server cannot block a thread. There are only
+  a few sessions, with one thread each.
+- A transaction never continues after a failed statement or uses savepoints: NDB has no partial rollback.
+- Every statement is safe to replicate with ``binlog_format=STATEMENT``.
 """
 
 from __future__ import annotations
@@ -48,11 +47,11 @@ __all__ = ["GUARD_TABLE", "MySQLDatabase"]
 T = TypeVar("T")
 
 GUARD_TABLE = "orchestray_writes"
-"""Made with the schema, but no part of it, like the table with the schema's version."""
+"""The table of the guard row. Like the version table, it is created with the schema but is not part of it."""
 _GRACE_SECONDS = 0.25
 _READERS = 4
 _ROUND_TRIPS_PER_CALL = 40
-_UNUSED_SECONDS = 0.5
+_KEEPALIVE_SECONDS = 0.5
 _COUNT_WRITES = (  # renewals of the lease do not increment the guard
     f"SELECT (SELECT COALESCE(SUM(writes), 0) FROM {GUARD_TABLE}) + "  # noqa: S608
     "(SELECT COALESCE(SUM(counter), 0) FROM lease)"
@@ -66,7 +65,7 @@ _BEGIN_WRITE = (
 
 
 class MySQLDatabase(PooledDatabase[Pool]):
-    """``prepare`` checks or creates the schema, if that has not been done: before the first transaction."""
+    """A MySQL or MariaDB store. ``prepare``, if given, checks or creates the schema before first use."""
 
     def __init__(
         self,
@@ -84,7 +83,7 @@ class MySQLDatabase(PooledDatabase[Pool]):
             writer=Pool(backend, route, _BEGIN_WRITE, 1, WRITER_IDLE_SECONDS),
         )
         self._own_writer = Pool(backend, route, _BEGIN_OWN, 1, WRITER_IDLE_SECONDS)
-        self._of_lease = Pool(backend, route, _BEGIN_OWN, 1, WRITER_IDLE_SECONDS)
+        self._lease_pool = Pool(backend, route, _BEGIN_OWN, 1, WRITER_IDLE_SECONDS)
         self._groups = GroupedWrites(
             lambda work, limit: self._transact(self._writer, work, limit.left_seconds)
         )
@@ -94,17 +93,17 @@ class MySQLDatabase(PooledDatabase[Pool]):
     async def write_own(
         self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS
     ) -> T:
-        """Without the guard: a process that is paused in the middle of it delays no other."""
+        """Write without the guard row, so that a process paused in mid-transaction blocks no other."""
         self._refuse_if_read_only()
-        return await self._within(self._own_writer, work, limit_seconds)
+        return await self._run_bounded(self._own_writer, work, limit_seconds)
 
     async def apart(self, work: Callable[[Connection], T], *, limit_seconds: float, writes: bool) -> T:
-        """Without the guard, in a session of its own."""
-        return await self._within(self._of_lease, work, limit_seconds)
+        """Run a lease transaction in a dedicated session, without the guard row."""
+        return await self._run_bounded(self._lease_pool, work, limit_seconds)
 
     async def keep_ready(self) -> None:
-        if time.monotonic() - self._writer.used_at > _UNUSED_SECONDS:
-            await self._be_prepared(self._writer, CALL_LIMIT_SECONDS)
+        if time.monotonic() - self._writer.used_at > _KEEPALIVE_SECONDS:
+            await self._ensure_schema(self._writer, CALL_LIMIT_SECONDS)
             await self._transact(self._writer, touch, CALL_LIMIT_SECONDS)
 
     def watched_among(self, servers: Iterable[Instance]) -> frozenset[InstanceKey]:
@@ -117,48 +116,48 @@ class MySQLDatabase(PooledDatabase[Pool]):
         return await self.read(warning_in)
 
     async def close(self) -> None:
-        await self._await_under_way()
-        for pool in (self._reader, self._writer, self._own_writer, self._of_lease):
+        await self._wait_for_transactions()
+        for pool in (self._reader, self._writer, self._own_writer, self._lease_pool):
             pool.close()
 
-    async def _within(self, pool: Pool, work: Callable[[Connection], T], limit_seconds: float) -> T:
-        await self._be_prepared(pool, limit_seconds)
+    async def _run_bounded(self, pool: Pool, work: Callable[[Connection], T], limit_seconds: float) -> T:
+        await self._ensure_schema(pool, limit_seconds)
         limit_seconds += self._route.allowance(_ROUND_TRIPS_PER_CALL)
         if pool is not self._writer or not self._route.allowance(1):
             return await self._transact(pool, work, limit_seconds)
         try:
             return await asyncio.shield(
-                self._begin(self._groups.run(work, Limit(time.monotonic() + limit_seconds)))
+                self._start_task(self._groups.run(work, Limit(time.monotonic() + limit_seconds)))
             )
         except TooLateError:
             raise StoreBusyError(
-                f"the store {self.path} has too many writes waiting: nothing was done"
+                f"the store {self.path} has too many queued writes: nothing was written"
             ) from None
 
-    async def _be_prepared(self, pool: Pool, limit_seconds: float) -> None:
+    async def _ensure_schema(self, pool: Pool, limit_seconds: float) -> None:
         if self._prepare is None:
             return
         if self._preparing is None or self._preparing.done():
-            self._preparing = self._begin(self._prepared(self._prepare))
+            self._preparing = self._start_task(self._prepare_once(self._prepare))
         preparing = self._preparing
         await asyncio.wait({preparing}, timeout=limit_seconds)
         try:
             if not preparing.done():
                 raise StoreUnavailableError(
-                    f"the store {self.path} does not respond, or is still being created"
+                    f"the store {self.path} is not responding, or is still being created"
                 )
             preparing.result()
         except StoreError as error:
             pool.last_error = str(error)
             raise
 
-    async def _prepared(self, prepare: Callable[[], Awaitable[None]]) -> None:
+    async def _prepare_once(self, prepare: Callable[[], Awaitable[None]]) -> None:
         await prepare()
         self._prepare = None
 
     async def _transact(self, pool: Pool, work: Callable[[Connection], T], limit_seconds: float) -> T:
         call = Call(limit_seconds)
-        task = self._begin(pool.run(work, call))
+        task = self._start_task(pool.run(work, call))
         try:
             await asyncio.wait({task}, timeout=limit_seconds)
             if not task.done():
@@ -176,8 +175,8 @@ class MySQLDatabase(PooledDatabase[Pool]):
             if isinstance(error, StoreError) and not call.given_up:
                 pool.last_error = str(error)
                 raise
-            late = StoreTimeoutError(f"the store {self.path} did not respond within {limit_seconds:g} s")
-            pool.last_error = str(late)
-            raise late from None
+            timeout = StoreTimeoutError(f"the store {self.path} did not respond within {limit_seconds:g} s")
+            pool.last_error = str(timeout)
+            raise timeout from None
         pool.last_error = ""
         return result

@@ -1,9 +1,9 @@
-"""Prepares a database on a MySQL or MariaDB server, as ``migrate`` does a file.
+"""Creates or upgrades the store on a MySQL or MariaDB server, as ``migrate`` does for a SQLite file.
 
-Blocking, for a thread. Nodes that start at once take turns (``GET_LOCK``). In a cluster without such locks
-(Galera) they migrate side by side, and one that finds the schema changed by another begins again. DDL commits
-implicitly: a migration that stopped halfway is repeated (``migrations.resuming``). The time limit begins anew
-whenever the schema has grown, because DDL is slow on NDB and over long distances.
+These functions block, so call them in a thread. Nodes that start together are serialized by ``GET_LOCK``.
+Galera has no such locks, so nodes migrate concurrently, and a node retries if another changed the schema. DDL
+commits implicitly, so an interrupted migration is rerun (``migrations.resuming``). The timeout restarts
+whenever the schema grows, because DDL is slow on NDB and over high-latency links.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ from services.store.schema import SCHEMA_VERSION
 
 __all__ = ["prepare_mysql", "verify_mysql"]
 
-_OURS = frozenset({GUARD_TABLE})
+_OWN_TABLES = frozenset({GUARD_TABLE})
 _IDLE_SECONDS = 60
 _RETRY_SECONDS = 0.1
 _GUARD_DDL = f"CREATE TABLE IF NOT EXISTS {GUARD_TABLE} (id INT NOT NULL PRIMARY KEY, writes BIGINT NOT NULL)"
@@ -55,8 +55,8 @@ _GUARD_DDL = f"CREATE TABLE IF NOT EXISTS {GUARD_TABLE} (id INT NOT NULL PRIMARY
 _SIZE = "SELECT COUNT(*) FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = DATABASE()"
 
 
-class _Patience:
-    """Ends when nothing has been added to the schema for `OPEN_LIMIT_SECONDS`."""
+class _StallTimer:
+    """A timer that expires when nothing has been added to the schema for `OPEN_LIMIT_SECONDS`."""
 
     def __init__(self) -> None:
         self._size = 0
@@ -65,8 +65,8 @@ class _Patience:
     def renew(self) -> None:
         self._deadline = time.monotonic() + OPEN_LIMIT_SECONDS
 
-    def look(self, connection: Connection) -> None:
-        """Notice the progress of another node."""
+    def check_progress(self, connection: Connection) -> None:
+        """Restart the timer if another node has added to the schema."""
         size = connection.exec_driver_sql(_SIZE).scalar_one()
         connection.rollback()
         if size > self._size:
@@ -74,29 +74,29 @@ class _Patience:
             self.renew()
 
     @property
-    def is_over(self) -> bool:
+    def is_expired(self) -> bool:
         return time.monotonic() > self._deadline
 
 
 def prepare_mysql(backend: MySQLBackend) -> None:
-    """Create the store, or bring it up to date. Raises StoreError."""
-    _on_connection(backend, _upgrade, may_create=True)
+    """Create the store, or upgrade its schema. Raises StoreError."""
+    _run_with_retries(backend, _upgrade, may_create=True)
 
 
 def verify_mysql(backend: MySQLBackend) -> None:
-    """Check that it exists and has the schema of this program. Raises StoreError."""
-    _on_connection(backend, _compare, may_create=False)
+    """Check that the store exists and has the current schema. Raises StoreError."""
+    _run_with_retries(backend, _check_version, may_create=False)
 
 
-def _on_connection(
-    backend: MySQLBackend, work: Callable[[Connection, MySQLBackend, _Patience], None], *, may_create: bool
+def _run_with_retries(
+    backend: MySQLBackend, work: Callable[[Connection, MySQLBackend, _StallTimer], None], *, may_create: bool
 ) -> None:
-    """Run ``work``; repeat it, for a while, after errors that may be temporary."""
-    patience = _Patience()
+    """Run ``work`` on a new connection, retrying for a limited time after errors that may be temporary."""
+    timer = _StallTimer()
     while True:
         try:
             with _connection(backend) as connection:
-                work(connection, backend, patience)
+                work(connection, backend, timer)
                 return
         except (SQLAlchemyError, pymysql.err.MySQLError) as error:
             raised = error.orig if isinstance(error, DBAPIError) else error
@@ -107,11 +107,11 @@ def _on_connection(
         except OSError as error:
             raise StoreAccessError(tls_text(backend, error)) from error
         if may_create and number in NO_SUCH_DATABASE:
-            _create(backend, failure)
+            _create_database(backend, failure)
             may_create = False
             continue
         is_temporary = isinstance(failure, StoreBusyError) or number in LOST | NOT_READY | CONCURRENT_DDL
-        if not is_temporary or patience.is_over:
+        if not is_temporary or timer.is_expired:
             raise failure
         time.sleep(random.uniform(1, 4) * _RETRY_SECONDS)  # noqa: S311 - so that two nodes do not collide again
 
@@ -130,8 +130,8 @@ def _connection(backend: MySQLBackend) -> Iterator[Connection]:
         session.driver.close()
 
 
-def _create(backend: MySQLBackend, refused: StoreError) -> None:
-    """Create the database, if the account may. Otherwise raises ``refused``, which names the remedy."""
+def _create_database(backend: MySQLBackend, refused: StoreError) -> None:
+    """Create the database. If the account lacks the privilege, raise ``refused``, which explains the fix."""
     name = backend.database.replace("`", "``")
     try:
         session = Session(backend, idle_seconds=_IDLE_SECONDS, database=None)
@@ -148,48 +148,48 @@ def _create(backend: MySQLBackend, refused: StoreError) -> None:
         raise (refused if isinstance(failure, StoreUnusableError) else failure) from error
 
 
-def _upgrade(connection: Connection, backend: MySQLBackend, patience: _Patience) -> None:
+def _upgrade(connection: Connection, backend: MySQLBackend, timer: _StallTimer) -> None:
     if not backend.deploys_schema:
-        return _compare(connection, backend, patience)
-    if _version(connection, backend.name) == SCHEMA_VERSION:
+        return _check_version(connection, backend, timer)
+    if _read_version(connection, backend.name) == SCHEMA_VERSION:
         return None
-    with _locked(connection, backend, patience):
-        if (version := _version(connection, backend.name)) != SCHEMA_VERSION:  # another node may have done it
+    with _schema_lock(connection, backend, timer):
+        if (version := _read_version(connection, backend.name)) != SCHEMA_VERSION:  # recheck under lock
             connection.exec_driver_sql(_GUARD_DDL)
-            run_migrations(connection) if version else create_schema(connection, patience.renew)
+            run_migrations(connection) if version else create_schema(connection, timer.renew)
             connection.commit()
     return None
 
 
-def _compare(connection: Connection, backend: MySQLBackend, _patience: _Patience) -> None:
-    version = _version(connection, backend.name)
+def _check_version(connection: Connection, backend: MySQLBackend, _timer: _StallTimer) -> None:
+    version = _read_version(connection, backend.name)
     if version != SCHEMA_VERSION:
         raise StoreSchemaError(
-            f"the store {backend.name} has schema {version or 'none'}, this program needs {SCHEMA_VERSION}: "
-            "a node's leader makes it when it starts, unless SkipOrchestratorDatabaseUpdate is set"
+            f"the store {backend.name} has schema {version or 'none'}, but {SCHEMA_VERSION} is required: "
+            "a node's leader upgrades it at startup, unless SkipOrchestratorDatabaseUpdate is set"
         )
 
 
-def _version(connection: Connection, name: str) -> str:
-    """The schema of the database, empty if it has none yet. StoreSchemaError if it is another program's."""
-    remedy = "name another in MySQLOrchestratorDatabase"
-    version = version_in(connection, name, what="database", remedy=remedy, ours=_OURS)
-    connection.rollback()  # so that the next reading sees new data
+def _read_version(connection: Connection, name: str) -> str:
+    """Return the schema version, or "" if there is none. Raises StoreSchemaError for a foreign schema."""
+    remedy = "set MySQLOrchestratorDatabase to another database"
+    version = version_in(connection, name, what="database", remedy=remedy, ours=_OWN_TABLES)
+    connection.rollback()  # so that the next read sees fresh data
     return version
 
 
 @contextlib.contextmanager
-def _locked(connection: Connection, backend: MySQLBackend, patience: _Patience) -> Iterator[None]:
+def _schema_lock(connection: Connection, backend: MySQLBackend, timer: _StallTimer) -> Iterator[None]:
     name = "orchestray:" + hashlib.sha256(backend.database.encode()).hexdigest()[:32]
     held: Any = 0
     while held == 0:
-        patience.look(connection)
-        if patience.is_over:
+        timer.check_progress(connection)
+        if timer.is_expired:
             raise StoreUnavailableError(
-                f"another node is preparing the store {backend.name}, and makes no progress: try again"
+                f"another node is preparing the store {backend.name} but is making no progress: try again"
             )
         held = None
-        with contextlib.suppress(DBAPIError):  # a cluster without such locks
+        with contextlib.suppress(DBAPIError):  # the cluster may not support GET_LOCK
             held = connection.exec_driver_sql(f"SELECT GET_LOCK('{name}', 1)").scalar()
     try:
         yield

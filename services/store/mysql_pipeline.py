@@ -1,7 +1,7 @@
-"""Saves round trips to a distant backend: a change whose result nobody reads travels with the next statement.
+"""Saves round trips to a distant backend by sending writes with unused results along with the next statement.
 
-The server runs the statements of a packet in order and stops at the first error, which the statement that
-carried them raises. `rows.affected` marks the changes whose row count is needed.
+The server runs the statements of a packet in order and stops at the first error. That error is raised by the
+statement that sent the packet. `rows.affected` marks the writes whose row count is needed.
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ class _Cursor(pymysql.cursors.Cursor):
 
 
 class Driver(pymysql.connections.Connection):
-    """While ``may_defer`` is set, statements are kept in ``pending``.
+    """A PyMySQL connection that queues statements in ``pending`` while ``may_defer`` is set.
 
-    After an error, ``unfinished`` counts the statement that failed and those behind it.
+    After an error, ``unfinished`` counts the failed statement and those that followed it.
     """
 
     def __init__(self, **options: Any) -> None:
@@ -51,8 +51,8 @@ class Driver(pymysql.connections.Connection):
         super().__init__(cursorclass=_Cursor, **options)
 
     def commit(self) -> None:
-        """Does nothing if the last packet has ended the transaction."""
-        assert not self.pending, "the COMMIT is sent as a statement, so that it carries these"
+        """Commit the transaction, unless the last packet has already ended it."""
+        assert not self.pending, "COMMIT must be sent as a statement, so that it flushes pending statements"
         if self.server_status & SERVER_STATUS.SERVER_STATUS_IN_TRANS:  # type: ignore[attr-defined]
             super().commit()
 
@@ -61,7 +61,7 @@ class Driver(pymysql.connections.Connection):
         super().rollback()
 
     def close(self) -> None:
-        """May be called more than once, and on a broken connection."""
+        """Close the connection. This is safe to call repeatedly, and on a broken connection."""
         if self.open:
             with contextlib.suppress(pymysql.err.Error, OSError):
                 super().close()

@@ -1,4 +1,4 @@
-"""Runs transactions on a MySQL or MariaDB backend: a thread and a session for each, with retries."""
+"""Runs transactions on a MySQL or MariaDB backend, with retries. Each uses its own thread and session."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _LOCK_WAIT_ROUND_TRIPS = 10
 
 @dataclass(slots=True)
 class Route:
-    """The server that the latest session reached, and the shortest round trip measured to it."""
+    """The server that the latest session connected to, and the shortest round-trip time measured to it."""
 
     server: BackendServer | None = None
     round_trip_seconds: float = math.inf
@@ -48,18 +48,18 @@ class Route:
         self.server, self.round_trip_seconds = session.server, min(known, session.round_trip_seconds)
 
     def allowance(self, round_trips: int) -> float:
-        """Return the time for that many round trips; 0 if the server is near or has not been reached."""
+        """Return the extra seconds to allow for the round trips, or 0 if the latency is low or unknown."""
         is_distant = _DISTANT_SECONDS <= self.round_trip_seconds < math.inf
         return round_trips * min(self.round_trip_seconds, _ROUND_TRIP_SECONDS_MAX) * is_distant
 
 
 def touch(connection: Connection) -> None:
-    """Keep a session from becoming idle. This work runs outside a transaction, so it takes no lock."""
+    """Keep a session alive. The statement runs outside a transaction, so it takes no lock."""
     connection.exec_driver_sql("DO 0")
 
 
 class Call:
-    """One transaction under way: its limit, and the session that it is on."""
+    """A transaction in progress, with its time limit and its current session."""
 
     def __init__(self, limit_seconds: float) -> None:
         self.limit = Limit(time.monotonic() + limit_seconds)
@@ -68,14 +68,14 @@ class Call:
         self._lock = threading.Lock()
 
     def use(self, session: Session | None) -> None:
-        """Called in the transaction's thread: it runs on this session from now on. Raises TooLateError."""
+        """Record the session in use. Call this from the transaction's thread. Raises TooLateError."""
         with self._lock:
             self._session = session
         if session is not None:
             self.limit.check()
 
     def give_up(self) -> None:
-        """Called in the event loop: the caller does not wait any more."""
+        """Abort the transaction because the caller has stopped waiting. Call this from the event loop."""
         with self._lock:
             self.given_up, self.limit.deadline = True, 0.0
             if self._session is not None:
@@ -83,7 +83,7 @@ class Call:
 
 
 class Pool:
-    """Sessions for reads or for writes, one for each of its threads. Callers are served in order."""
+    """A pool of read or write sessions, one per thread. Callers are served in order of arrival."""
 
     def __init__(
         self, backend: MySQLBackend, route: Route, begin: str, width: int, idle_seconds: int
@@ -92,55 +92,55 @@ class Pool:
         self.used_at = -math.inf
         self._route = route
         self._backend, self._begin, self._idle_seconds = backend, begin, idle_seconds
-        self._turns = asyncio.Semaphore(width)
+        self._semaphore = asyncio.Semaphore(width)
         self._threads = ThreadPoolExecutor(width, thread_name_prefix="store")
-        self._mine = threading.local()
-        self._links: set[_Link] = set()  # changed by the threads, one operation at a time
+        self._local = threading.local()
+        self._sessions: set[_PooledSession] = set()  # shared by the threads; each update is atomic
         self._engine = create_engine(
             "mysql+pymysql://",
-            creator=lambda: self._mine.driver,
+            creator=lambda: self._local.driver,
             poolclass=NullPool,
-            pool_reset_on_return=None,  # a transaction leaves nothing open
+            pool_reset_on_return=None,  # every transaction commits or rolls back itself
             hide_parameters=True,
         )
-        event.listen(self._engine, "before_cursor_execute", self._choose_deferral)
+        event.listen(self._engine, "before_cursor_execute", self._mark_deferrable)
 
-    def _choose_deferral(self, _connection: Any, cursor: Any, statement: str, *more: Any) -> None:
+    def _mark_deferrable(self, _connection: Any, cursor: Any, statement: str, *more: Any) -> None:
         context = more[1]
         is_change = context.isinsert or context.isupdate or context.isdelete or statement == self._begin
         is_unread = is_change and not context.execution_options.get(IS_COUNTED)
         cursor.connection.may_defer = is_unread and bool(self._route.allowance(1))
 
     async def run(self, work: Callable[[Connection], T], call: Call) -> T:
-        async with self._turns:
+        async with self._semaphore:
             call.limit.check()
             loop, self.used_at = asyncio.get_running_loop(), time.monotonic()
             return await loop.run_in_executor(self._threads, self._transact, work, call)
 
     def close(self) -> None:
-        """Close idle sessions, and shut down those of threads that hang."""
-        for link in tuple(self._links):
-            link.session.abort() if link.busy else link.close()
+        """Close idle sessions, and abort the sessions of hung threads."""
+        for pooled in tuple(self._sessions):
+            pooled.session.abort() if pooled.busy else pooled.close()
         self._threads.shutdown(wait=False)
 
     def _transact(self, work: Callable[[Connection], T], call: Call) -> T:
         for attempt in itertools.count(1):
-            link, is_new = self._link(call)
+            pooled, is_new = self._thread_session(call)
             try:
-                return link.transact(self._begin, work, call.limit)
+                return pooled.transact(self._begin, work, call.limit)
             except DBAPIError as error:
-                failed = Failed(number_of(error.orig), is_new=is_new, committing=link.committing)
+                failed = Failed(number_of(error.orig), is_new=is_new, committing=pooled.committing)
                 if failed.ends_session(self._backend) or error.connection_invalidated:
-                    self._drop(link)
+                    self._drop(pooled)
                 pause_seconds = failed.pause_seconds(self._backend, attempt, call.limit.left_seconds)
                 if pause_seconds is None:
-                    raise from_mysql(error.orig, self._backend.name, committing=link.committing) from error
+                    raise from_mysql(error.orig, self._backend.name, committing=pooled.committing) from error
             except SQLAlchemyError as error:
-                self._drop(link)
+                self._drop(pooled)
                 raise StoreUnavailableError(f"the store {self._backend.name} failed: {error}") from error
             except BaseException:
-                if not link.usable:
-                    self._drop(link)
+                if not pooled.usable:
+                    self._drop(pooled)
                 raise
             finally:
                 call.use(None)
@@ -148,40 +148,38 @@ class Pool:
             call.limit.check()
         raise AssertionError("unreachable")
 
-    def _link(self, call: Call) -> tuple[_Link, bool]:
-        """The connection of this thread, and whether it is new."""
-        link: _Link | None = getattr(self._mine, "link", None)
-        if link is not None and not link.session.is_stale and link.usable:
-            call.use(link.session)
-            return link, False
-        if link is not None:
-            self._drop(link)
+    def _thread_session(self, call: Call) -> tuple[_PooledSession, bool]:
+        """Return this thread's connection, and whether it was newly opened."""
+        pooled: _PooledSession | None = getattr(self._local, "pooled", None)
+        if pooled is not None and not pooled.session.is_stale and pooled.usable:
+            call.use(pooled.session)
+            return pooled, False
+        if pooled is not None:
+            self._drop(pooled)
         try:
             session = Session(self._backend, idle_seconds=self._idle_seconds, database=self._backend.database)
             call.use(session)
             session.connect(LOCK_WAIT_SECONDS + int(self._route.allowance(_LOCK_WAIT_ROUND_TRIPS)))
             self._route.note(session)
-            self._mine.driver = session.driver
-            link = _Link(session, self._engine.connect())
+            self._local.driver = session.driver
+            pooled = _PooledSession(session, self._engine.connect())
         except DBAPIError as error:
             raise from_mysql(error.orig, self._backend.name) from error
         except pymysql.err.MySQLError as error:
             raise from_mysql(error, self._backend.name) from error
         except OSError as error:
             raise StoreAccessError(tls_text(self._backend, error)) from error
-        self._mine.link = link
-        self._links.add(link)
-        return link, True
+        self._local.pooled = pooled
+        self._sessions.add(pooled)
+        return pooled, True
 
-    def _drop(self, link: _Link) -> None:
-        self._links.discard(link)
-        self._mine.link = None
-        link.close()
+    def _drop(self, pooled: _PooledSession) -> None:
+        self._sessions.discard(pooled)
+        self._local.pooled = None
+        pooled.close()
 
 
-class _Link:
-    """A session with SQLAlchemy's connection over it."""
-
+class _PooledSession:
     def __init__(self, session: Session, connection: Connection) -> None:
         self.session = session
         self.busy = self.committing = False
@@ -224,6 +222,6 @@ class _Link:
 
 def tls_text(backend: MySQLBackend, error: OSError) -> str:
     return (
-        f"the files for TLS to the store {backend.name} cannot be used ({error.strerror or error}): see "
+        f"the TLS files for the store {backend.name} cannot be used ({error.strerror or error}): check "
         "MySQLOrchestratorSSLCAFile, MySQLOrchestratorSSLCertFile and MySQLOrchestratorSSLPrivateKeyFile"
     )

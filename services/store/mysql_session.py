@@ -1,11 +1,11 @@
-"""One session on a MySQL or MariaDB backend, and the settings of all sessions.
+"""Opens and configures sessions on a MySQL or MariaDB backend.
 
-- ``wait_timeout`` limits locks: a process that is paused, or cut off, in the middle of a write holds the
-  locks of that write until the server ends its session.
-- REPEATABLE READ, since weaker levels cannot write with ``binlog_format=STATEMENT``; NDB has only READ
-  COMMITTED. Strict ``sql_mode``: nothing is cut to fit.
-  Time zone and clock of the server are used by no statement.
-- A session that another thread aborts has its socket shut down: its own thread returns at once.
+- ``wait_timeout`` limits how long locks are held. A process that is paused or disconnected during a write
+  keeps its locks until the server closes its session.
+- The isolation level is REPEATABLE READ, because weaker levels cannot write with ``binlog_format=STATEMENT``.
+  NDB supports only READ COMMITTED.
+- A strict ``sql_mode`` prevents truncation. No statement uses the server's time zone or clock.
+- Aborting a session from another thread shuts down its socket, so that its own thread returns at once.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from services.store.mysql_pipeline import Driver
 __all__ = ["LOCK_WAIT_SECONDS", "READER_IDLE_SECONDS", "WRITER_IDLE_SECONDS", "Session", "server_of"]
 
 LOCK_WAIT_SECONDS = 2
-"""How long a write waits for that of another process."""
+"""How long a write waits for another process's write."""
 WRITER_IDLE_SECONDS = 3
 READER_IDLE_SECONDS = 60
-_SPARE_SECONDS = 1.0
-"""A session that has been idle for nearly as long as it may is not used any more."""
+_IDLE_MARGIN_SECONDS = 1.0
+"""A session is not reused once it is this close to its idle timeout."""
 _SETTINGS = (
     "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', time_zone = '+00:00', "
     "default_storage_engine = {engine}, innodb_lock_wait_timeout = {lock_wait}, "
@@ -40,13 +40,13 @@ _SETTINGS = (
     "SET SESSION TRANSACTION ISOLATION LEVEL {isolation}",
 )
 _IDS_IN_ORDER = "SET SESSION ndb_autoincrement_prefetch_sz = 1"
-"""Otherwise each SQL node hands out ids from a range of its own, and journals are read by id."""
+"""Without this setting, each SQL node allocates ids from its own range, but journals are read in id order."""
 
 
 class Session:
-    """Raises ``pymysql.err.MySQLError``, OSError for unusable TLS files, and what `checked_server` raises.
+    """A backend session. Raises MySQLError, OSError for unusable TLS files, or errors of `checked_server`.
 
-    ``round_trip_seconds`` is timed on statements, so that it includes the way behind a proxy.
+    ``round_trip_seconds`` is measured with statements, so that it includes the latency behind a proxy.
     """
 
     server: BackendServer
@@ -66,10 +66,10 @@ class Session:
             database=database,
             charset="utf8mb4",
             autocommit=False,
-            # With FOUND_ROWS, an UPDATE counts the rows that it found, as in SQLite.
+            # With FOUND_ROWS, an UPDATE reports the matched rows, as in SQLite.
             client_flag=CLIENT.FOUND_ROWS | CLIENT.MULTI_STATEMENTS,
             connect_timeout=max(1, backend.connect_timeout_seconds),
-            read_timeout=backend.connect_timeout_seconds,  # a hung server accepts, and sends no handshake
+            read_timeout=backend.connect_timeout_seconds,  # a hung server accepts but sends no handshake
             write_timeout=backend.read_timeout_seconds,
             program_name="orchestray",
             defer_connect=True,
@@ -80,7 +80,7 @@ class Session:
         backend = self._backend
         try:
             self.driver.connect()
-            if self._aborted:  # before it had a socket to shut down
+            if self._aborted:  # aborted before there was a socket to shut down
                 self.driver._sock.shutdown(socket.SHUT_RDWR)
             self.driver._read_timeout = self._backend.read_timeout_seconds
             with self.driver.cursor() as cursor:
@@ -102,13 +102,13 @@ class Session:
 
     @property
     def is_stale(self) -> bool:
-        """The server has ended it, or will soon, or it has reached its lifetime."""
+        """Return whether the session is near or past its idle timeout, or has exceeded its lifetime."""
         now, lifetime = time.monotonic(), self._backend.lifetime_seconds
         idle_for = now - self.used_at
-        return idle_for > self._idle_seconds - _SPARE_SECONDS or 0 < lifetime < now - self._began
+        return idle_for > self._idle_seconds - _IDLE_MARGIN_SECONDS or 0 < lifetime < now - self._began
 
     def abort(self) -> None:
-        """A statement that runs on it in another thread fails at once. The session cannot be used again."""
+        """Make a statement that is running in another thread fail at once. The session cannot be reused."""
         self._aborted = True
         raw = self.driver._sock
         if raw is not None:
@@ -117,7 +117,7 @@ class Session:
 
 
 def server_of(backend: MySQLBackend) -> BackendServer | None:
-    """Identify the backend's server without using its database. Blocks; returns None if that fails."""
+    """Identify the backend's server without selecting a database. Blocks, and returns None on failure."""
     try:
         session = Session(backend, idle_seconds=READER_IDLE_SECONDS, database=None)
         session.connect()

@@ -1,4 +1,4 @@
-"""Notices that the store is on an SQL node of NDB Cluster, in tables that the other SQL nodes lack."""
+"""Detects a store on an NDB Cluster SQL node whose tables are not shared with the other SQL nodes."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ def warning_in(connection: Connection) -> str:
 
 
 def local_tables_warning(engines: Collection[str], tables: Mapping[str, str]) -> str:
-    """``tables`` has the engine of each table in the store's database."""
+    """Return a warning if an NDB SQL node has non-NDB store tables. ``tables`` maps names to engines."""
     ours = (name for name in tables if name in METADATA.tables or name.startswith("orchestray_"))
     local = sorted(name for name in ours if tables[name] != _NDB)
     if _NDB not in engines or not local:
         return ""
     return (
         f"MySQLOrchestratorTableEngine: the backend is an NDB SQL node, but {len(local)} of the store's "
-        f"tables, such as {local[0]}, exist on that node only, so a node that uses another SQL node elects a "
-        "second leader: set this key to NDB, and run ALTER TABLE … ENGINE = NDB for each"
+        f"tables, such as {local[0]}, exist on that node only, so a node that uses another SQL node would "
+        "elect a second leader: set this key to NDB, and run ALTER TABLE … ENGINE = NDB for each table"
     )

@@ -1,7 +1,7 @@
-"""The nodes that share this store: each writes its own row, and increments its counter while it runs.
+"""Tracks the nodes that share the store, and holds the secret that they use to forward requests.
 
-The rows have no times: a node is alive if its counter moves, by the clock of the node that reads it (see
-``services.leadership.election.node_heartbeat``). The secret for requests that nodes forward to each other is here too.
+Each running node increments the counter in its own row. Rows have no timestamps: a node is alive if its
+counter advances, as timed by the reader's clock (see ``services.leadership.election.node_heartbeat``).
 """
 
 from __future__ import annotations
@@ -25,31 +25,31 @@ __all__ = ["NodeRow", "NodeStore"]
 _FORWARDING = SHARED_SECRETS.c.name == "forwarding"
 _ALL = select(NODES).order_by(NODES.c.node_id)
 _LIMIT_SECONDS = 2.0
-"""An older answer is of no use."""
+"""The timeout for node queries. A later result would be too stale to use."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeRow:
-    """One node. ``counter`` is as it was read; each report increments it."""
+    """A node's row. ``counter`` is the value at the time of the read; each heartbeat increments it."""
 
     node_id: str
     host: str
     token: str
     uri: str
-    """Where other nodes reach its HTTP interface."""
+    """The address at which other nodes reach this node's HTTP API."""
     version: str
     backend: str
     counter: int = 0
 
 
 class NodeStore:
-    """Every method is bounded in time and raises StoreError."""
+    """Stores node heartbeats and the forwarding secret. Every method has a timeout and raises StoreError."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
     async def report(self, me: NodeRow) -> tuple[NodeRow, ...]:
-        """Write that this node is alive; returns all rows, by node id."""
+        """Write this node's heartbeat, and return the rows of all nodes, sorted by node id."""
 
         def work(connection: Connection) -> tuple[NodeRow, ...]:
             connection.execute(_heartbeat(me, connection.dialect.name))
@@ -69,19 +69,19 @@ class NodeStore:
         return await self._database.write_own(work, limit_seconds=_LIMIT_SECONDS)
 
     async def forget(self, node_ids: Iterable[str]) -> None:
-        """Remove nodes that are not alive any more. One that is comes back with its next report."""
+        """Delete the rows of dead nodes. A node that is still alive reappears with its next heartbeat."""
         statement = delete(NODES).where(NODES.c.node_id.in_(sorted(node_ids)))
         await self._database.write_own(lambda connection: connection.execute(statement))
 
     async def secret(self) -> str:
-        """For requests that nodes forward to each other; empty if there is none yet."""
+        """Return the secret for requests forwarded between nodes, or "" if it does not exist yet."""
         statement = select(SHARED_SECRETS.c.secret).where(_FORWARDING)
         return await self._database.read(
             lambda connection: connection.execute(statement).scalar() or "", limit_seconds=_LIMIT_SECONDS
         )
 
     async def make_secret(self) -> None:
-        """Make one, unless there is one; the first node of a setup does."""
+        """Create the forwarding secret unless it exists. The first node of a deployment does this."""
         new = secrets.token_hex(32)
 
         def work(connection: Connection) -> None:

@@ -1,4 +1,4 @@
-"""Operations that somebody requested, registered beside recoveries: a cluster has one of either at a time."""
+"""Stores requested operations alongside recoveries. A cluster runs one operation or recovery at a time."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ __all__ = ["OperationStore"]
 
 
 class OperationStore:
-    """They share the table of recoveries, its journal and its lock. ``RecoveryStore.resolve`` ends them."""
+    """Operations share the table, journal and lock of recoveries. ``RecoveryStore.resolve`` finishes them."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
     async def begin(self, operation: Recovery) -> Recovery:
-        """Register it; it comes back with its id, the second time too.
+        """Register an operation and return it with its id. A repeated call returns the stored operation.
 
-        Raises ClusterBusyError, StaleTermError.
+        Raises ClusterBusyError or StaleTermError.
         """
         slot, now = operation.analysis_entry.cluster_id, operation.recovery_start_timestamp
         if not slot:
-            raise ValueError(f"operation {operation.uid} names no cluster id: there is nothing to lock")
+            raise ValueError(f"operation {operation.uid} has no cluster id, so its cluster cannot be locked")
 
         def work(connection: Connection) -> Recovery | ClusterBusyError:
             refuse_stale_term(connection, operation.term)
@@ -55,7 +55,7 @@ class OperationStore:
         return registered
 
     async def latest(self, name: str, key: InstanceKey) -> Recovery | None:
-        """The newest operation of this name on this server."""
+        """Return the most recent operation with the given name on the given server."""
         statement = paged(RECOVERIES, 0).where(RECOVERIES.c.type == name, is_server(RECOVERIES, key)).limit(1)
         return await self._database.read(
             lambda connection: next(
@@ -64,9 +64,9 @@ class OperationStore:
         )
 
     async def page(self, *, uid: str = "", page: int = 0, now: str) -> tuple[OpenRecovery, ...]:
-        """Running and ended ones with their journals, newest first, PAGE_SIZE to a page from 0.
+        """Return one page of running and finished operations with their journals, newest first.
 
-        Takeovers are among them; ``uid`` selects one.
+        Takeovers are included. Pages hold PAGE_SIZE rows and start at 0. ``uid`` selects one operation.
         """
         operation = or_(RECOVERIES.c.recovery_type == OPERATION, RECOVERIES.c.type.in_(sorted(TAKEOVERS)))
         statement = paged(RECOVERIES, page).where(operation)
@@ -74,11 +74,11 @@ class OperationStore:
             statement = statement.where(RECOVERIES.c.uid == uid)
 
         def work(connection: Connection) -> tuple[OpenRecovery, ...]:
-            found = [recovery_of(row, now) for row in connection.execute(statement)]
+            operations = [recovery_of(row, now) for row in connection.execute(statement)]
             table, entries = RECOVERY_JOURNAL, defaultdict[str, list[JournalEntry]](list)
-            of_these = table.c.recovery_uid.in_([one.uid for one in found])
-            for row in connection.execute(select(table).where(of_these).order_by(table.c.id)):
+            on_page = table.c.recovery_uid.in_([record.uid for record in operations])
+            for row in connection.execute(select(table).where(on_page).order_by(table.c.id)):
                 entries[row.recovery_uid].append(journal_entry_of(row))
-            return tuple(OpenRecovery(one, tuple(entries[one.uid])) for one in found)
+            return tuple(OpenRecovery(record, tuple(entries[record.uid])) for record in operations)
 
         return await self._database.read(work)

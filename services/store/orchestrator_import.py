@@ -1,9 +1,9 @@
-"""Adds what people registered in orchestrator: on the first start on its store, or by ``orchestray import``.
+"""Imports registrations from orchestrator, at the first start on its database or with ``orchestray import``.
 
-What is registered here already stays as it is, so an import may be repeated.
+Existing registrations are left unchanged, so an import can be repeated safely.
 
-On a first start in a raft setup every member imports its own store before raft starts. A new raft log begins
-with the state of its first leader (``replicated_store.raft_state``), so that member's import applies to all.
+With raft, each member imports its own store at first start, before raft starts. A new raft log is seeded with
+the state of its first leader (``replicated_store.raft_state``), so that member's import applies to all.
 """
 
 from __future__ import annotations
@@ -27,21 +27,21 @@ from services.store.schema import AUDIT_LOG, CLUSTERS, KNOWN_INSTANCES, RAFT_STA
 __all__ = ["ImportStore", "report_of"]
 
 _FIRST_START = "take-over"
-"""Type of its entry in the audit."""
-_AT_ONCE = 500
+"""The type of the audit entry that records the import at first start."""
+_BATCH_SIZE = 500
 
 
 class ImportStore:
-    """Raises StoreError."""
+    """Imports orchestrator's data into the store. Its methods raise StoreError."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
     async def add(self, rows: str, audit: AuditEntry) -> dict[str, int]:
-        """``rows`` is what `converted` gives, as JSON. Returns how many of each table were new."""
+        """Import the rows from `converted`, given as JSON. Returns the number of new rows per table."""
 
         def work(connection: Connection) -> dict[str, int]:
-            added = _add_in(connection, json.loads(rows))
+            added = _import_rows(connection, json.loads(rows))
             if any(added.values()):
                 note_in(connection, [replace(audit, message="; ".join(report_of(added)) + audit.message)])
             return added
@@ -49,20 +49,20 @@ class ImportStore:
         return await self._database.write(work)
 
     async def on_first_start(self, settings: Settings) -> tuple[str, ...]:
-        """Import from orchestrator's tables in this store, once. Returns lines for the log, if it did."""
-        found = await self._database.read(
+        """Import once from orchestrator's tables in the same database. Returns log lines if it imported."""
+        source = await self._database.read(
             lambda connection: None if _is_in_use(connection) else read_tables(connection),
             limit_seconds=LIMIT_SECONDS,
         )
-        if found is None:
+        if source is None:
             return ()
         now = utc_now()
-        rows, unreadable = converted(found.tables, settings, now)
+        rows, unreadable = converted(source.tables, settings, now)
 
         def work(connection: Connection) -> tuple[str, ...]:
-            if _is_in_use(connection):  # another node was first
+            if _is_in_use(connection):  # another node imported first
                 return ()
-            lines = report_of(_add_in(connection, rows), unreadable.items(), found.left)
+            lines = report_of(_import_rows(connection, rows), unreadable.items(), source.left)
             note_in(connection, [AuditEntry(at=now, type=_FIRST_START, message="; ".join(lines))])
             return lines
 
@@ -72,7 +72,7 @@ class ImportStore:
 def report_of(
     added: Mapping[str, int], unreadable: Iterable[tuple[str, int]] = (), left: Iterable[str] = ()
 ) -> tuple[str, ...]:
-    """What was imported and what was not, in sentences."""
+    """Return report lines that list the imported and the skipped data."""
     names = sorted(KINDS, key=lambda name: KINDS[name].table is not KNOWN_INSTANCES)
     counts = [f"{added[name]} {KINDS[name].what}" for name in names if added.get(name) and KINDS[name].what]
     lines = [f"imported from orchestrator's tables: {', '.join(counts) or 'no new registrations'}"]
@@ -85,23 +85,24 @@ def report_of(
     return tuple(lines)
 
 
-def _add_in(connection: Connection, rows: Mapping[str, list[Ours]]) -> dict[str, int]:
+def _import_rows(connection: Connection, rows: Mapping[str, list[Ours]]) -> dict[str, int]:
     return {
         name: sum(
-            _add_new(connection, name, some[at : at + _AT_ONCE]) for at in range(0, len(some), _AT_ONCE)
+            _insert_missing(connection, name, items[at : at + _BATCH_SIZE])
+            for at in range(0, len(items), _BATCH_SIZE)
         )
-        for name, some in rows.items()
+        for name, items in rows.items()
     }
 
 
-def _add_new(connection: Connection, name: str, rows: list[Ours]) -> int:
+def _insert_missing(connection: Connection, name: str, rows: list[Ours]) -> int:
     table, identity = KINDS[name].table, KINDS[name].identity.split()
     given = {tuple(row[column] for column in identity): row for row in rows}
-    alike = table.c[identity[0]].in_({key[0] for key in given})
-    there = set(map(tuple, connection.execute(select(*(table.c[one] for one in identity)).where(alike))))
-    new, named = [row for key, row in given.items() if key not in there], 0
+    similar = table.c[identity[0]].in_({key[0] for key in given})
+    existing = set(map(tuple, connection.execute(select(*(table.c[col] for col in identity)).where(similar))))
+    new, named = [row for key, row in given.items() if key not in existing], 0
     if table is CLUSTERS:
-        for key in there & given.keys():
+        for key in existing & given.keys():
             unnamed = update(CLUSTERS).where(_has_master(*key), CLUSTERS.c.alias == "")
             named += affected(connection, unnamed.values(alias=given[key]["alias"]))
     if table is RECOVERIES:
@@ -120,7 +121,7 @@ def _has_master(host: str, port: int) -> ColumnElement[bool]:
 
 
 def _is_in_use(connection: Connection) -> bool:
-    """Whether orchestray has data here already, has imported before, or the store follows a raft log."""
+    """Return whether the store already has orchestray data, has had an import, or follows a raft log."""
     return any(
         connection.execute(statement.limit(1)).first() is not None
         for statement in (

@@ -1,6 +1,6 @@
-"""Reads orchestrator's own tables, and never changes them, so that going back stays possible.
+"""Reads orchestrator's tables without changing them, so that a rollback to orchestrator remains possible.
 
-Tables and columns differ by version and are looked up by name; missing ones are skipped.
+Tables and columns vary between versions, so they are looked up by name, and missing ones are skipped.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ __all__ = ["LIMIT_SECONDS", "Found", "read_backend", "read_tables"]
 
 LIMIT_SECONDS = 30.0  # for thousands of servers on a slow disk
 _SERVERS = "database_instance"
-_LEFT = {
+_SKIPPED_TABLES = {
     "audit": "audit",
     "topology_failure_detection": "detections",
-    "topology_recovery_steps": "steps of recoveries",
+    "topology_recovery_steps": "recovery steps",
     "host_attributes": "host attributes",
     "kv_store": "key-value pairs",
     "access_token": "access tokens",
@@ -36,22 +36,22 @@ _LEFT = {
 class Found:
     tables: Tables
     left: tuple[str, ...]
-    """What else is there, in words."""
+    """Descriptions of the data that exists but is not imported."""
 
 
 async def read_backend(backend: Backend) -> Found:
-    """Raises StoreError."""
+    """Read orchestrator's tables from a backend. Raises StoreError."""
     if isinstance(backend, SQLiteBackend):
-        found = await asyncio.to_thread(_read_file, str(backend.path))
+        contents = await asyncio.to_thread(_read_file, str(backend.path))
     else:
         database = MySQLDatabase(backend, read_only=True)
         try:
-            found = await database.read(read_tables, limit_seconds=LIMIT_SECONDS)
+            contents = await database.read(read_tables, limit_seconds=LIMIT_SECONDS)
         finally:
             await database.close()
-    if found is None:
-        raise StoreUnusableError(f"{backend.endpoint} has no table {_SERVERS}: name orchestrator's backend")
-    return found
+    if contents is None:
+        raise StoreUnusableError(f"{backend.endpoint} has no table {_SERVERS}: use orchestrator's backend")
+    return contents
 
 
 def _read_file(path: str) -> Found | None:
@@ -63,35 +63,35 @@ def _read_file(path: str) -> Found | None:
 
 
 def read_tables(connection: Connection) -> Found | None:
-    """None if this is no backend of orchestrator."""
+    """Read orchestrator's tables. Returns None if the database is not an orchestrator backend."""
     names = set(inspect(connection).get_table_names())
     if _SERVERS not in names:
         return None
-    if connection.dialect.name != "sqlite":  # timestamps come in the zone of the session
+    if connection.dialect.name != "sqlite":  # timestamps are returned in the session's time zone
         connection.exec_driver_sql("SET time_zone = '+00:00'")
     tables: Tables = {}
     for name in (name for name in KINDS if name in names):
-        # Not by reflection, which warns of column types that it does not know.
+        # Avoid reflection, which warns about column types that it does not know.
         with connection.execute(select(text("*")).select_from(table(name)).limit(0)) as empty:
-            there = set(map(str.lower, empty.keys()))
-        columns = sorted(there.intersection(KINDS[name].columns.split()) or there)
+            existing = set(map(str.lower, empty.keys()))
+        columns = sorted(existing.intersection(KINDS[name].columns.split()) or existing)
         tables[name] = [
             {key: "" if value is None else str(value) for key, value in zip(columns, row, strict=True)}
             for row in connection.execute(table(name, *map(column, columns)).select())
         ]
     left = (
         what
-        for name, what in _LEFT.items()
+        for name, what in _SKIPPED_TABLES.items()
         if name in names and connection.execute(select(literal(1)).select_from(table(name)).limit(1)).first()
     )
-    return Found(tables, (*_drop_past(tables), *left))
+    return Found(tables, (*_drop_obsolete_rows(tables), *left))
 
 
-def _drop_past(tables: Tables) -> list[str]:
-    """Returns what it was."""
+def _drop_obsolete_rows(tables: Tables) -> list[str]:
+    """Remove acknowledged recoveries and aliases of former clusters, and describe the removed rows."""
     clusters = {row["cluster_name"] for row in tables[_SERVERS] if "cluster_name" in row}
     downtimes = tables.get("database_instance_downtime", ())
-    # The recovery of a master that is still lost tells which server replaced it.
+    # Keep the recovery of a master that is still lost: it shows which server replaced that master.
     lost = {_server_of(row) for row in downtimes if row.get("reason") == LOST_IN_RECOVERY}
     dropped = []
     for name, field, present, what in (

@@ -1,11 +1,11 @@
-"""Recoveries: one at a time for a cluster, enforced here across processes and restarts.
+"""Stores recoveries, and enforces one running recovery per cluster across processes and restarts.
 
-A running recovery has its cluster's id in ``active_slot``, which is unique: ``begin`` inserts it, ``resolve``
-clears it. So a crash leaves the cluster locked until the recovery is resumed or voided, and nothing else
-unlocks it: ``acknowledge`` ends the block that follows, and changes only recoveries that have ended.
+A running recovery holds its cluster's id in the unique column ``active_slot``. ``begin`` sets it and
+``resolve`` clears it, so after a crash the cluster stays locked until the recovery is resumed or voided.
+Nothing else unlocks it: ``acknowledge`` affects only finished recoveries, and lifts their block.
 
-The block: a recovery that promoted a server blocks automatic recoveries of its cluster for a time
-that counts from its end. One that was refused, voided or failed blocks nothing.
+A recovery that promoted a server blocks automatic recoveries of its cluster for a period that starts when it
+ends. A recovery that was refused, was voided or failed does not block.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ from services.store.schema import BLOCKED_RECOVERIES, FAILURE_DETECTIONS, RECOVE
 __all__ = ["RecoveryFilter", "RecoveryOutcome", "RecoveryStore", "begin_in", "end_in"]
 
 BLOCKED_SHOWN_SECONDS = 120.0
-"""A refused attempt is listed while it keeps being made: twice the longest pause between attempts."""
+"""How long a blocked recovery is listed after its last attempt: twice the longest delay between attempts."""
 
 _UNBLOCK = delete(BLOCKED_RECOVERIES).where(is_bound_server(BLOCKED_RECOVERIES))
 _NEWEST_DETECTION = (
@@ -68,7 +68,7 @@ _NEWEST_DETECTION = (
     .order_by(FAILURE_DETECTIONS.c.id.desc())
     .limit(1)
 )
-_MAY_HINDER = select(RECOVERIES.c.id).where(
+_POSSIBLE_CONFLICTS = select(RECOVERIES.c.id).where(
     or_(
         RECOVERIES.c.uid == bindparam("uid"),
         RECOVERIES.c.active_slot == bindparam("slot"),
@@ -76,15 +76,13 @@ _MAY_HINDER = select(RECOVERIES.c.id).where(
     )
 )
 _BEFORE_BEGIN = select(
-    NEWEST_TERM.scalar_subquery(), _NEWEST_DETECTION.scalar_subquery(), _MAY_HINDER.exists()
+    NEWEST_TERM.scalar_subquery(), _NEWEST_DETECTION.scalar_subquery(), _POSSIBLE_CONFLICTS.exists()
 )
-"""One statement, because a failover waits for each round trip."""
+"""These checks are combined into one statement, because every round trip delays a failover."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoveryOutcome:
-    """How a recovery ended."""
-
     is_successful: bool
     successor_key: InstanceKey = NO_KEY
     successor_alias: str = ""
@@ -95,17 +93,17 @@ class RecoveryOutcome:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoveryFilter:
-    """Selects the recoveries that match everything that is given."""
+    """A recovery filter. A recovery must match all the given criteria."""
 
     id: int | None = None
     uid: str | None = None
     cluster_id: str | None = None
     cluster_name: str | None = None
     cluster_alias: str | None = None
-    instance: InstanceKey | None = None  # the one that failed
+    instance: InstanceKey | None = None  # the failed server
     unacknowledged: bool = False
     failures: bool = False
-    """Without takeovers that somebody requested."""
+    """Whether to exclude requested takeovers."""
 
     def conditions(self) -> list[ColumnElement[bool]]:
         table = RECOVERIES
@@ -126,7 +124,7 @@ class RecoveryFilter:
         return conditions
 
     def of_cluster(self, table: Table) -> list[ColumnElement[bool]]:
-        """The conditions on the cluster; ``table`` has the columns for it."""
+        """Return the filter's cluster conditions for a table that has the cluster columns."""
         given = {
             "cluster_id": self.cluster_id,
             "cluster_name": self.cluster_name,
@@ -143,14 +141,14 @@ class RecoveryStore:
         self._database = database
 
     async def begin(self, recovery: Recovery, *, automatic: bool = True) -> Recovery:
-        """Begin a recovery; returns it with its id. Nothing may be changed on servers before that.
+        """Register a recovery and return it with its id. No server may be changed before this succeeds.
 
-        With the same uid again, as after a time-out, it returns the stored one. A recovery that is not
-        ``automatic`` ignores blocks, and acknowledges the earlier recoveries of the server.
-        Raises ClusterBusyError, ClusterBlockedError (both are recorded for ``blocked``), StaleTermError.
+        A repeated call with the same uid, for example after a timeout, returns the stored recovery. A manual
+        recovery ignores blocks, and acknowledges the server's earlier recoveries. Raises StaleTermError,
+        ClusterBusyError or ClusterBlockedError; the last two are also recorded for ``blocked``.
         """
         if not recovery.analysis_entry.cluster_id:
-            raise ValueError(f"recovery {recovery.uid} names no cluster id: there is nothing to lock")
+            raise ValueError(f"recovery {recovery.uid} has no cluster id, so its cluster cannot be locked")
 
         def work(connection: Connection) -> Recovery | StoreRefusedError:
             return begin_in(connection, recovery, automatic)
@@ -163,47 +161,47 @@ class RecoveryStore:
     async def resolve(
         self, uid: str, outcome: RecoveryOutcome, *, at: str, term: int, block_seconds: float
     ) -> Recovery:
-        """End a recovery. One that has ended stays as it is, and is returned.
+        """Finish a recovery and return it. A recovery that has already finished is returned unchanged.
 
-        A successful promotion blocks its cluster for ``block_seconds`` from ``at``. A success also ends the
-        active period of the failed server's detections. Raises UnknownRecoveryError, StaleTermError.
+        A successful promotion blocks its cluster for ``block_seconds`` from ``at``. Any success also ends the
+        active period of the failed server's detections. Raises UnknownRecoveryError or StaleTermError.
         """
 
         def work(connection: Connection) -> Recovery:
             refuse_stale_term(connection, term)
-            found = find_by_uid(connection, at, uid)
-            if found is None:
+            recovery = find_by_uid(connection, at, uid)
+            if recovery is None:
                 raise UnknownRecoveryError(uid)
-            if found.is_running:
-                end_in(connection, found, outcome, at, block_seconds)
-                found = find_by_uid(connection, at, uid)
-                assert found is not None
-            return found
+            if recovery.is_running:
+                end_in(connection, recovery, outcome, at, block_seconds)
+                recovery = find_by_uid(connection, at, uid)
+                assert recovery is not None
+            return recovery
 
         return await self._database.write(work)
 
     async def fail(self, uid: str, errors: tuple[str, ...], *, term: int) -> None:
-        """One that succeeded counts as failed from now on, for these errors. Raises StaleTermError."""
+        """Mark a successful recovery as failed, and append the given errors. Raises StaleTermError."""
 
         def work(connection: Connection) -> None:
             refuse_stale_term(connection, term)
             ended = (RECOVERIES.c.uid == uid, RECOVERIES.c.is_successful.is_(True))
-            found = connection.execute(select(RECOVERIES.c.errors).where(*ended)).scalar()
-            if found is not None:
-                values = {"is_successful": False, "errors": json.dumps([*json.loads(found), *errors])}
+            stored_errors = connection.execute(select(RECOVERIES.c.errors).where(*ended)).scalar()
+            if stored_errors is not None:
+                values = {"is_successful": False, "errors": json.dumps([*json.loads(stored_errors), *errors])}
                 connection.execute(update(RECOVERIES).where(*ended).values(values))
 
         await self._database.write(work)
 
     async def page(self, which: RecoveryFilter = _ALL, *, page: int = 0, now: str) -> tuple[Recovery, ...]:
-        """Recoveries, newest first, PAGE_SIZE to a page from 0. ``is_active`` is as of ``now``."""
+        """Return PAGE_SIZE recoveries, newest first. Pages start at 0, and ``is_active`` is as of ``now``."""
         statement = paged(RECOVERIES, page).where(*which.conditions())
         return await self._database.read(
             lambda connection: tuple(recovery_of(row, now) for row in connection.execute(statement))
         )
 
     async def holding(self, now: str) -> tuple[Recovery, ...]:
-        """What keeps an automatic recovery from beginning: recoveries and operations that run, and blocks."""
+        """Return the recoveries and operations that prevent automatic recovery: running or still blocking."""
         table = RECOVERIES
         blocks = and_(table.c.blocked_until > now, table.c.acknowledged.is_(False))
         statement = select(table).where(or_(table.c.active_slot.is_not(None), blocks)).order_by(table.c.id)
@@ -212,11 +210,10 @@ class RecoveryStore:
         )
 
     async def acknowledge(self, which: RecoveryFilter, *, owner: str, comment: str, at: str) -> int:
-        """Acknowledge recoveries that have ended; returns how many were not acknowledged before.
+        """Acknowledge finished recoveries and lift their blocks. Returns the number newly acknowledged.
 
-        Ends their blocks. A filter by cluster also selects recoveries under the cluster's earlier names, by
-        its id or alias, since its name changes with its master. With a filter by cluster or instance, the
-        active period of the detections ends too.
+        A cluster's name changes with its master, so a cluster filter also matches recoveries under earlier
+        names, by cluster id or alias. A cluster or instance filter also ends the detections' active period.
         """
         if not comment.strip():
             raise ValueError("no acknowledge comment given")
@@ -224,7 +221,7 @@ class RecoveryStore:
         def work(connection: Connection) -> int:
             conditions = which.conditions()
             if which.of_cluster(RECOVERIES):
-                same = _SameCluster(connection, which)
+                same = _ClusterMatcher(connection, which)
                 release_detections(connection, same.rows_of(FAILURE_DETECTIONS))
                 others = replace(which, cluster_id=None, cluster_name=None, cluster_alias=None)
                 conditions = [same.rows_of(RECOVERIES), *others.conditions()]
@@ -235,7 +232,7 @@ class RecoveryStore:
         return await self._database.write(work)
 
     async def blocked(self, now: str, cluster_name: str | None = None) -> tuple[BlockedRecovery, ...]:
-        """Refused attempts, newest first, while the block lasts and attempts continue."""
+        """Return the recoveries that are still blocked and still being retried, newest first."""
         statement = (
             select(BLOCKED_RECOVERIES)
             .join(RECOVERIES, RECOVERIES.c.id == BLOCKED_RECOVERIES.c.blocking_recovery_id)
@@ -269,7 +266,7 @@ class RecoveryStore:
 
 
 def begin_in(connection: Connection, recovery: Recovery, automatic: bool) -> Recovery | StoreRefusedError:
-    """A refusal is returned, not raised, so that this transaction commits the record of it."""
+    """Register a recovery. A refusal is returned instead of raised, so that its record is committed."""
     entry, now = recovery.analysis_entry, recovery.recovery_start_timestamp
     values = {
         **key_columns(entry.analyzed_instance_key),
@@ -277,10 +274,10 @@ def begin_in(connection: Connection, recovery: Recovery, automatic: bool) -> Rec
         "uid": recovery.uid,
         "slot": entry.cluster_id,
     }
-    newest_term, detected, may_be_hindered = connection.execute(_BEFORE_BEGIN, values).one()
+    newest_term, detected, may_conflict = connection.execute(_BEFORE_BEGIN, values).one()
     refuse_older(recovery.term, newest_term)
-    if may_be_hindered and (earlier_one := _hindrance(connection, recovery, automatic)) is not None:
-        return earlier_one
+    if may_conflict and (conflict := _find_conflict(connection, recovery, automatic)) is not None:
+        return conflict
     if not recovery.last_detection_id:  # 0 if the detection has not been added yet (see `detections`)
         recovery = replace(recovery, last_detection_id=detected or 0)
     insert_in_slot(connection, RECOVERIES, {**recovery_columns(recovery), "active_slot": entry.cluster_id})
@@ -291,29 +288,29 @@ def begin_in(connection: Connection, recovery: Recovery, automatic: bool) -> Rec
     assert registered is not None
     if recovery.last_detection_id:
         detection = FAILURE_DETECTIONS.c.id == recovery.last_detection_id
-        led_to = update(FAILURE_DETECTIONS).where(detection).values(related_recovery_id=registered.id)
-        connection.execute(led_to)
+        link = update(FAILURE_DETECTIONS).where(detection).values(related_recovery_id=registered.id)
+        connection.execute(link)
     connection.execute(_UNBLOCK, key_columns(entry.analyzed_instance_key))
     return registered
 
 
-def _hindrance(
+def _find_conflict(
     connection: Connection, recovery: Recovery, automatic: bool
 ) -> Recovery | StoreRefusedError | None:
-    """Return the same recovery if it has begun already, or why it must not begin."""
+    """Return the stored recovery if it has already begun, an error if it must not begin, or else None."""
     now = recovery.recovery_start_timestamp
     if (same := find_by_uid(connection, now, recovery.uid)) is not None:
         return same
     if automatic and (blocking := find_blocking(connection, now, recovery)) is not None:
-        _note_blocked(connection, recovery, blocking)
+        _record_blocked(connection, recovery, blocking)
         return ClusterBlockedError(blocking)
     if (running := find_running(connection, now, recovery.analysis_entry.cluster_id)) is not None:
-        _note_blocked(connection, recovery, running)
+        _record_blocked(connection, recovery, running)
         return ClusterBusyError(running)
     return None
 
 
-def _note_blocked(connection: Connection, refused: Recovery, blocking: Recovery) -> None:
+def _record_blocked(connection: Connection, refused: Recovery, blocking: Recovery) -> None:
     entry = refused.analysis_entry
     row = {
         **key_columns(entry.analyzed_instance_key),
@@ -348,8 +345,8 @@ def end_in(
         release_detections(connection, is_server(FAILURE_DETECTIONS, failed))
 
 
-class _SameCluster:
-    """Selects rows about the cluster of a filter, under all names that it had."""
+class _ClusterMatcher:
+    """Matches the rows of the cluster that a filter selects, under any name that the cluster has had."""
 
     def __init__(self, connection: Connection, which: RecoveryFilter) -> None:
         columns = select(RECOVERIES.c.cluster_id, RECOVERIES.c.cluster_alias)

@@ -1,4 +1,4 @@
-"""A recovery as a row and back, and queries for recoveries and detections inside a transaction."""
+"""Converts recoveries to and from rows, and queries recoveries and detections inside a transaction."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ __all__ = [
     "release_detections",
 ]
 
-_DELETED_AT_ONCE = 500
+_DELETE_BATCH_SIZE = 500
 
 
 def entry_of(row: Any) -> AnalysisEntry:
@@ -76,7 +76,7 @@ def entry_columns(entry: AnalysisEntry) -> dict[str, Any]:
 
 
 def recovery_of(row: Any, now: str) -> Recovery:
-    """The recovery as it stands at ``now``, on which only ``is_active`` depends."""
+    """Build a Recovery from a row. ``now`` is used only to compute ``is_active``."""
     return Recovery(
         id=row.id,
         uid=row.uid,
@@ -105,7 +105,7 @@ def recovery_of(row: Any, now: str) -> Recovery:
 
 
 def recovery_columns(recovery: Recovery) -> dict[str, Any]:
-    """All columns but ``id`` and ``active_slot``."""
+    """Return a recovery's column values, except ``id`` and ``active_slot``."""
     return {
         "uid": recovery.uid,
         **entry_columns(recovery.analysis_entry),
@@ -132,16 +132,16 @@ def recovery_columns(recovery: Recovery) -> dict[str, Any]:
     }
 
 
-def _newest(*conditions: ColumnElement[bool]) -> Select[Any]:
+def _select_newest(*conditions: ColumnElement[bool]) -> Select[Any]:
     return select(RECOVERIES).where(*conditions).order_by(RECOVERIES.c.id.desc()).limit(1)
 
 
-def _blocking(is_same: ColumnElement[bool]) -> Select[Any]:
+def _select_blocking(is_same: ColumnElement[bool]) -> Select[Any]:
     table = RECOVERIES
     was_promoted = and_(
         table.c.successor_host == bindparam("host"), table.c.successor_port == bindparam("port")
     )
-    return _newest(
+    return _select_newest(
         table.c.blocked_until > bindparam("now"),
         table.c.acknowledged.is_(False),
         table.c.type == bindparam("type"),
@@ -149,14 +149,14 @@ def _blocking(is_same: ColumnElement[bool]) -> Select[Any]:
     )
 
 
-# Built once, because a failover waits for these and building takes longer than running.
-_BY_UID = _newest(RECOVERIES.c.uid == bindparam("uid"))
-_RUNNING = _newest(RECOVERIES.c.active_slot == bindparam("slot"))
-_BLOCKING_CLUSTER = _blocking(RECOVERIES.c.cluster_id == bindparam("cluster_id"))
-_BLOCKING_SERVER = _blocking(is_bound_server(RECOVERIES))
+# Built once, because these statements delay a failover, and building them takes longer than running them.
+_BY_UID = _select_newest(RECOVERIES.c.uid == bindparam("uid"))
+_RUNNING = _select_newest(RECOVERIES.c.active_slot == bindparam("slot"))
+_BLOCKING_CLUSTER = _select_blocking(RECOVERIES.c.cluster_id == bindparam("cluster_id"))
+_BLOCKING_SERVER = _select_blocking(is_bound_server(RECOVERIES))
 
 
-def _first(
+def _fetch_recovery(
     connection: Connection, now: str, statement: Select[Any], values: Mapping[str, object] | None = None
 ) -> Recovery | None:
     row = connection.execute(statement, values).first()
@@ -164,35 +164,35 @@ def _first(
 
 
 def find(connection: Connection, now: str, *conditions: ColumnElement[bool]) -> Recovery | None:
-    """The newest recovery for which all ``conditions`` hold."""
-    return _first(connection, now, _newest(*conditions))
+    """Return the newest recovery that matches all the conditions."""
+    return _fetch_recovery(connection, now, _select_newest(*conditions))
 
 
 def find_by_uid(connection: Connection, now: str, uid: str) -> Recovery | None:
-    return _first(connection, now, _BY_UID, {"uid": uid})
+    return _fetch_recovery(connection, now, _BY_UID, {"uid": uid})
 
 
 def find_running(connection: Connection, now: str, slot: str) -> Recovery | None:
-    return _first(connection, now, _RUNNING, {"slot": slot})
+    return _fetch_recovery(connection, now, _RUNNING, {"slot": slot})
 
 
 def find_blocking(connection: Connection, now: str, recovery: Recovery) -> Recovery | None:
-    """The ended recovery that blocks this automatic one.
+    """Return the finished recovery, if any, that blocks the given automatic recovery.
 
-    It was of the same type, and promoted a server of the same cluster, or the one that failed now. One that
-    promotes no server is blocked by those of the same server, and of one that it took over from.
+    A blocking recovery has the same type, and either promoted the server that has failed or ran in the same
+    cluster. If the new recovery promotes no server, "same cluster" is narrowed to the same failed server.
     """
     entry = recovery.analysis_entry
     values = {"now": now, "type": recovery.type, **key_columns(entry.analyzed_instance_key)}
     if recovery.recovery_type == NOT_MASTER_RECOVERY:
-        return _first(connection, now, _BLOCKING_SERVER, values)
-    return _first(connection, now, _BLOCKING_CLUSTER, {**values, "cluster_id": entry.cluster_id})
+        return _fetch_recovery(connection, now, _BLOCKING_SERVER, values)
+    return _fetch_recovery(connection, now, _BLOCKING_CLUSTER, {**values, "cluster_id": entry.cluster_id})
 
 
 def insert_in_slot(connection: Connection, table: Table, row: Mapping[str, Any]) -> None:
-    """Insert a row whose ``active_slot`` is free here.
+    """Insert a row whose ``active_slot`` is free on this server, clearing the slot first on MySQL.
 
-    On the other server of a split pair it may not be, and a duplicate key would stop its replication.
+    After a split brain the slot may be taken on the other server, where a duplicate key stops replication.
     """
     free, add = _slot_statements(table)
     if connection.dialect.name != "sqlite":
@@ -208,23 +208,23 @@ def _slot_statements(table: Table) -> tuple[Update, Insert]:
 
 
 def release_detections(connection: Connection, *conditions: ColumnElement[bool]) -> None:
-    """End the active period of the detections for which all ``conditions`` hold."""
+    """End the active period of the detections that match all the conditions."""
     active = FAILURE_DETECTIONS.c.active_slot.is_not(None)
     connection.execute(update(FAILURE_DETECTIONS).where(active, *conditions).values(active_slot=None))
 
 
 def delete_recoveries(connection: Connection, *conditions: ColumnElement[bool]) -> int:
-    """Those for which all ``conditions`` hold, with their steps and journal. Returns how many.
+    """Delete the matching recoveries with their steps and journals, and return how many were deleted.
 
-    By their keys: a DELETE with a subquery is not safe for ``binlog_format=STATEMENT``.
+    Rows are deleted by key, because a DELETE with a subquery is unsafe with ``binlog_format=STATEMENT``.
     """
-    found = connection.execute(select(RECOVERIES.c.id, RECOVERIES.c.uid).where(*conditions)).all()
-    for start in range(0, len(found), _DELETED_AT_ONCE):
-        batch = found[start : start + _DELETED_AT_ONCE]
+    rows = connection.execute(select(RECOVERIES.c.id, RECOVERIES.c.uid).where(*conditions)).all()
+    for start in range(0, len(rows), _DELETE_BATCH_SIZE):
+        batch = rows[start : start + _DELETE_BATCH_SIZE]
         ids, uids = [row.id for row in batch], [row.uid for row in batch]
         for table in (RECOVERY_STEPS, RECOVERY_JOURNAL):
             connection.execute(delete(table).where(table.c.recovery_uid.in_(uids)))
         blocked = BLOCKED_RECOVERIES.c.blocking_recovery_id.in_(ids)
         connection.execute(delete(BLOCKED_RECOVERIES).where(blocked))
         connection.execute(delete(RECOVERIES).where(RECOVERIES.c.id.in_(ids)))
-    return len(found)
+    return len(rows)

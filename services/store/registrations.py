@@ -1,6 +1,6 @@
-"""Registrations of servers: promotion rules, downtime, maintenance, unresolved names.
+"""Stores server registrations: promotion rules, downtime, maintenance and unresolved hostnames.
 
-Also the switches of automatic recoveries. ``expiry`` removes what is over.
+It also stores the switches that disable automatic recoveries. ``expiry`` deletes expired rows.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ from services.store.schema import DOWNTIMES, HOSTNAME_UNRESOLVES, MAINTENANCES, 
 
 __all__ = ["RegistrationStore"]
 
-_OF_ALL = RecoveriesOff()
+_GLOBAL = RecoveriesOff()
 
-# Made once: to make a statement takes longer than to run it.
+# Built once, because building a statement takes longer than running it.
 _RULES = (
     select(PROMOTION_RULES)
     .where(PROMOTION_RULES.c.expires_at > bindparam("now"))
@@ -51,9 +51,9 @@ _UNRESOLVES = (
 
 
 class RegistrationStore:
-    """Registrations by server. What is over at ``now`` is not listed; ``expire`` removes it.
+    """Stores registrations per server. Those expired by ``now`` are not listed, and ``expire`` deletes them.
 
-    ``audit`` is written in the same transaction, if there was something to do.
+    A method that takes ``audit`` writes that entry in the same transaction, if it changed anything.
     """
 
     def __init__(self, database: Database) -> None:
@@ -62,7 +62,7 @@ class RegistrationStore:
     # promotion rules
 
     async def register_candidate(self, rule: CandidateRule, audit: AuditEntry | None = None) -> None:
-        """Register a promotion rule, in place of the server's earlier one."""
+        """Register a promotion rule, replacing the server's previous rule."""
         row = {
             **key_columns(rule.key),
             "promotion_rule": rule.promotion_rule,
@@ -89,7 +89,7 @@ class RegistrationStore:
     # downtime
 
     async def begin_downtime(self, downtime: Downtime, audit: AuditEntry | None = None) -> None:
-        """Begin a downtime, in place of the server's earlier one."""
+        """Begin a downtime, replacing the server's previous downtime."""
         row = {
             **key_columns(downtime.key),
             "owner": downtime.owner,
@@ -101,12 +101,12 @@ class RegistrationStore:
         await self._database.write(upserting(DOWNTIMES, row, audit))
 
     async def end_downtime(self, key: InstanceKey, audit: AuditEntry | None = None) -> bool:
-        """True if there was one."""
+        """End a server's downtime. Returns whether the server had one."""
         statement = delete(DOWNTIMES).where(is_server(DOWNTIMES, key))
-        return await self._database.write(_removing(statement, audit))
+        return await self._database.write(_delete_with_audit(statement, audit))
 
     async def downtimes(self, now: str) -> tuple[Downtime, ...]:
-        """Those that have begun and last, sorted by key."""
+        """Return the downtimes in effect at ``now``, sorted by server."""
 
         def work(connection: Connection) -> tuple[Downtime, ...]:
             return tuple(
@@ -125,7 +125,7 @@ class RegistrationStore:
     # maintenance
 
     async def begin_maintenance(self, maintenance: Maintenance, audit: AuditEntry | None = None) -> int:
-        """Returns its number; 0 if the server is in maintenance already, which stays as it is."""
+        """Begin maintenance and return its id. Returns 0 and changes nothing if it is already in effect."""
         table = MAINTENANCES
         of_server = is_server(table, maintenance.key)
         row = {
@@ -137,8 +137,8 @@ class RegistrationStore:
         }
 
         def work(connection: Connection) -> int:
-            lasting = select(table.c.id).where(of_server, table.c.ends_at > maintenance.begins_at)
-            if connection.execute(lasting).scalar() is not None:
+            active = select(table.c.id).where(of_server, table.c.ends_at > maintenance.begins_at)
+            if connection.execute(active).scalar() is not None:
                 return 0
             connection.execute(delete(table).where(of_server))
             connection.execute(table.insert(), [row])
@@ -150,15 +150,15 @@ class RegistrationStore:
     async def end_maintenance(
         self, key: InstanceKey, audit: AuditEntry | None = None, *, number: int | None = None
     ) -> bool:
-        """True if there was one. With ``number`` only that one is ended."""
+        """End a server's maintenance, only if its id is ``number`` when given. Returns whether one ended."""
         table = MAINTENANCES
         statement = delete(table).where(is_server(table, key))
         if number is not None:
             statement = statement.where(has_id(table, number))
-        return await self._database.write(_removing(statement, audit))
+        return await self._database.write(_delete_with_audit(statement, audit))
 
     async def maintenances(self, now: str) -> tuple[Maintenance, ...]:
-        """Those that last, the oldest first."""
+        """Return the maintenance periods in effect at ``now``, oldest first."""
 
         def work(connection: Connection) -> tuple[Maintenance, ...]:
             return tuple(
@@ -175,10 +175,10 @@ class RegistrationStore:
 
         return await self._database.read(work)
 
-    # names of hosts
+    # unresolved hostnames
 
     async def register_unresolve(self, unresolve: HostnameUnresolve, audit: AuditEntry | None = None) -> None:
-        """In place of the host's earlier one."""
+        """Register a host's unresolved hostname, replacing any previous one."""
         row = {
             "host": unresolve.hostname,
             "unresolved_host": unresolve.unresolved_hostname,
@@ -189,9 +189,11 @@ class RegistrationStore:
         await self._database.write(upserting(HOSTNAME_UNRESOLVES, row, audit))
 
     async def deregister_unresolve(self, hostname: str, audit: AuditEntry | None = None) -> bool:
-        """True if there was one."""
+        """Delete a host's unresolved hostname. Returns whether one was registered."""
         table = HOSTNAME_UNRESOLVES
-        return await self._database.write(_removing(delete(table).where(table.c.host == hostname), audit))
+        return await self._database.write(
+            _delete_with_audit(delete(table).where(table.c.host == hostname), audit)
+        )
 
     async def unresolves(self, now: str) -> tuple[HostnameUnresolve, ...]:
         def work(connection: Connection) -> tuple[HostnameUnresolve, ...]:
@@ -207,20 +209,20 @@ class RegistrationStore:
 
         return await self._database.read(work)
 
-    # expiry of all of them, and of pools
+    # expiry of registrations and pool members
 
     async def is_any_over(self, now: str) -> bool:
-        """Whether ``expire`` would remove something."""
+        """Return whether ``expire`` would delete anything."""
         return await self._database.read(lambda connection: is_any_over(connection, now))
 
     async def expire(self, now: str) -> int:
-        """Remove what is over, with an entry in the audit for each. Returns how many entries."""
+        """Delete expired registrations, with an audit entry for each. Returns the number of entries."""
         return await self._database.write(lambda connection: expire_in(connection, now))
 
-    # the switches
+    # automatic recovery switches
 
     async def enable_recoveries(self, cluster_id: str = "", audit: AuditEntry | None = None) -> bool:
-        """Allow automatic recoveries again: that of all clusters, or of one. True if they were disabled."""
+        """Enable automatic recoveries globally or for one cluster. Returns True if they were disabled."""
 
         def work(connection: Connection) -> bool:
             was_off = switch_on_in(connection, cluster_id)
@@ -229,8 +231,8 @@ class RegistrationStore:
 
         return await self._database.write(work)
 
-    async def disable_recoveries(self, off: RecoveriesOff = _OF_ALL, audit: AuditEntry | None = None) -> None:
-        """Forbid automatic recoveries, by default of all clusters until they are enabled."""
+    async def disable_recoveries(self, off: RecoveriesOff = _GLOBAL, audit: AuditEntry | None = None) -> None:
+        """Disable automatic recoveries. By default this applies to all clusters and does not expire."""
 
         def work(connection: Connection) -> None:
             switch_off_in(connection, off)
@@ -239,16 +241,16 @@ class RegistrationStore:
         await self._database.write(work)
 
     async def recoveries_off(self, now: str) -> tuple[RecoveriesOff, ...]:
-        """Where automatic recoveries are disabled; that of all clusters first."""
+        """Return the switches that disable automatic recoveries, with the global switch first."""
         return await self._database.read(lambda connection: switched_off_in(connection, now))
 
     async def recoveries_enabled(self, now: str = "") -> bool:
-        """Whether they are not disabled for all clusters; without ``now`` one that is over counts too."""
-        return not any(not one.cluster_id for one in await self.recoveries_off(now))
+        """Return whether recoveries are enabled globally. Without ``now``, expiry times are ignored."""
+        return not any(not switch.cluster_id for switch in await self.recoveries_off(now))
 
 
-def _removing(statement: Delete, audit: AuditEntry | None) -> Callable[[Connection], bool]:
-    """A transaction that returns whether a row was removed, and writes the audit entry if so."""
+def _delete_with_audit(statement: Delete, audit: AuditEntry | None) -> Callable[[Connection], bool]:
+    """Build a transaction that runs a DELETE, audits it if a row matched, and returns whether one did."""
 
     def work(connection: Connection) -> bool:
         removed = affected(connection, statement) > 0

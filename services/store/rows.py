@@ -1,6 +1,6 @@
-"""Shared by the parts of the store: values to columns and back, upserts, the check of the term.
+"""Helpers shared across the store: column conversion, upserts and the leader term check.
 
-All of it runs inside a transaction of ``database.Database``.
+They all run inside a transaction of ``database.Database``.
 """
 
 from __future__ import annotations
@@ -39,11 +39,11 @@ __all__ = [
 ]
 
 PAGE_SIZE = 20
-"""Rows of a page of an audit, as the API has them."""
-_LARGEST = 2**63 - 1  # that a database takes
+"""The number of rows per page in the API's audit listings."""
+_MAX_BIGINT = 2**63 - 1
 NEWEST_TERM = select(LEASE.c.term)
 IS_COUNTED = "is_counted"
-"""Execution option of a change whose row count is read."""
+"""The execution option that marks a statement whose row count is needed."""
 
 
 def key_columns(key: InstanceKey) -> dict[str, Any]:
@@ -55,22 +55,21 @@ def key_of(row: Any) -> InstanceKey:
 
 
 def is_server(table: Table, key: InstanceKey) -> ColumnElement[bool]:
-    """The condition that a row of ``table`` is about ``key``."""
     return and_(table.c.host == key.hostname, table.c.port == key.port)
 
 
 def is_bound_server(table: Table) -> ColumnElement[bool]:
-    """The same for a statement that is built once, and executed with `key_columns`."""
+    """Return the `is_server` condition with bind parameters, to be filled from `key_columns`."""
     return and_(table.c.host == bindparam("host"), table.c.port == bindparam("port"))
 
 
 def has_id(table: Table, number: int) -> ColumnElement[bool]:
-    return table.c.id == number if 0 <= number <= _LARGEST else false()
+    return table.c.id == number if 0 <= number <= _MAX_BIGINT else false()
 
 
 def paged(table: Table, page: int) -> Select[Any]:
-    """Page ``page``, from 0, of the rows of ``table``, newest first."""
-    offset = min(max(page, 0) * PAGE_SIZE, _LARGEST)
+    """Return a query for one page of a table's rows, newest first. Pages are numbered from 0."""
+    offset = min(max(page, 0) * PAGE_SIZE, _MAX_BIGINT)
     return select(table).order_by(table.c.id.desc()).limit(PAGE_SIZE).offset(offset)
 
 
@@ -85,19 +84,19 @@ def unpack_keys(text: str) -> tuple[InstanceKey, ...]:
 def affected(
     connection: Connection, statement: Update | Delete, values: Mapping[str, Any] | None = None
 ) -> int:
-    """Execute a change and return how many rows it found. Other changes may be deferred, without a count."""
+    """Execute a write at once and return the matched row count. Other writes may be deferred, uncounted."""
     return connection.execute(statement.execution_options(**{IS_COUNTED: True}), values).rowcount
 
 
 def upsert(connection: Connection, table: Table, rows: Sequence[Mapping[str, Any]]) -> None:
-    """Write whole rows: new ones, and over those with the same primary key."""
+    """Insert complete rows, replacing any existing rows with the same primary key."""
     if rows:
         connection.execute(upsert_statement(table, connection.dialect.name), list(rows))
 
 
 @cache
 def upsert_statement(table: Table, dialect: str) -> Insert:
-    """The one statement that has no common form; ``dialect`` is SQLAlchemy's name of the database."""
+    """Build an upsert for the given SQLAlchemy dialect. This is the only statement with no portable form."""
     values = [column.name for column in table.columns if not column.primary_key]
     if dialect == "sqlite":
         sqlite = sqlite_insert(table)
@@ -109,15 +108,15 @@ def upsert_statement(table: Table, dialect: str) -> Insert:
 
 
 def refuse_stale_term(connection: Connection, term: int) -> None:
-    """Refuse a change by the leader of an older term. Raises StaleTermError.
+    """Raise StaleTermError if a leader has been elected in a term newer than ``term``.
 
-    Writes are serial, and taking the lease is one, so no node becomes leader before this transaction ends.
-    In raft the newest leader proposed the row (``replicated_store.raft_state``). Without it, any term passes.
+    Writes are serialized, including taking the lease, so no node becomes leader before this transaction ends.
+    With raft, each new leader writes the lease (``replicated_store.raft_state``). No lease means no check.
     """
     refuse_older(term, connection.execute(NEWEST_TERM).scalar())
 
 
 def refuse_older(term: int, newest: int | None) -> None:
-    """The same, for a caller that has read `NEWEST_TERM` along with other values."""
+    """Raise StaleTermError for an outdated term. This is for callers that have already read `NEWEST_TERM`."""
     if newest is not None and newest > term:
         raise StaleTermError(term, newest)

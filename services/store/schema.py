@@ -1,18 +1,17 @@
-"""The tables, one schema for SQLite and for MySQL or MariaDB.
+"""Defines the tables. SQLite, MySQL and MariaDB share one schema.
 
-Rules for it, which a test checks:
+A test enforces these rules:
 
-- keys and indexes are over VARCHARs of a bound length, at most 3072 bytes together in utf8mb4;
-- texts compare by their bytes in both (by default in SQLite, by the collation elsewhere);
-- "at most one" is a unique column that is NULL when it does not count, since every database
-  allows any number of NULLs there;
-- no table names its engine: that is the session's (``MySQLOrchestratorTableEngine``);
-- every table has a primary key, and none a foreign key: a group of MySQL servers in which each accepts writes
-  refuses tables that cascade. Code that deletes a row deletes the rows that belong to it.
+- Keys and indexes use VARCHARs of bounded length, at most 3072 bytes in total in utf8mb4.
+- Strings are compared bytewise: by default in SQLite, and through the collation elsewhere.
+- "At most one active row" is enforced by a unique column that is NULL for inactive rows, since every database
+  allows any number of NULLs in a unique column.
+- No table specifies an engine. The session's default is used (``MySQLOrchestratorTableEngine``).
+- Every table has a primary key and no foreign key, because multi-primary Group Replication rejects cascading
+  foreign keys. Code that deletes a row must also delete its dependent rows.
 
-Times are texts as in ``times``. Lists are JSON. A change here is a new file in
-``migrations/versions`` and a new SCHEMA_VERSION; a test compares the tables that the migrations
-make with these.
+Timestamps are strings in the format of ``services.host.times``, and lists are JSON. A schema change needs a
+new file in ``migrations/versions`` and a new SCHEMA_VERSION. A test compares migrated tables with these.
 """
 
 from __future__ import annotations
@@ -65,7 +64,7 @@ __all__ = [
 ]
 
 SCHEMA_VERSION = "0005"
-"""The newest migration; compared as a number with the version in a store."""
+"""The revision of the newest migration. It is compared numerically with a store's version."""
 VERSION_TABLE = "orchestray_schema"
 
 METADATA = MetaData()
@@ -76,7 +75,7 @@ _BYTEWISE: dict[str, Any] = {
 }
 _MARIADB = {key.replace("mysql", "mariadb"): value for key, value in _BYTEWISE.items()}
 _OPTIONS = {**_BYTEWISE, **_MARIADB}
-# an id is never used twice, not even after a purge: people write them down
+# Ids are never reused, even after a purge, because operators write them down.
 _NUMBERED = {**_OPTIONS, "sqlite_autoincrement": True}
 
 _Id = BigInteger().with_variant(Integer, "sqlite")
@@ -92,18 +91,18 @@ _Word = String(64)
 LONGEST_NAME = 255
 LONGEST_WORD = 128
 LONGEST_TEXT = 10_000
-"""Characters that callers may give of a host, owner or value; of a tag's or pool's name; of a reason.
+"""Maximum input lengths in characters, for a host, owner or value; a tag or pool name; and a reason.
 
-SQLite would accept more, MySQL would not: in raft members of both kinds must store the same.
+SQLite would accept longer values but MySQL would not, and raft members on both must store the same data.
 """
 _Label = String(LONGEST_WORD)
 
 
-def _id() -> Column[int]:
+def _id_column() -> Column[int]:
     return Column("id", _Id, primary_key=True, autoincrement=True)
 
 
-def _key(primary: bool = False) -> tuple[Column[str], Column[int]]:
+def _key_columns(primary: bool = False) -> tuple[Column[str], Column[int]]:
     return (
         Column("host", _Host, primary_key=primary, nullable=False),
         Column("port", Integer, primary_key=primary, autoincrement=False, nullable=False),
@@ -113,7 +112,7 @@ def _key(primary: bool = False) -> tuple[Column[str], Column[int]]:
 KNOWN_INSTANCES = Table(
     "known_instances",
     METADATA,
-    *_key(primary=True),
+    *_key_columns(primary=True),
     Column("facts", _LongText, nullable=False),
     Column("cluster_id", _ClusterId, nullable=False),
     Column("last_seen", _Time, nullable=False),
@@ -136,7 +135,7 @@ DEPOSED_MASTERS = Table(
     "deposed_masters",
     METADATA,
     Column("cluster_id", _ClusterId, primary_key=True),
-    *_key(primary=True),
+    *_key_columns(primary=True),
     Column("deposed_at", _Time, nullable=False),
     Column("until", _Time, nullable=False),
     Column("term", BigInteger, nullable=False),
@@ -149,7 +148,7 @@ DEPOSED_MASTERS = Table(
 PROMOTION_RULES = Table(
     "promotion_rules",
     METADATA,
-    *_key(primary=True),
+    *_key_columns(primary=True),
     Column("promotion_rule", _Word, nullable=False),
     Column("last_suggested", _Time, nullable=False),
     Column("expires_at", _Time, nullable=False),
@@ -159,7 +158,7 @@ PROMOTION_RULES = Table(
 DOWNTIMES = Table(
     "downtimes",
     METADATA,
-    *_key(primary=True),
+    *_key_columns(primary=True),
     Column("owner", _Alias, nullable=False),
     Column("reason", Text, nullable=False),
     Column("begins_at", _Time, nullable=False),
@@ -170,8 +169,8 @@ DOWNTIMES = Table(
 MAINTENANCES = Table(
     "maintenances",
     METADATA,
-    _id(),
-    *_key(),
+    _id_column(),
+    *_key_columns(),
     Column("owner", _Alias, nullable=False),
     Column("reason", Text, nullable=False),
     Column("begins_at", _Time, nullable=False),
@@ -193,7 +192,7 @@ HOSTNAME_UNRESOLVES = Table(
 INSTANCE_TAGS = Table(
     "instance_tags",
     METADATA,
-    *_key(primary=True),
+    *_key_columns(primary=True),
     Column("name", _Label, primary_key=True),
     Column("value", _Alias, nullable=False),
     **_OPTIONS,
@@ -203,7 +202,7 @@ POOL_MEMBERS = Table(
     "pool_members",
     METADATA,
     Column("pool", _Label, primary_key=True),
-    *_key(primary=True),
+    *_key_columns(primary=True),
     Column("registered_at", _Time, nullable=False),
     Column("expires_at", _Time, nullable=False),
     **_OPTIONS,
@@ -230,13 +229,13 @@ SETTINGS = Table(
 RECOVERIES = Table(
     "recoveries",
     METADATA,
-    _id(),
+    _id_column(),
     Column("uid", _Uid, nullable=False),
-    Column("active_slot", _ClusterId, nullable=True),  # the cluster's id while it runs
+    Column("active_slot", _ClusterId, nullable=True),  # the cluster id while the recovery is running
     Column("cluster_id", _ClusterId, nullable=False),
     Column("cluster_name", _ClusterName, nullable=False),
     Column("cluster_alias", _Alias, nullable=False),
-    *_key(),
+    *_key_columns(),
     Column("analysis", _Word, nullable=False),
     Column("count_replicas", Integer, nullable=False),
     Column("replicas", _LongText, nullable=False),
@@ -272,7 +271,7 @@ RECOVERIES = Table(
 RECOVERY_STEPS = Table(
     "recovery_steps",
     METADATA,
-    _id(),
+    _id_column(),
     Column("recovery_uid", _Uid, nullable=False),
     Column("at", _Time, nullable=False),
     Column("message", _LongText, nullable=False),
@@ -283,12 +282,12 @@ RECOVERY_STEPS = Table(
 RECOVERY_JOURNAL = Table(
     "recovery_journal",
     METADATA,
-    _id(),
+    _id_column(),
     Column("recovery_uid", _Uid, nullable=False),
     Column("term", BigInteger, nullable=False),
     Column("step_no", Integer, nullable=False),
     Column("kind", _Word, nullable=False),
-    *_key(),
+    *_key_columns(),
     Column("phase", String(16), nullable=False),
     Column("detail", _LongText, nullable=False),
     Column("at", _Time, nullable=False),
@@ -299,7 +298,7 @@ RECOVERY_JOURNAL = Table(
 BLOCKED_RECOVERIES = Table(
     "blocked_recoveries",
     METADATA,
-    *_key(primary=True),
+    *_key_columns(primary=True),
     Column("cluster_name", _ClusterName, nullable=False),
     Column("analysis", _Word, nullable=False),
     Column("last_blocked_at", _Time, nullable=False),
@@ -310,13 +309,13 @@ BLOCKED_RECOVERIES = Table(
 FAILURE_DETECTIONS = Table(
     "failure_detections",
     METADATA,
-    _id(),
+    _id_column(),
     Column("active_slot", String(300), nullable=True),  # "host:port:actionable" while it is active
     Column("active_until", _Time, nullable=False),
     Column("cluster_id", _ClusterId, nullable=False),
     Column("cluster_name", _ClusterName, nullable=False),
     Column("cluster_alias", _Alias, nullable=False),
-    *_key(),
+    *_key_columns(),
     Column("analysis", _Word, nullable=False),
     Column("is_actionable", Boolean, nullable=False),
     Column("count_replicas", Integer, nullable=False),
@@ -335,10 +334,10 @@ FAILURE_DETECTIONS = Table(
 AUDIT_LOG = Table(
     "audit_log",
     METADATA,
-    _id(),
+    _id_column(),
     Column("at", _Time, nullable=False),
     Column("type", _Word, nullable=False),
-    *_key(),
+    *_key_columns(),
     Column("message", _LongText, nullable=False),
     Index("ix_audit_log_host", "host", "port"),
     **_NUMBERED,
@@ -348,7 +347,7 @@ LEASE = Table(
     "lease",
     METADATA,
     Column("name", _Word, primary_key=True),
-    Column("node_id", _Host, nullable=False),  # empty when it was released
+    Column("node_id", _Host, nullable=False),  # empty after the lease is released
     Column("term", BigInteger, nullable=False),
     Column("counter", BigInteger, nullable=False),
     Column("length_ms", Integer, nullable=False),
@@ -360,11 +359,11 @@ NODES = Table(
     METADATA,
     Column("node_id", _Host, primary_key=True),
     Column("host", _Host, nullable=False),
-    Column("token", _Uid, nullable=False),  # of its start
-    Column("uri", _Host, nullable=False),  # of its HTTP interface
+    Column("token", _Uid, nullable=False),  # identifies the node's current run
+    Column("uri", _Host, nullable=False),  # the address of the node's HTTP API
     Column("version", _Word, nullable=False),
-    Column("backend", _Host, nullable=False),  # as that node names it
-    Column("counter", BigInteger, nullable=False),  # moves while it lives
+    Column("backend", _Host, nullable=False),  # the backend's address as configured on the node
+    Column("counter", BigInteger, nullable=False),  # incremented by each heartbeat
     **_OPTIONS,
 )
 
@@ -379,9 +378,9 @@ SHARED_SECRETS = Table(
 RAFT_STATE = Table(
     "raft_state",
     METADATA,
-    Column("one", Integer, primary_key=True, autoincrement=False),  # 1: there is one row at most
+    Column("one", Integer, primary_key=True, autoincrement=False),  # always 1, so there is at most one row
     Column("member", _Host, nullable=False),  # the member that this store belongs to
-    Column("log_id", _Word, nullable=False),  # of the log that was applied; empty if none was
+    Column("log_id", _Word, nullable=False),  # the id of the applied raft log; empty if there is none
     Column("applied_index", BigInteger, nullable=False),
     **_OPTIONS,
 )
@@ -389,7 +388,7 @@ RAFT_STATE = Table(
 RAFT_NUMBERS = Table(
     "raft_numbers",
     METADATA,
-    Column("name", _Word, primary_key=True),  # a table
-    Column("last", BigInteger, nullable=False),  # id that was given there
+    Column("name", _Word, primary_key=True),  # a table name
+    Column("last", BigInteger, nullable=False),  # the last id assigned in that table
     **_OPTIONS,
 )

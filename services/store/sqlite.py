@@ -1,18 +1,16 @@
-"""One SQLite file, used by several processes: every access is one short transaction of bounded time.
+"""Implements the store on a SQLite file shared by several processes. Every access is one short transaction.
 
-The rules it keeps:
-
-- A transaction (see ``database``) runs as a whole in the thread that the driver has for the connection:
-  changing threads for each statement took five times the processor time.
-- Writes of a process go over one connection, one transaction after another, and those that wait go together
-  (``grouped_writes``). They begin with BEGIN IMMEDIATE, so that a transaction that began cannot fail halfway
-  because another process wrote in between. Reads have their own connections, which can do nothing else; with
-  a write-ahead log they neither wait for writes nor delay them, and see what was committed when they began.
-- Every call ends within its limit: SQLite waits at most BUSY_LIMIT_SECONDS for another process; a
-  statement that computes for too long stops itself; a call on a disk that hangs is abandoned, and later
-  calls time out behind it. A transaction that finds its limit passed rolls back, but one that was
-  committing may have done so: the outcome is not known (StoreTimeoutError).
-- ``synchronous=FULL``: what was committed survives the loss of power.
+- A whole transaction (see ``database``) runs in the driver's thread for the connection, because switching
+  threads for each statement costs five times the CPU time.
+- A process runs its writes serially on one connection, and queued writes are grouped (``grouped_writes``).
+  Writes start with BEGIN IMMEDIATE, so another process's write cannot make them fail halfway.
+- Reads use separate, read-only connections. With the write-ahead log, reads and writes do not block each
+  other, and a read sees the data that was committed when it began.
+- Every call returns within its time limit. SQLite waits at most BUSY_LIMIT_SECONDS for another process, and a
+  long-running statement interrupts itself. A call on a hung disk is abandoned, and later calls time out
+  behind it. A transaction that exceeds its limit rolls back, unless it was already committing, in which case
+  the outcome is unknown (StoreTimeoutError).
+- With ``synchronous=FULL``, committed data survives a power failure.
 """
 
 from __future__ import annotations
@@ -48,20 +46,18 @@ T = TypeVar("T")
 
 BUSY_LIMIT_SECONDS = 2.0
 _GRACE_SECONDS = 0.25
-"""Time for a statement that stops itself to return, before its call gives up."""
+"""The time that an interrupted statement has to return before the call is abandoned."""
 _READERS = 4
-_STEPS_BETWEEN_LOOKS = 10_000  # of SQLite's virtual machine; some tenths of a millisecond
-_LIMIT_CHECK, _CONNECTION = "limit check", "connection"  # keys of what belongs to a driver connection
+_STEPS_BETWEEN_CHECKS = 10_000  # SQLite virtual machine instructions; a few tenths of a millisecond
+_LIMIT_CHECK, _CONNECTION = "limit check", "connection"  # keys in a driver connection's info dict
 
 
 def sqlite_url(driver: str, path: str, mode: str) -> URL:
-    """The address of a file; ``mode`` is SQLite's: rw opens only what is there, rwc creates too."""
+    """Return the URL of a SQLite file. Mode "rw" requires an existing file, and "rwc" creates it."""
     return URL.create(driver, database=f"file:{quote(path)}", query={"mode": mode, "uri": "true"})
 
 
 class SQLiteDatabase(PooledDatabase["_Pool"]):
-    """The connections of one process to the store's file, whose schema is ready."""
-
     def __init__(self, path: str, *, read_only: bool = False) -> None:
         super().__init__(
             path,
@@ -71,31 +67,31 @@ class SQLiteDatabase(PooledDatabase["_Pool"]):
         )
 
     async def close(self) -> None:
-        await self._await_under_way()
+        await self._wait_for_transactions()
         closing = [asyncio.create_task(pool.close()) for pool in (self._reader, self._writer)]
         await asyncio.wait(closing, timeout=CALL_LIMIT_SECONDS)
 
-    async def _within(self, pool: _Pool, work: Callable[[Connection], T], limit_seconds: float) -> T:
+    async def _run_bounded(self, pool: _Pool, work: Callable[[Connection], T], limit_seconds: float) -> T:
         limit = Limit(time.monotonic() + limit_seconds)
-        task = self._begin(pool.run(work, limit))
-        # The task is never cancelled: its connection would be lost, and the wait for it not shorter.
+        task = self._start_task(pool.run(work, limit))
+        # Never cancel the task: that would lose its connection without shortening the wait.
         try:
             await asyncio.wait({task}, timeout=limit_seconds + _GRACE_SECONDS)
         except asyncio.CancelledError:
-            limit.deadline = 0.0  # its caller does not wait any more
+            limit.deadline = 0.0  # the caller has stopped waiting
             raise
         try:
             result = task.result()
-        except (TooLateError, asyncio.InvalidStateError):  # the latter: it has no result yet
+        except (TooLateError, asyncio.InvalidStateError):  # InvalidStateError: the task is still running
             text = f"the store {self.path} did not respond within {limit_seconds:g} s"
-            raise pool.failed(StoreTimeoutError(text)) from None
+            raise pool.set_error(StoreTimeoutError(text)) from None
         except StoreRefusedError:
             pool.last_error = ""
             raise
         except DBAPIError as error:
-            raise pool.failed(from_sqlite(error.orig or error, self.path)) from error
+            raise pool.set_error(from_sqlite(error.orig or error, self.path)) from error
         except SQLAlchemyError as error:
-            raise pool.failed(StoreUnavailableError(f"the store {self.path} failed: {error}")) from error
+            raise pool.set_error(StoreUnavailableError(f"the store {self.path} failed: {error}")) from error
         pool.last_error = ""
         return result
 
@@ -109,8 +105,8 @@ class _Job(Generic[T]):
 class _JobConnection(sqlite3.Connection):
     """Runs a `_Job` that is passed as the parameters of ``execute``.
 
-    aiosqlite calls ``execute`` in the connection's thread. A whole transaction thus costs one switch of
-    threads instead of one for each statement.
+    aiosqlite calls ``execute`` in the connection's thread, so a whole transaction costs one thread switch
+    instead of one per statement.
     """
 
     def execute(self, sql: str, parameters: Any = (), /) -> sqlite3.Cursor:
@@ -121,52 +117,50 @@ class _JobConnection(sqlite3.Connection):
 
 
 @dataclass(frozen=True, slots=True)
-class _Open:
-    """A connection, what is remembered of it, and the driver's own."""
-
+class _OpenConnection:
     connection: AsyncConnection
     info: dict[str, Any]
     driver: Any
 
 
 class _Pool:
-    """Connections for reads or for writes. Callers are served in order.
+    """A pool of read or write connections. Callers are served in order of arrival.
 
-    The engine's own pool would take more processor time for each transaction than most transactions.
+    SQLAlchemy's own pool would use more CPU time per transaction than most transactions need.
     """
 
     def __init__(self, engine: AsyncEngine, begin: str, width: int) -> None:
         self._engine = engine
-        self._turns = asyncio.Semaphore(width)
-        self._idle: list[_Open] = []
+        self._semaphore = asyncio.Semaphore(width)
+        self._idle: list[_OpenConnection] = []
         self.last_error = ""
         self._runner = _TransactionRunner(begin)
 
     async def run(self, work: Callable[[Connection], T], limit: Limit) -> T:
-        async with self._turns:
+        async with self._semaphore:
             limit.check()
             return await self.transact(work, limit)
 
     async def transact(self, work: Callable[[Connection], T], limit: Limit) -> T:
-        used = self._idle.pop() if self._idle else await self._connected()
+        pooled = self._idle.pop() if self._idle else await self._connect()
         try:
-            job = _Job(lambda raw: self._runner.transact(used.info, raw, work, limit))
-            await used.driver.execute("", job)
+            job = _Job(lambda raw: self._runner.transact(pooled.info, raw, work, limit))
+            await pooled.driver.execute("", job)
             return job.result
         finally:
-            self._idle.append(used)
+            self._idle.append(pooled)
 
-    async def _connected(self) -> _Open:
+    async def _connect(self) -> _OpenConnection:
         connection = await self._engine.connect()
         pooled = await connection.get_raw_connection()
-        return _Open(connection, pooled.info, pooled.driver_connection)
+        return _OpenConnection(connection, pooled.info, pooled.driver_connection)
 
     async def close(self) -> None:
         while self._idle:
             await self._idle.pop().connection.close()
         await self._engine.dispose()
 
-    def failed(self, error: StoreError) -> StoreError:
+    def set_error(self, error: StoreError) -> StoreError:
         self.last_error = str(error)
         return error
 
@@ -181,20 +175,20 @@ class _Writer(_Pool):
 
 
 class _LimitCheck:
-    """Checks the limit of the transaction that has the connection, in the connection's thread.
+    """Checks the time limit of the connection's current transaction, from the connection's thread.
 
-    An interruption from outside would be lost if it came between two statements.
+    An interrupt from another thread would be lost if it arrived between two statements.
     """
 
     def __init__(self) -> None:
         self.limit = Limit(math.inf)
 
-    def is_over(self) -> bool:
+    def is_expired(self) -> bool:
         return self.limit.left_seconds < 0
 
 
 class _TransactionRunner:
-    """Runs transactions in the thread of their connection. Statements are compiled once for all of a pool."""
+    """Runs each transaction in its connection's thread. Statements are compiled once per pool."""
 
     def __init__(self, begin: str) -> None:
         self._local = threading.local()
@@ -213,7 +207,7 @@ class _TransactionRunner:
     def transact(
         self, info: dict[str, Any], raw: sqlite3.Connection, work: Callable[[Connection], T], limit: Limit
     ) -> T:
-        """``info`` is what is remembered of the connection ``raw``."""
+        """Run ``work`` in one transaction on ``raw``. ``info`` holds the state kept for that connection."""
         info[_LIMIT_CHECK].limit = limit
         if _CONNECTION not in info:
             self._local.raw = raw
@@ -227,12 +221,12 @@ class _TransactionRunner:
 def _engine(path: str, *, size: int, query_only: bool) -> AsyncEngine:
     engine = create_async_engine(
         sqlite_url("sqlite+aiosqlite", path, "rw"),
-        # None: the driver begins nothing by itself, or DDL would end a transaction and reads have none
+        # Disable the driver's implicit transactions: DDL would end them, and reads would run without one.
         connect_args={"isolation_level": None, "timeout": BUSY_LIMIT_SECONDS, "factory": _JobConnection},
         pool_size=size,
         max_overflow=0,
         pool_timeout=CALL_LIMIT_SECONDS,
-        pool_reset_on_return=None,  # _TransactionRunner leaves nothing open
+        pool_reset_on_return=None,  # _TransactionRunner leaves no transaction open
         hide_parameters=True,
     )
 
@@ -240,7 +234,7 @@ def _engine(path: str, *, size: int, query_only: bool) -> AsyncEngine:
     def _prepare(dbapi_connection: Any, record: ConnectionPoolEntry) -> None:
         limit_check = record.info[_LIMIT_CHECK] = _LimitCheck()
         dbapi_connection.run_async(
-            lambda driver: driver.set_progress_handler(limit_check.is_over, _STEPS_BETWEEN_LOOKS)
+            lambda driver: driver.set_progress_handler(limit_check.is_expired, _STEPS_BETWEEN_CHECKS)
         )
         cursor = dbapi_connection.cursor()
         for pragma in ("foreign_keys=ON", "synchronous=FULL", f"query_only={'ON' if query_only else 'OFF'}"):

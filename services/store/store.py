@@ -1,4 +1,4 @@
-"""The store: opened once by each process that uses it, closed when that process ends."""
+"""The entry point to the store. Each process opens it once, and closes it on exit."""
 
 from __future__ import annotations
 
@@ -45,8 +45,7 @@ _CREATION_SECONDS = 600.0
 
 @dataclass(frozen=True, slots=True)
 class Unfinished:
-    """What the acting node has to look after: where recoveries are switched off, those that are open, and by
-    cluster the witnesses that are to be put back."""
+    """The leader's pending work: recovery switches, open recoveries, and witnesses to restore by cluster."""
 
     recoveries_off: tuple[RecoveriesOff, ...]
     recoveries: tuple[OpenRecovery, ...]
@@ -54,7 +53,7 @@ class Unfinished:
 
 
 class Store:
-    """One part for each subject. Every method of a part is bounded in time and raises StoreError."""
+    """Groups the store's parts by subject. Every method of a part has a timeout and raises StoreError."""
 
     def __init__(self, database: Database) -> None:
         self.database = database
@@ -78,22 +77,22 @@ class Store:
 
     @classmethod
     async def open(cls, backend: Backend | str | PathLike[str], *, read_only: bool = False) -> Store:
-        """Open the backend (a path is a SQLite file). Creates it, or brings its schema up to date, first.
+        """Open the store, first creating it or upgrading its schema if needed. A path means a SQLite file.
 
-        Not so with ``read_only``: the store must exist and be up to date. Raises StoreError.
+        With ``read_only``, the store must already exist and be up to date. Raises StoreError.
         """
         if not isinstance(backend, Backend):
             backend = SQLiteBackend(Path(backend))
         if isinstance(backend, SQLiteBackend):
             file = backend.path.absolute()
-            await _prepared(str(file), partial(verify if read_only else prepare, file))
+            await _run_prepare(str(file), partial(verify if read_only else prepare, file))
             return cls(SQLiteDatabase(str(file), read_only=read_only))
         await _prepare_mysql(backend, read_only)
         return cls(MySQLDatabase(backend, read_only=read_only))
 
     @classmethod
     async def open_when_reached(cls, backend: Backend, *, read_only: bool = False) -> Store:
-        """As ``open``, but a MySQL backend may be down: it is prepared when it is first used."""
+        """Open the store even if its MySQL backend is down. A MySQL schema is prepared on first use."""
         if isinstance(backend, SQLiteBackend):
             return await cls.open(backend, read_only=read_only)
         return cls(
@@ -101,7 +100,7 @@ class Store:
         )
 
     async def unfinished(self, now: str) -> Unfinished:
-        """All of it in one transaction, as it is read each second. Raises StoreError."""
+        """Read the leader's pending work in one transaction, as this runs every second. Raises StoreError."""
 
         def work(connection: Connection) -> Unfinished:
             off = switched_off_in(connection, now)
@@ -114,15 +113,15 @@ class Store:
 
 
 async def _prepare_mysql(backend: MySQLBackend, read_only: bool) -> None:
-    """The work ends by itself once it makes no progress."""
-    await _prepared(
+    """Prepare or verify a MySQL store. The migration times out by itself if it stops making progress."""
+    await _run_prepare(
         backend.name, partial(verify_mysql if read_only else prepare_mysql, backend), _CREATION_SECONDS
     )
 
 
-async def _prepared(name: str, work: Callable[[], None], seconds: float = OPEN_LIMIT_SECONDS) -> None:
+async def _run_prepare(name: str, work: Callable[[], None], seconds: float = OPEN_LIMIT_SECONDS) -> None:
     opening = asyncio.create_task(asyncio.to_thread(work))
     done, _ = await asyncio.wait({opening}, timeout=seconds + _OPEN_GRACE_SECONDS)
     if not done:
-        raise StoreBusyError(f"the store {name} could not be opened in time: does its disk or server hang?")
+        raise StoreBusyError(f"opening the store {name} timed out: check whether its disk or server is hung")
     opening.result()

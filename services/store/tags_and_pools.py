@@ -1,4 +1,4 @@
-"""Tags of servers, pools of servers, attributes of hosts."""
+"""Stores server tags, server pools and host attributes."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ __all__ = ["AttributeStore", "PoolStore", "TagStore"]
 
 
 class TagStore:
-    """Tags last until they are removed, also of servers that are forgotten."""
+    """Stores server tags. A tag persists until it is removed, even if its server is forgotten."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
     async def put(self, tag: InstanceTag, audit: AuditEntry | None = None) -> None:
-        """In place of the server's tag of that name."""
+        """Set a tag, replacing the server's existing tag of the same name."""
         row = {**key_columns(tag.key), "name": tag.name, "value": tag.value}
 
         await self._database.write(upserting(INSTANCE_TAGS, row, audit))
@@ -34,25 +34,25 @@ class TagStore:
     async def remove(
         self, term: TagTerm, *, key: InstanceKey = NO_KEY, audit: AuditEntry | None = None
     ) -> tuple[InstanceKey, ...]:
-        """From one server, or with NO_KEY from all, where it fits. Those that had it, sorted.
+        """Remove matching tags from one server, or from all servers if ``key`` is NO_KEY.
 
-        ``audit`` is written for each of them.
+        Returns the sorted keys of the affected servers, and writes ``audit`` for each of them.
         """
         table = INSTANCE_TAGS
 
         def work(connection: Connection) -> tuple[InstanceKey, ...]:
-            # compared here: MySQL ignores blanks at the end
-            named = [tag for tag in _tags(connection, key) if term.matches_tag(tag)]
-            for tag in named:
+            # Compare in Python, because MySQL ignores trailing spaces.
+            matching = [tag for tag in _read_tags(connection, key) if term.matches_tag(tag)]
+            for tag in matching:
                 connection.execute(delete(table).where(is_server(table, tag.key), table.c.name == tag.name))
-            note_in(connection, [replace(audit, instance=tag.key) for tag in named] if audit else [])
-            return tuple(tag.key for tag in named)
+            note_in(connection, [replace(audit, instance=tag.key) for tag in matching] if audit else [])
+            return tuple(tag.key for tag in matching)
 
         return await self._database.write(work)
 
     async def tags(self, key: InstanceKey = NO_KEY) -> tuple[InstanceTag, ...]:
-        """Of one server, or with NO_KEY of all; sorted by server, then name."""
-        return await self._database.read(lambda connection: _tags(connection, key))
+        """Return the tags of one server, or of all servers for NO_KEY, sorted by server and name."""
+        return await self._database.read(lambda connection: _read_tags(connection, key))
 
     async def keys_with(self, name: str) -> frozenset[InstanceKey]:
         """Return the servers that have a tag of this name."""
@@ -62,7 +62,7 @@ class TagStore:
         )
 
 
-def _tags(connection: Connection, key: InstanceKey) -> tuple[InstanceTag, ...]:
+def _read_tags(connection: Connection, key: InstanceKey) -> tuple[InstanceTag, ...]:
     table = INSTANCE_TAGS
     statement = select(table).order_by(table.c.host, table.c.port, table.c.name)
     if key != NO_KEY:
@@ -73,7 +73,7 @@ def _tags(connection: Connection, key: InstanceKey) -> tuple[InstanceTag, ...]:
 
 
 class PoolStore:
-    """Pools are submitted as a whole, again and again. Members expire unless they are submitted again."""
+    """Stores server pools. A pool is submitted as a whole, and its members expire unless resubmitted."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -87,7 +87,7 @@ class PoolStore:
         expires_at: str,
         audit: AuditEntry | None = None,
     ) -> None:
-        """The whole content of ``pool``; none empties it."""
+        """Replace all members of a pool. An empty list of keys empties the pool."""
         table = POOL_MEMBERS
         until = {"registered_at": at, "expires_at": expires_at}
         rows = [{"pool": pool, **key_columns(key), **until} for key in sorted(set(keys))]
@@ -100,7 +100,7 @@ class PoolStore:
         await self._database.write(work)
 
     async def members(self, now: str, pool: str = "") -> tuple[PoolMember, ...]:
-        """Of one pool or of all; sorted by pool, then server."""
+        """Return the unexpired members of one pool or of all pools, sorted by pool and server."""
         table = POOL_MEMBERS
         statement = select(table).where(table.c.expires_at > now)
         statement = statement.order_by(table.c.pool, table.c.host, table.c.port)
@@ -124,7 +124,7 @@ class AttributeStore:
         self._database = database
 
     async def put(self, attribute: HostAttribute, audit: AuditEntry | None = None) -> None:
-        """In place of the host's attribute of that name."""
+        """Set a host attribute, replacing the host's existing attribute of the same name."""
         row = {
             "host": attribute.hostname,
             "name": attribute.name,
@@ -135,7 +135,7 @@ class AttributeStore:
         await self._database.write(upserting(ATTRIBUTES, row, audit))
 
     async def named(self, name: str) -> tuple[HostAttribute, ...]:
-        """Of all hosts, sorted by host."""
+        """Return the attribute with the given name for every host that has it, sorted by host."""
         table = ATTRIBUTES
         statement = select(table).where(table.c.name == name).order_by(table.c.host)
         return await self._database.read(

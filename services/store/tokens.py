@@ -1,4 +1,4 @@
-"""The access tokens that were used to log in, as rows of the settings. The tokens themselves are not kept."""
+"""Records in the settings table which access tokens have been used to log in, without storing the tokens."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ class TokenStore:
         self._database = database
 
     async def use(self, token_id: str, until: str, audit: AuditEntry) -> bool:
-        """True the first time. It is remembered up to ``until``."""
+        """Mark a token as used until ``until``. Returns True only on its first use."""
         name = _USED + token_id
 
         def work(connection: Connection) -> bool:
             if connection.execute(select(SETTINGS).where(SETTINGS.c.name == name)).first() is not None:
                 return False
-            over = SETTINGS.c.name.startswith(_USED), SETTINGS.c.value < audit.at
-            connection.execute(delete(SETTINGS).where(*over))
+            expired = SETTINGS.c.name.startswith(_USED), SETTINGS.c.value < audit.at
+            connection.execute(delete(SETTINGS).where(*expired))
             upsert(connection, SETTINGS, [{"name": name, "value": until}])
             note_in(connection, [audit])
             return True

@@ -1,7 +1,7 @@
-"""Runs a recovery's transactions once, and rolls them back.
+"""Warms up the statement cache by running a recovery's transactions once and rolling them back.
 
-SQLAlchemy compiles a statement when it runs first, which took 40 ms where the second run took 4. A Leader
-does that when it starts, so that its first failover is not delayed.
+SQLAlchemy compiles each statement on first use: the first run took 40 ms, and the second 4 ms. The Leader
+actor warms up at startup, so that its first failover is not delayed.
 """
 
 from __future__ import annotations
@@ -29,23 +29,23 @@ from services.store.schema import RECOVERY_JOURNAL, RECOVERY_STEPS
 __all__ = ["warm_up"]
 
 _AT = "2000-01-01T00:00:00Z"
-_TERM = 2**62  # higher than any real one: nothing is refused as stale
-_NOBODY = InstanceKey("rehearsal.invalid", 1)
+_TERM = 2**62  # higher than any real term, so that no write is refused as stale
+_DUMMY = InstanceKey("rehearsal.invalid", 1)
 
 
 class _RolledBackError(Exception):
-    """Ends the transaction without a trace."""
+    """Raised to roll back the warm-up transaction."""
 
 
 async def warm_up(database: Database) -> None:
-    """Raises StoreError."""
+    """Compile the statements of a recovery without storing anything. Raises StoreError."""
     with contextlib.suppress(_RolledBackError):
-        await database.write(_run_through)
+        await database.write(_simulate_recovery)
 
 
-def _run_through(connection: Connection) -> None:
+def _simulate_recovery(connection: Connection) -> None:
     entry = AnalysisEntry(
-        analyzed_instance_key=_NOBODY, analysis="DeadMaster", cluster_name="rehearsal", cluster_id="rehearsal"
+        analyzed_instance_key=_DUMMY, analysis="DeadMaster", cluster_name="rehearsal", cluster_id="rehearsal"
     )
     recovery = Recovery(uid="rehearsal", analysis_entry=entry, recovery_start_timestamp=_AT, term=_TERM)
     registered = begin_in(connection, recovery, True)
@@ -55,27 +55,27 @@ def _run_through(connection: Connection) -> None:
         "term": _TERM,
         "step_no": 1,
         "kind": "rehearsal",
-        **key_columns(_NOBODY),
+        **key_columns(_DUMMY),
         "phase": JournalPhase.INTENT.value,
         "detail": "",
         "at": _AT,
     }
-    for lines in ([line], [line, line]):  # one and several are two statements
+    for lines in ([line], [line, line]):  # single-row and multi-row inserts are compiled separately
         append_in(connection, RECOVERY_JOURNAL, lines)
     append_in(connection, RECOVERY_STEPS, [{"recovery_uid": recovery.uid, "at": _AT, "message": ""}])
     detection = FailureDetection(analysis_entry=entry, is_actionable=True, recovery_start_timestamp=_AT)
     add_detection_in(connection, detection, 60.0)
     deposed = DeposedMaster(
-        cluster_id="rehearsal", key=_NOBODY, deposed_at=_AT, until=_AT, term=_TERM, recovery_uid=recovery.uid
+        cluster_id="rehearsal", key=_DUMMY, deposed_at=_AT, until=_AT, term=_TERM, recovery_uid=recovery.uid
     )
     promote_in(
         connection,
         cluster_id="rehearsal",
-        expected=_NOBODY,
-        master=_NOBODY,
+        expected=_DUMMY,
+        master=_DUMMY,
         at=_AT,
         term=_TERM,
         deposed=deposed,
     )
-    end_in(connection, registered, RecoveryOutcome(is_successful=True, successor_key=_NOBODY), _AT, 60.0)
+    end_in(connection, registered, RecoveryOutcome(is_successful=True, successor_key=_DUMMY), _AT, 60.0)
     raise _RolledBackError

@@ -1,4 +1,7 @@
-"""Witnesses: replicas whose receiver is restarted to test their master. A later term restores them."""
+"""Records witnesses, so that a later leader can restore them.
+
+A witness is a replica whose IO thread is restarted to test its master.
+"""
 
 from __future__ import annotations
 
@@ -18,15 +21,15 @@ _OPEN = select(SETTINGS).where(SETTINGS.c.name.like(_PREFIX + "%"))
 
 
 class WitnessStore:
-    """``cluster_id`` may end in ``/`` and a suffix, to distinguish the witnesses of one cluster."""
+    """Stores witnesses by cluster. ``cluster_id`` may end in ``/suffix`` if a cluster has several."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
     async def begin(self, cluster_id: str, witness: InstanceKey, net_timeout: int, *, term: int) -> None:
-        """Before its receiver is stopped, and its ``replica_net_timeout`` lowered from ``net_timeout``.
+        """Record a witness before its IO thread is stopped and its ``replica_net_timeout`` is lowered.
 
-        Raises StaleTermError.
+        ``net_timeout`` is the original value. Raises StaleTermError.
         """
         value = json.dumps({"host": witness.hostname, "port": witness.port, "net_timeout": net_timeout})
         row = {"name": _PREFIX + cluster_id, "value": value}
@@ -38,20 +41,19 @@ class WitnessStore:
         await self._database.write(work)
 
     async def end(self, cluster_id: str) -> None:
-        """It has been restored."""
+        """Delete the record of a witness that has been restored."""
         statement = delete(SETTINGS).where(SETTINGS.c.name == _PREFIX + cluster_id)
         await self._database.write(lambda connection: connection.execute(statement))
 
     async def open(self) -> dict[str, tuple[InstanceKey, int]]:
-        """Cluster id to witness and its time-out, of those that were begun and not ended."""
+        """Return the witnesses that are not yet restored, with their original timeouts, by cluster id."""
         return await self._database.read(open_witnesses_in)
 
 
 def open_witnesses_in(connection: Connection) -> dict[str, tuple[InstanceKey, int]]:
-    """As `WitnessStore.open`."""
-    found = {}
+    witnesses = {}
     for row in connection.execute(_OPEN):
         value = json.loads(row.value)
         key = InstanceKey(value["host"], value["port"])
-        found[row.name.removeprefix(_PREFIX)] = key, int(value["net_timeout"])
-    return found
+        witnesses[row.name.removeprefix(_PREFIX)] = key, int(value["net_timeout"])
+    return witnesses

@@ -1,7 +1,7 @@
-"""Writes instances to the store in the background, so that no poll waits for it.
+"""Writes instances to the store in the background, so that polls never wait for the store.
 
-The queue has only the newest state of each server, and has a limit. If the store fails, the queue stays and
-is tried again; polling continues meanwhile.
+The queue is bounded, and holds only the latest state of each server. If a write fails, the entries stay
+queued and are retried while polling continues.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ _log = structlog.get_logger(__name__)
 
 
 class WriteBehind:
-    """Collects instances and passes them to ``save`` in batches, from a task of its own.
+    """Queues instances and passes them to ``save`` in batches from a background task.
 
-    ``put`` and ``discard`` return at once, always. ``healthy`` is whether the last write went well;
-    ``last_error`` is why not; ``dropped`` counts the servers that did not fit into the queue.
+    ``put`` and ``discard`` never block. ``healthy`` says whether the last write succeeded, and ``last_error``
+    holds its error. ``dropped`` counts the servers that were evicted from a full queue.
     """
 
     def __init__(
@@ -42,7 +42,7 @@ class WriteBehind:
         self.last_error = ""
         self.dropped = 0
         self.on_write: Callable[[int, float, float], None] | None = None
-        """Called for each batch that was written: how many, seconds the first waited, seconds it took."""
+        """Called after each written batch with its size, its longest wait and its duration, in seconds."""
         self._save = save
         self._limit = limit
         self._batch = batch
@@ -51,7 +51,7 @@ class WriteBehind:
         self._waiting: dict[InstanceKey, KnownInstance] = {}  # longest waiting first
         self._in_flight: dict[InstanceKey, KnownInstance] = {}
         self._waits_since = 0.0
-        self._something = asyncio.Event()
+        self._has_work = asyncio.Event()
         self._closing = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
@@ -61,21 +61,21 @@ class WriteBehind:
 
     @property
     def pending(self) -> int:
-        """How many servers are not written yet."""
+        """Return the number of servers that have not been written yet."""
         return len(self._waiting.keys() | self._in_flight.keys())
 
     def put(self, known: KnownInstance) -> None:
-        """Have this written, in place of anything older that waits."""
+        """Queue an instance for writing, replacing any queued state of the same server."""
         if known.key not in self._waiting and len(self._waiting) >= self._limit:
             del self._waiting[next(iter(self._waiting))]
             self.dropped += 1
         if not self._waiting:
             self._waits_since = time.monotonic()
         self._waiting[known.key] = known
-        self._something.set()
+        self._has_work.set()
 
     def discard(self, key: InstanceKey) -> None:
-        """Write nothing more of this server. Remove it from the store after this, or it may come back."""
+        """Drop a server's queued state. Call this before deleting it from the store, or it may reappear."""
         self._waiting.pop(key, None)
         self._in_flight.pop(key, None)
 
@@ -84,9 +84,9 @@ class WriteBehind:
         self._task = asyncio.create_task(self._run(), name="write-behind")
 
     async def close(self, limit_seconds: float = 5.0) -> None:
-        """Write what waits, as far as the store does in this time, and end."""
+        """Flush as much of the queue as the time limit allows, then stop the background task."""
         self._closing.set()
-        self._something.set()
+        self._has_work.set()
         if self._task is not None:
             await asyncio.wait({self._task}, timeout=limit_seconds)
             self._task.cancel()
@@ -96,12 +96,12 @@ class WriteBehind:
 
     async def _run(self) -> None:
         while True:
-            await self._something.wait()
-            self._something.clear()
-            await self._sleep(self._pause_seconds)  # a round of polls arrives within moments
+            await self._has_work.wait()
+            self._has_work.clear()
+            await self._sleep(self._pause_seconds)  # let the rest of the polling round arrive
             while self._waiting:
                 if await self._flush():
-                    await self._sleep(self._pause_seconds)  # recoveries need the store more
+                    await self._sleep(self._pause_seconds)  # give recoveries priority on the store
                 elif self._closing.is_set():
                     break
                 else:
@@ -114,15 +114,15 @@ class WriteBehind:
             await wait_for(self._closing.wait(), seconds)
 
     async def _flush(self) -> bool:
-        """Write one batch; False if it failed and waits again."""
+        """Write one batch. Returns False if the write failed and the batch was queued again."""
         for key in list(self._waiting)[: self._batch]:
             self._in_flight[key] = self._waiting.pop(key)
-        began, since = time.monotonic(), self._waits_since  # instances that come meanwhile reset it
+        began, since = time.monotonic(), self._waits_since  # a put() during the write resets _waits_since
         try:
             await self._save(tuple(self._in_flight.values()))
         except Exception as error:
-            self._note(f"{type(error).__name__}: {error}")
-            # newer ones that came meanwhile stay; those discarded meanwhile are in neither
+            self._set_last_error(f"{type(error).__name__}: {error}")
+            # Requeue the batch. Newer states take precedence, and discarded servers are in neither dict.
             self._waiting = {**self._in_flight, **self._waiting}
             self._waits_since = since
             while len(self._waiting) > self._limit:
@@ -130,16 +130,16 @@ class WriteBehind:
                 self.dropped += 1
             return False
         else:
-            self._note("")
+            self._set_last_error("")
             if self.on_write is not None and self._in_flight:
                 self.on_write(len(self._in_flight), began - since, time.monotonic() - began)
             return True
         finally:
             self._in_flight = {}
 
-    def _note(self, error: str) -> None:
+    def _set_last_error(self, error: str) -> None:
         if error and not self.last_error:
-            _log.warning("instances are not written to the store", error=error)
+            _log.warning("cannot write instances to the store", error=error)
         if self.last_error and not error:
-            _log.info("instances are written to the store again")
+            _log.info("resumed writing instances to the store")
         self.last_error = error

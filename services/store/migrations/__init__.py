@@ -1,1 +1,1 @@
-"""How the schema came to be, step by step: run by ``services.store.migrate``, by nothing else."""
+"""The schema migrations. Only ``services.store.migrate`` runs them."""

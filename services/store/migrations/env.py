@@ -1,4 +1,4 @@
-"""Run by Alembic for each migration. The caller passes a connection, and commits its transaction."""
+"""The Alembic environment for migrations. The caller supplies the connection and commits the transaction."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from alembic import context
 from services.store.migrations.resuming import ResumingImpl
 from services.store.schema import METADATA, VERSION_TABLE
 
-assert ResumingImpl.__dialect__ == "mysql"  # its definition registered it with Alembic
+assert ResumingImpl.__dialect__ == "mysql"  # importing the class registers it with Alembic
 
 context.configure(
     connection=context.config.attributes["connection"],

@@ -1,7 +1,7 @@
-"""Migrations on MySQL can be repeated: a DDL statement whose effect exists already counts as done.
+"""Makes migrations idempotent on MySQL, by ignoring errors from DDL that has already been applied.
 
-DDL commits implicitly there, so that a migration which stopped halfway, or ran on two servers of a cluster at
-once, is repeated from its start. Statements that change rows must allow for that too.
+DDL commits implicitly on MySQL. A migration that was interrupted, or ran on two servers of a cluster at once,
+is therefore rerun from the start. Statements that change rows must be idempotent too.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""One file for each step. A file that was released is never changed."""
+"""One module per migration. A released migration must never change."""

@@ -1,4 +1,4 @@
-"""The first schema: what is known, registered, done and undone, and the lease."""
+"""Creates the initial schema: instances, clusters, registrations, recoveries, the audit log and the lease."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from sqlalchemy.dialects.mysql import MEDIUMTEXT
 revision = "0001"
 down_revision = None
 
-# as they were at this step: schema.py goes on, this file does not
+# These types are frozen copies, so that later changes to schema.py do not affect this migration.
 ID = sa.BigInteger().with_variant(sa.Integer(), "sqlite")
 LONG_TEXT = sa.Text().with_variant(MEDIUMTEXT(), "mysql", "mariadb")
 TIME = sa.String(20)
@@ -29,14 +29,14 @@ NUMBERED = {**OPTIONS, "sqlite_autoincrement": True}
 
 
 def upgrade() -> None:
-    _known()
-    _registered()
-    _recoveries()
-    _audit()
-    _lease()
+    _create_topology_tables()
+    _create_registration_tables()
+    _create_recovery_tables()
+    _create_audit_tables()
+    _create_lease_table()
 
 
-def _known() -> None:
+def _create_topology_tables() -> None:
     op.create_table(
         "known_instances",
         sa.Column("host", NAME, nullable=False),
@@ -75,7 +75,7 @@ def _known() -> None:
     )
 
 
-def _registered() -> None:
+def _create_registration_tables() -> None:
     op.create_table(
         "promotion_rules",
         sa.Column("host", NAME, nullable=False),
@@ -106,7 +106,7 @@ def _registered() -> None:
     )
 
 
-def _recoveries() -> None:
+def _create_recovery_tables() -> None:
     op.create_table(
         "recoveries",
         sa.Column("id", ID, autoincrement=True, nullable=False),
@@ -194,7 +194,7 @@ def _recoveries() -> None:
     )
 
 
-def _audit() -> None:
+def _create_audit_tables() -> None:
     op.create_table(
         "failure_detections",
         sa.Column("id", ID, autoincrement=True, nullable=False),
@@ -234,7 +234,7 @@ def _audit() -> None:
     op.create_index("ix_audit_log_host", "audit_log", ["host", "port"])
 
 
-def _lease() -> None:
+def _create_lease_table() -> None:
     op.create_table(
         "lease",
         sa.Column("name", WORD, nullable=False),

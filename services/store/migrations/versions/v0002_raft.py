@@ -1,4 +1,4 @@
-"""How far a raft member has applied its log, and the ids that all members give alike."""
+"""Adds tables for a raft member's applied log index, and for the id counters that all members share."""
 
 from __future__ import annotations
 

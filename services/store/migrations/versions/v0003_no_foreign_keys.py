@@ -1,4 +1,4 @@
-"""No foreign keys: a group of MySQL servers that all take writes refuses tables that cascade (error 3098)."""
+"""Drops the foreign keys, because multi-primary Group Replication rejects cascading ones (error 3098)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from alembic import op
 revision = "0003"
 down_revision = "0002"
 
-# Of tables with a reference: their indexes. SQLite makes such a table anew, without it.
+# The indexes of each table that has a foreign key. On SQLite, the table is rebuilt without the key.
 INDEXES: dict[str, tuple[tuple[str, tuple[str, ...]], ...]] = {
     "deposed_masters": (),
     "recovery_steps": (("ix_recovery_steps_uid", ("recovery_uid",)),),
@@ -21,20 +21,20 @@ def upgrade() -> None:
     connection = op.get_bind()
     for table, indexes in INDEXES.items():
         if connection.dialect.name == "sqlite":
-            _make_anew(connection, table, indexes)
+            _rebuild_table(connection, table, indexes)
         else:
-            _drop(connection, table)
+            _drop_foreign_keys(connection, table)
 
 
-def _drop(connection: sa.Connection, table: str) -> None:
-    for key in sa.inspect(connection).get_foreign_keys(table):  # none when this is gone through again
+def _drop_foreign_keys(connection: sa.Connection, table: str) -> None:
+    for key in sa.inspect(connection).get_foreign_keys(table):  # empty when the migration is rerun
         op.drop_constraint(str(key["name"]), table, type_="foreignkey")
 
 
-def _make_anew(
+def _rebuild_table(
     connection: sa.Connection, table: str, indexes: tuple[tuple[str, tuple[str, ...]], ...]
 ) -> None:
-    """The same columns, rows and next number."""
+    """Rebuild a SQLite table without foreign keys, keeping its columns, rows and autoincrement counter."""
     metadata = sa.MetaData()
     old = sa.Table(table, metadata, autoload_with=connection)
     numbered = "id" in old.c

@@ -1,4 +1,4 @@
-"""Maintenance, unresolved names, tags, pools, attributes of hosts."""
+"""Adds tables for maintenance, unresolved hostnames, tags, pools and host attributes."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from alembic import op
 revision = "0004"
 down_revision = "0003"
 
-# as they were at this step: schema.py goes on, this file does not
+# These types are frozen copies, so that later changes to schema.py do not affect this migration.
 ID = sa.BigInteger().with_variant(sa.Integer(), "sqlite")
 TIME = sa.String(20)
 LABEL = sa.String(128)

@@ -1,4 +1,4 @@
-"""The nodes that share the store, where they are reached, that they live; and what they alone know."""
+"""Adds tables for the addresses and heartbeats of the nodes that share the store, and for their secrets."""
 
 from __future__ import annotations
 
