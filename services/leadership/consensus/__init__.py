@@ -1,7 +1,6 @@
-"""Raft's decisions, without clock, socket, disk or thread. ``services.leadership.raft`` runs them.
+"""The raft algorithm, free of clocks, I/O and threads. ``services.leadership.raft`` supplies those.
 
-``core`` has the contract with the caller and the rules; its parts are ``leader_election``, ``replication``
-and the ``member_state`` that both share. ``learners`` and ``voters`` decide which members vote. ``log`` is a
-member's log, ``leader_state`` and ``progress`` are what a leader knows of its peers, ``messages`` what
-members exchange.
+Start with ``core``, which documents the rules and the caller's contract. It builds on ``leader_election``,
+``replication`` and ``member_state``. ``learners`` and ``voters`` decide which members vote, ``log`` holds the
+entries, ``leader_state`` tracks the followers' progress, and ``messages`` defines the protocol.
 """

@@ -1,5 +1,4 @@
-"""LeaderElection of a leader (section 5.2 of the raft paper), with pre-votes, or because the leader hands
-over."""
+"""Leader election (section 5.2 of the raft paper), including pre-votes and leadership transfer."""
 
 from __future__ import annotations
 
@@ -13,18 +12,18 @@ __all__ = ["LeaderElection"]
 
 
 class LeaderElection(Replication):
-    """A member requests votes when it has received nothing from a leader for an election time-out."""
+    """Casts votes, and starts an election when no leader has been heard from for an election timeout."""
 
     # As a candidate
 
     def _may_campaign(self) -> bool:
-        """Before the first term only if all members are voters, see ``learners``."""
+        """Return whether this member may be a candidate. For the first term, all members must be voters."""
         if self.is_learner or self.node_id not in self.voters:
             return False
         return self.hard.term > 0 or self.inquiries.all_are_voters()
 
     def _campaign(self, *, transfer: bool = False) -> None:
-        """Request pre-votes; with ``transfer``, which the leader has requested, votes at once."""
+        """Start a pre-vote round, or go straight to the election if the leader requested a ``transfer``."""
         self.leader = None
         if not self._may_campaign():
             return
@@ -82,19 +81,19 @@ class LeaderElection(Replication):
 
     # As a voter
 
-    def _on_vote(self, sender: str, vote: RequestVote) -> None:
+    def _on_vote_request(self, sender: str, vote: RequestVote) -> None:
         if vote.term >= self.hard.term and not vote.transfer and self._has_recent_leader():
-            return  # without taking its term over
+            return  # do not adopt the candidate's term
         if vote.term > self.hard.term and not vote.pre:
             self._become_follower(vote.term)
-        granted = self._has_vote(vote, sender) and self._is_up_to_date(vote)
+        granted = self._can_vote_for(vote, sender) and self._is_up_to_date(vote)
         if granted and not vote.pre:
             self.hard = HardState(self.hard.term, sender, self.hard.votes_after)
             self._election_at = self._next_election()
         self._send(sender, RequestVoteReply(self.hard.term, vote.term, granted, vote.pre))
 
-    def _has_vote(self, vote: RequestVote, sender: str) -> bool:
-        """Whether this member can vote in that term. A pre-vote is about a term that has not begun."""
+    def _can_vote_for(self, vote: RequestVote, sender: str) -> bool:
+        """Return whether this member may vote in the requested term, which for a pre-vote is a future one."""
         if self.is_learner or vote.term <= self.hard.votes_after:
             return False
         if vote.pre:

@@ -1,5 +1,4 @@
-"""The state of a leader in its term: its peers' progress, the messages that are due, and how long it may
-act."""
+"""A leader's state for one term: replication progress, outgoing messages and the timing of its lease."""
 
 from __future__ import annotations
 
@@ -28,25 +27,24 @@ _WINDOW_ENTRIES = 512
 
 @dataclass(slots=True)
 class Progress:
-    """Up to ``match`` the peer's log is on its disk and equal to the leader's; ``next_index`` is to be sent
-    next.
+    """Replication progress of one peer.
 
-    A peer is *probed* with one message at a time until it has accepted one. After that, entries are sent
-    without waiting for its answers, up to a window.
+    ``match`` is the index up to which the peer has the leader's log on disk, and ``next_index`` is the next
+    entry to send. A peer is *probed* with one message at a time until it accepts one. After that, entries are
+    pipelined up to a window size.
     """
 
     next_index: int
     match: int = 0
-    is_voter: bool = False  # until it answers that it is one
+    is_voter: bool = False  # until the peer reports otherwise
     probing: bool = True
     waiting: bool = False
-    contact_at: float = -math.inf  # when the newest message that it answered was sent, plus its extension
-    snapshot_at: float = -math.inf  # when the snapshot was sent that it has not answered yet
+    contact_at: float = -math.inf  # send time of the latest acknowledged message, plus its lease extension
+    snapshot_at: float = -math.inf  # send time of the snapshot that is still unacknowledged
     sent: dict[int, float] = field(default_factory=dict)
 
     def send(self, seq: int, now: float, last_index: int, oldest: float) -> None:
-        """Note the sending of a message with the entries up to ``last_index``. Messages that were sent before
-        ``oldest`` are forgotten."""
+        """Record a message carrying entries up to ``last_index``, and forget those sent before ``oldest``."""
         while self.sent and next(iter(self.sent.values())) < oldest:
             del self.sent[next(iter(self.sent))]
         self.sent[seq] = now
@@ -55,7 +53,7 @@ class Progress:
             self.next_index = last_index + 1
 
     def answered(self, seq: int, extension: float = 0.0) -> None:
-        """The lease is counted from when the answered message was sent, not from when the answer came."""
+        """Record a reply. The lease counts from when the request was sent, not from when the reply came."""
         self.waiting = False
         self.contact_at = max(self.contact_at, self.sent.pop(seq, -math.inf) + extension)
 
@@ -66,7 +64,7 @@ class Progress:
         self.snapshot_at = -math.inf
 
     def refused(self, index: int) -> None:
-        """``match`` can decrease too: a peer that lost its disk has fewer entries than before."""
+        """Resume probing after ``index``. ``match`` may decrease, because the peer may have lost its disk."""
         self.next_index = min(self.next_index, index + 1)
         self.match = min(self.match, index)
         self.probing = True
@@ -80,8 +78,8 @@ def nth_largest(values: list[float], n: int) -> float:
 
 
 class LeaderState:
-    """``first`` is the entry with which the leader began its term. It replicates to all ``peers``; a majority
-    is one of ``voters``."""
+    """Tracks replication to all ``peers`` during the term that starts with the entry ``first``. Only
+    ``voters`` count towards a majority."""
 
     def __init__(
         self,
@@ -102,54 +100,56 @@ class LeaderState:
         self._node_id = node_id
         self._timing = timing
         self._started = now
-        self.extended_until = now  # the end of the longest extension that was requested
+        self.extended_until = now  # the latest end of any requested lease extension
         self._seq = 0
-        self._beat: set[str] = set(self._progress)  # peers to which a message is due, even without entries
+        self._heartbeat_due: set[str] = set(
+            self._progress
+        )  # peers that need a message even if there are no entries
         self._handed_over_at = math.inf
 
     def replicate_to(self, peers: Iterable[str], next_index: int) -> None:
-        """Continue with other peers."""
+        """Replace the set of peers, keeping the progress of those that remain."""
         self._progress = {peer: self._progress.get(peer) or Progress(next_index=next_index) for peer in peers}
-        self._beat = set(self._progress)
+        self._heartbeat_due = set(self._progress)
 
     def extend(self, now: float, seconds: float) -> None:
-        """Request this extension of the lease from now on."""
+        """Request a lease extension of ``seconds``, counted from ``now``."""
         self.extended_until = max(self.extended_until, now + seconds)
-        if seconds and not self._seq:  # the first answers take longer too
+        if seconds and not self._seq:  # the first replies of the term are delayed by the same latency
             self._started = self.extended_until
 
     def _extension(self, now: float) -> float:
         return max(0.0, self.extended_until - now)
 
-    # What a majority has answered
+    # Quorum
 
     def majority_contact(self, now: float) -> float:
-        """The time since which a majority, this leader included, has answered: for each member the sending of
-        the newest message that it answered, and of these the oldest."""
+        """Return the latest time at which a majority, including the leader, was in contact. A peer's contact
+        time is the send time of the latest message that it acknowledged."""
         own = now + self._extension(now) * (1 - self._timing.drift)
-        return self._of_majority(own, lambda peer: peer.contact_at, -math.inf)
+        return self._majority_value(own, lambda peer: peer.contact_at, -math.inf)
 
     def majority_contact_or_start(self, now: float) -> float:
-        """The same, but not before the start of the term. For check-quorum, never for the lease."""
+        """Return ``majority_contact``, or the term's start if later. Use for check-quorum, never a lease."""
         return max(self.majority_contact(now), self._started)
 
     def index_of_majority(self, own_last: int) -> int:
-        return int(self._of_majority(own_last, lambda peer: peer.match, 0))
+        return int(self._majority_value(own_last, lambda peer: peer.match, 0))
 
-    def _of_majority(self, own: float, of: Callable[[Progress], float], nothing: float) -> float:
-        """The value that a majority, this member included, has reached."""
+    def _majority_value(self, own: float, value_of: Callable[[Progress], float], default: float) -> float:
+        """Return the highest value that a majority of the voters, including the leader, has reached."""
         counting = (self._progress.get(name) for name in self.voters if name != self._node_id)
-        values = [of(peer) if peer is not None and peer.is_voter else nothing for peer in counting]
+        values = [value_of(peer) if peer is not None and peer.is_voter else default for peer in counting]
         return nth_largest([own, *values], majority(len(self.voters)))
 
     def voters_with_log(self, index: int) -> frozenset[str]:
-        """Peers that can vote and have the log up to ``index``."""
+        """Return the peers that can vote and have replicated the log up to ``index``."""
         return frozenset(
             name for name, peer in self._progress.items() if peer.is_voter and peer.match >= index
         )
 
     def answering(self, now: float) -> frozenset[str]:
-        """Peers that have answered within the shortest election time-out."""
+        """Return the peers that have replied within the minimum election timeout."""
         since = now - self._timing.election_min - self._extension(now)
         return frozenset(name for name, peer in self._progress.items() if peer.contact_at >= since)
 
@@ -163,7 +163,7 @@ class LeaderState:
             peer.refused(reply.index)
 
     def matches(self) -> dict[str, int]:
-        """The index up to which each peer is known to have the log."""
+        """Return the highest index known to be replicated on each peer."""
         return {name: peer.match for name, peer in self._progress.items()}
 
     def _note_answer(self, peer: Progress, reply: AppendReply, now: float) -> None:
@@ -177,26 +177,26 @@ class LeaderState:
             self.announce_commit()
 
     def announce_commit(self) -> None:
-        self._beat.update(self._progress)
+        self._heartbeat_due.update(self._progress)
 
     def outgoing(self, log: Log, commit: int, now: float) -> list[Envelope]:
         envelopes = []
         for name, peer in self._progress.items():
-            beat = name in self._beat
+            beat = name in self._heartbeat_due
             for _ in range(_MESSAGES_MAX):
-                message = self._next(peer, log, commit, now, beat=beat)
+                message = self._next_message(peer, log, commit, now, beat=beat)
                 if message is None:
                     break
                 envelopes.append(Envelope(name, message))
                 beat = False
-        self._beat.clear()
+        self._heartbeat_due.clear()
         return envelopes
 
-    def _next(
+    def _next_message(
         self, peer: Progress, log: Log, commit: int, now: float, *, beat: bool
     ) -> AppendEntries | InstallSnapshot | None:
         if peer.next_index <= log.base_index:
-            return self._without_entries(peer, log, commit, now, beat=beat)
+            return self._snapshot_or_heartbeat(peer, log, commit, now, beat=beat)
         batch = (
             log.batch(peer.next_index, _ENTRIES_MAX, _BYTES_MAX) if peer.may_send_entries() or beat else ()
         )
@@ -204,37 +204,37 @@ class LeaderState:
             return None
         previous = peer.next_index - 1
         term = log.term_at(previous)
-        assert term is not None, "it begins after the base of the log"
-        seq = self._sending(peer, batch[-1].index if batch else previous, now)
+        assert term is not None, "next_index must be after the base of the log"
+        seq = self._record_send(peer, batch[-1].index if batch else previous, now)
         return AppendEntries(self._term, seq, previous, term, batch, commit, self._extension(now))
 
-    def _without_entries(
+    def _snapshot_or_heartbeat(
         self, peer: Progress, log: Log, commit: int, now: float, *, beat: bool
     ) -> AppendEntries | InstallSnapshot | None:
-        """For a peer that lacks entries which are only in the snapshot. Heartbeats continue during its
-        transfer."""
+        """Return the snapshot for a peer that needs compacted entries, or a heartbeat during the transfer."""
         if now >= peer.snapshot_at + self._timing.snapshot_retry:
             peer.snapshot_at = now
-            return InstallSnapshot(self._term, self._sending(peer, peer.next_index - 1, now), log.snapshot)
+            return InstallSnapshot(
+                self._term, self._record_send(peer, peer.next_index - 1, now), log.snapshot
+            )
         if not beat:
             return None
-        seq = self._sending(peer, peer.next_index - 1, now)
+        seq = self._record_send(peer, peer.next_index - 1, now)
         return AppendEntries(self._term, seq, log.base_index, log.base_term, (), commit, self._extension(now))
 
-    def _sending(self, peer: Progress, last_index: int, now: float) -> int:
+    def _record_send(self, peer: Progress, last_index: int, now: float) -> int:
         self._seq += 1
         peer.send(self._seq, now, last_index, now - self._timing.lease - self._extension(now))
         return self._seq
 
-    # Handing over
+    # Leadership transfer
 
     def hand_over(self, successor: str, now: float) -> None:
         if self.successor is None:
             self.successor, self._handed_over_at = successor, max(now, self.extended_until)
 
     def successor_is_due(self, sender: str, last_index: int, now: float) -> bool:
-        """Whether the successor has the whole log, and every deadline that this leader returned has
-        passed."""
+        """Return whether ``sender`` is the successor and has the whole log, and the lease has expired."""
         if sender != self.successor or now < self._handed_over_at + self._timing.lease:
             return False
         return self._progress[sender].match == last_index

@@ -1,21 +1,21 @@
-"""Learners: how a member gets its first vote, and how one that has lost its disk gets its vote back.
+"""Rules by which a new member, or a member that has lost its disk, becomes a voter.
 
-Members have stable ids. The rules, among members with the same list of members:
+Members have stable ids. These rules apply among members that have the same member list:
 
-1. A member with an empty disk is a *learner*. It may have been a voter and have lost its votes and the
-   entries it had acknowledged, so it neither votes nor counts for a majority. It sends an `Inquiry` to all
-   members. The nonce in it shows that an answer was sent after this member's start.
-2. *First start.* If every other member has answered and none has seen a term, there has never been a
-   candidate, so this member cannot have voted: it becomes a voter. No member stands for the first term before
-   every other has answered that it is a voter. So a cluster starts with all of its members, and only once.
-3. *Return.* Otherwise every member must have answered, and the learner continues from the highest of their
-   terms: each vote and each entry that it has lost belongs to a term that one of them knows. It copies the
-   log of a leader of that or a later term, up to where this log ended when the leader answered: it then has
-   every entry that may have been committed with a lost acknowledgement. From then on it counts for
-   majorities, and votes in later terms.
+1. A member with an empty disk is a *learner*. It may be a former voter that has lost its record of votes and
+   acknowledged entries, so it neither votes nor counts towards a majority. It sends an `Inquiry` to all
+   members. The inquiry's nonce proves that a reply was sent after the learner started.
+2. *Bootstrap.* If all other members have replied and none has seen a term, no election has ever been held, so
+   the learner cannot have voted and becomes a voter. No member campaigns for the first term until all others
+   report that they are voters. A cluster therefore bootstraps only once, and only with all of its members.
+3. *Rejoin.* Otherwise the learner waits for replies from all members and adopts the highest term, because
+   every vote and entry that it lost belongs to a term that one of them knows. It then copies the log from a
+   leader of that term or a later one, up to the last index in that leader's reply. This covers every entry
+   that its lost acknowledgements may have helped to commit. From then on it counts towards majorities, and
+   votes in later terms.
 
-While a member stays down, another that lost its disk remains a learner: it may have voted for the one that
-does not answer. Start the member that is down, or remove it.
+A learner cannot rejoin while another member is down, because it may have voted for that member. Start the
+member that is down, or remove it.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ __all__ = ["Inquiries", "configuration_error", "may_handle"]
 
 
 class Inquiries:
-    """The answers to this member's inquiries since its start, and whether they allow it to vote."""
+    """Collects the replies to this member's inquiries since startup, and decides whether it may vote."""
 
     def __init__(self, nonce: int, peers: Iterable[str]) -> None:
         self.nonce = nonce
@@ -43,18 +43,18 @@ class Inquiries:
 
     @property
     def unanswered(self) -> frozenset[str]:
-        """Members that have not answered yet."""
+        """Return the members that have not replied yet."""
         return self._peers - self._replies.keys()
 
     def all_are_voters(self) -> bool:
-        """If so, a member that has seen no term yet may stand for the first."""
+        """Return whether all peers report being voters, which is required to campaign for the first term."""
         return not self.unanswered and all(
             reply.votes_after != LEARNER or reply.term > 0 for reply in self._replies.values()
         )
 
     def votes_after(self, hard: HardState, leader: str | None, verified: int) -> int:
-        """The new value of ``HardState.votes_after`` by rules 2 and 3, or the old one. This member's log is
-        equal to that of ``leader`` up to ``verified``."""
+        """Return the value of ``HardState.votes_after`` under the bootstrap and rejoin rules above.
+        ``verified`` is the index up to which the local log is known to match the log of ``leader``."""
         if hard.votes_after != LEARNER or self.unanswered:
             return hard.votes_after
         newest = max((reply.term for reply in self._replies.values()), default=0)
@@ -67,23 +67,22 @@ class Inquiries:
 
 
 def configuration_error(members: frozenset[str], configured: frozenset[str]) -> str:
-    """Why a member cannot have the members ``configured`` while ``members`` are the voters; empty if it can.
+    """Return why the ``configured`` members are invalid for the voters ``members``, or "" if they are valid.
 
-    It exchanges messages only with the configured ones, so a majority of the voters must be among them.
+    A node exchanges messages only with configured members, so these must include a majority of the voters.
     """
     left = len(members & configured)
     if left >= majority(len(members)) or (len(members) == 2 and configured < members):
         return ""
     return (
-        f"only {left} of the {len(members)} voting members are among the {len(configured)} now "
-        "configured, which is no majority: they could never elect a leader"
+        f"the {len(configured)} configured members include only {left} of the {len(members)} voting "
+        "members, which is not a majority, so they could never elect a leader"
     )
 
 
 def may_handle(message: Message, own: frozenset[str], theirs: frozenset[str]) -> bool:
-    """Whether a member configured with ``own`` may handle a message of one that is configured with
-    ``theirs``.
+    """Return whether a message may be handled, given the member lists of the receiver and the sender.
 
-    Inquiries need the same configuration on both: the rules above rely on answers of *all* members.
+    Inquiries require identical lists, because the learner rules depend on replies from *all* members.
     """
     return own == theirs or not isinstance(message, (Inquiry, InquiryReply))

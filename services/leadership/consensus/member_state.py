@@ -1,4 +1,4 @@
-"""What all parts of raft share: the state of one member, and the rules for terms and roles."""
+"""The member state and the term and role transitions that election and replication share."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ __all__ = ["MemberState"]
 
 
 class MemberState:
-    """``members`` are those in this member's configuration file; ``stored`` is what is on its disk;
-    ``random`` spreads the time-outs and gives the nonce of its inquiries.
+    """The state of one member, built from its configuration file (``members``) and its disk (``stored``).
+    ``random`` supplies the timeout jitter and the inquiry nonce.
 
-    ``configured`` are the members that it sends to: the log's list, unless there is none with this member
-    yet, or the file has been edited. An edit is a proposal, and ends with the next committed list.
+    ``configured`` is the effective member list. It comes from the log, unless the log does not list this
+    member yet or the file has been edited. An edit is a proposal, superseded by the next committed list.
     """
 
     def __init__(
@@ -32,13 +32,13 @@ class MemberState:
         random: Random,
         timing: Timing | None = None,
     ) -> None:
-        everybody = frozenset(members)
-        if node_id not in everybody:
-            raise ValueError(f"{node_id} is not among the members {', '.join(sorted(everybody))}")
+        listed = frozenset(members)
+        if node_id not in listed:
+            raise ValueError(f"{node_id} is not among the members {', '.join(sorted(listed))}")
         self.node_id = node_id
-        self._listed, self._saved_listed = everybody, stored.listed
-        self.is_edited = bool(stored.listed) and stored.listed != everybody
-        self._founders = stored.founders or everybody
+        self._listed, self._saved_listed = listed, stored.listed
+        self.is_edited = bool(stored.listed) and stored.listed != listed
+        self._founders = stored.founders or listed
         self.timing = timing or Timing()
         self.log = Log(stored)
         self.hard = stored.hard
@@ -47,16 +47,16 @@ class MemberState:
         self.commit_index = self.applied_index = self.log.snapshot.index
         self.leader_commit = 0
         self._edited_from = self.log.member_history.newest[1] or stored.listed
-        self.configured = self._members_to_follow()
+        self.configured = self._effective_members()
         self.peers = tuple(sorted(self.configured - {node_id}))
         self.inquiries = Inquiries(random.getrandbits(63), self.peers)
         self._random = random
         self._now = now
         self._saved_hard = stored.hard
         self._outbox: list[Envelope] = []
-        self._handed_out = self.commit_index  # entries up to here were returned by ``ready``
+        self._delivered_index = self.commit_index  # entries up to here were returned by ``ready``
         self._restore: Snapshot | None = None
-        self._verified = 0  # this log is equal to the current leader's up to here
+        self._verified = 0  # the log is known to match the current leader's up to this index
         self._votes: set[str] = set()
         self._leading: LeaderState | None = None
         self._inquire_at = now
@@ -68,9 +68,9 @@ class MemberState:
 
     @property
     def voters(self) -> frozenset[str]:
-        """The members of which a majority elects and commits."""
+        """Return the members that count towards a majority in elections and commits."""
         agreed = self._agreed_voters
-        # Of two, neither decides without the other. One that is configured to go on alone needs no majority.
+        # With two voters, neither can decide without the other, so one may be configured to continue alone.
         return self.configured if len(agreed) == 2 and len(self.configured) == 1 else agreed
 
     @property
@@ -81,25 +81,25 @@ class MemberState:
     def is_learner(self) -> bool:
         return self.hard.votes_after == LEARNER
 
-    # The members
+    # Membership
 
     @property
     def members_stamp(self) -> tuple[int, int]:
-        """Term and index of the log's list of members, by which lists are ordered; zeros if there is none."""
+        """Return the (term, index) of the log's member list, used to order lists, or zeros if it has none."""
         index, members = self.log.member_history.newest
         return (self.log.term_at(index) or 0, index) if members else (0, 0)
 
-    def _members_to_follow(self) -> frozenset[str]:
+    def _effective_members(self) -> frozenset[str]:
         recorded = self.log.member_history.newest[1]
         return self._listed if self.is_edited or not recorded or self.node_id not in recorded else recorded
 
-    def _follow_members(self) -> None:
+    def _refresh_members(self) -> None:
         index, recorded = self.log.member_history.newest
         if self.is_edited and recorded and index <= self.commit_index:
             self.is_edited = recorded == self._edited_from != self._listed
         elif self.is_edited and not recorded and self.log.voter_history.newest[0] <= self.commit_index:
             self.is_edited = self._agreed_voters != self._listed
-        members = self._members_to_follow()
+        members = self._effective_members()
         if members == self.configured:
             return
         self.configured, self.peers = members, tuple(sorted(members - {self.node_id}))
@@ -109,16 +109,16 @@ class MemberState:
 
     # Time and messages
 
-    def _advance(self, now: float) -> None:
+    def _advance_clock(self, now: float) -> None:
         self._now = max(self._now, now)
 
     def _leader_seen_before_start(self, now: float) -> float:
-        """It may have answered a leader just before it stopped, and that leader's lease relies on the
-        answer."""
+        """Return the leader contact time to assume at startup. A leader's lease may still depend on a reply
+        that this member sent just before it stopped."""
         return now + (self.timing.extension_max if self._extends_leases else 0.0)
 
     def _stay_loyal(self, as_of: float) -> None:
-        """Neither vote nor campaign, as if a leader were seen at that time, which may be in the future."""
+        """Suspend voting and campaigning as if a leader was seen at ``as_of``, which may be in the future."""
         self._leader_seen_at = max(self._leader_seen_at, self._now, as_of)
         self._election_at = self._next_election()
 
@@ -133,15 +133,14 @@ class MemberState:
     # Terms and roles
 
     def _has_recent_leader(self) -> bool:
-        """If so, this member refuses its vote. For a leader: whether a majority answers it."""
+        """Return whether a leader is active, so votes must be refused. A leader checks its own quorum."""
         leading = self._leading
         seen_at = self._leader_seen_at if leading is None else leading.majority_contact_or_start(self._now)
         return self._now - seen_at < self.timing.election_min
 
     def _become_follower(self, term: int, leader: str | None = None) -> None:
         if self._leading is not None:
-            # The lease that it had relies on this member as on any other of the majority: no vote until it
-            # ends.
+            # The leader is part of the majority behind its own lease, so it must not vote until that expires.
             self._stay_loyal(self._leading.extended_until)
             self._leading = None
         self.role = Role.FOLLOWER
@@ -150,10 +149,10 @@ class MemberState:
             self._verified = 0
         self.leader = leader
 
-    def _consider_vote(self) -> None:
-        """Give a learner its vote when the rules in ``learners`` allow it."""
+    def _promote_learner_if_ready(self) -> None:
+        """Promote this member from learner to voter if the rules in ``learners`` allow it."""
         after = self.inquiries.votes_after(self.hard, self.leader, self._verified)
         if after != self.hard.votes_after:
             self.hard = HardState(self.hard.term, self.hard.voted_for, after)
-            if after > 0:  # it may have granted an extension before it lost its disk
+            if after > 0:  # the member may have granted a lease extension before it lost its disk
                 self._stay_loyal(self._started_at + self.timing.extension_max)

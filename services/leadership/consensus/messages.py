@@ -1,5 +1,4 @@
-"""The messages between members, and the log entries and snapshots in them. The names are those of the raft
-paper."""
+"""Raft protocol messages, log entries and snapshots. The names follow the raft paper."""
 
 from __future__ import annotations
 
@@ -25,7 +24,7 @@ __all__ = [
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One entry of the log. ``command`` is None for the entry with which a leader begins its term."""
+    """A log entry. ``command`` is None in the no-op entry that starts a leader's term."""
 
     index: int
     term: int
@@ -38,7 +37,7 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The state after the entry at ``index``. It replaces all entries up to it."""
+    """The state after applying entry ``index``. A snapshot replaces all entries up to that index."""
 
     index: int
     term: int
@@ -50,10 +49,10 @@ EMPTY_SNAPSHOT = Snapshot(0, 0, b"")
 
 @dataclass(frozen=True, slots=True)
 class RequestVote:
-    """A candidate requests a vote in ``term``.
+    """A candidate's request for a vote in ``term``.
 
-    With ``pre`` it only asks whether it would get one, and no state changes. With ``transfer`` the leader of
-    the term before has requested the election and has given up its lease, so its followers may vote at once.
+    ``pre`` marks a pre-vote, which changes no state. ``transfer`` means that the previous term's leader
+    requested the election and gave up its lease, so its followers may vote immediately.
     """
 
     term: int
@@ -65,7 +64,7 @@ class RequestVote:
 
 @dataclass(frozen=True, slots=True)
 class RequestVoteReply:
-    """``term`` is the voter's own, ``for_term`` that of the request."""
+    """The reply to a RequestVote. ``term`` is the voter's term, and ``for_term`` is the requested term."""
 
     term: int
     for_term: int
@@ -75,7 +74,7 @@ class RequestVoteReply:
 
 @dataclass(frozen=True, slots=True)
 class AppendEntries:
-    """The entries after ``previous_index``, and the leader's commit index. Without entries, a heartbeat."""
+    """Carries the entries after ``previous_index`` and the commit index. A heartbeat has no entries."""
 
     term: int
     seq: int
@@ -83,12 +82,12 @@ class AppendEntries:
     previous_term: int
     entries: tuple[Entry, ...]
     commit: int
-    extension: float = 0.0  # of the lease, in seconds: requested
+    extension: float = 0.0  # requested lease extension, in seconds
 
 
 @dataclass(frozen=True, slots=True)
 class InstallSnapshot:
-    """A snapshot, for a member that needs entries which the leader's log no longer has."""
+    """Carries a snapshot to a member that needs entries the leader has already compacted."""
 
     term: int
     seq: int
@@ -97,10 +96,10 @@ class InstallSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class AppendReply:
-    """The answer to the AppendEntries or InstallSnapshot with the number ``seq``.
+    """The reply to the AppendEntries or InstallSnapshot message numbered ``seq``.
 
-    If ``accepted``, the member's log is on disk and equal to the leader's up to ``index``; if not, the leader
-    has to try again from there. A learner is no voter: its answers count for no majority.
+    If ``accepted`` is true, the member has the leader's log on disk up to ``index``. Otherwise the leader
+    must retry from ``index``. Replies from learners do not count towards a majority.
     """
 
     term: int
@@ -108,28 +107,27 @@ class AppendReply:
     accepted: bool
     index: int
     is_voter: bool
-    extension: float = 0.0  # of the lease, in seconds: granted
+    extension: float = 0.0  # granted lease extension, in seconds
 
 
 @dataclass(frozen=True, slots=True)
 class TimeoutNow:
-    """The leader hands over to the receiver, which starts an election at once."""
+    """Tells the leader's chosen successor to start an election immediately."""
 
     term: int
 
 
 @dataclass(frozen=True, slots=True)
 class Inquiry:
-    """A member without a vote queries the state of all others. Each start of the sender has another
-    ``nonce``."""
+    """A learner's request for the state of another member. The ``nonce`` changes with every restart."""
 
     nonce: int
 
 
 @dataclass(frozen=True, slots=True)
 class InquiryReply:
-    """``votes_after`` as in `HardState`. If the member ``leads`` in ``term``, its log ends at
-    ``last_index``."""
+    """The reply to an Inquiry. ``votes_after`` comes from the sender's `HardState`. If ``leads`` is true, the
+    sender is the leader of ``term`` and its log ends at ``last_index``."""
 
     nonce: int
     term: int
@@ -152,7 +150,7 @@ Message: TypeAlias = (
 
 @dataclass(frozen=True, slots=True)
 class Envelope:
-    """A message and the stable id of its receiver."""
+    """A message together with the stable id of its recipient."""
 
     to: str
     message: Message

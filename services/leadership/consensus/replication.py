@@ -1,4 +1,4 @@
-"""Replication of the log (sections 5.3, 5.4 and 7 of the raft paper): appending, committing, snapshots."""
+"""Log replication, commits and snapshot installation (sections 5.3, 5.4 and 7 of the raft paper)."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ __all__ = ["Replication"]
 
 
 class Replication(MemberState):
-    """A follower makes its log equal to the leader's; a leader commits the entries that a majority has."""
+    """Copies the leader's log as a follower, and commits the entries stored on a majority as a leader."""
 
     # As a follower
 
-    def _follow(self, sender: str, term: int, extension: float = 0.0) -> bool:
-        """Recognise the sender as the leader. False if its term is over."""
+    def _accept_leader(self, sender: str, term: int, extension: float = 0.0) -> bool:
+        """Accept the sender as the leader. Return False if its term is outdated."""
         if term < self.hard.term:
             return False
         if term == self.hard.term and self._leading is not None:
-            raise ConsensusError(f"{sender} leads in term {term}, and so does this member")
+            raise ConsensusError(f"{sender} claims to be the leader of term {term}, and so does this member")
         self._become_follower(term, sender)
         self._extends_leases |= extension > 0
         self._stay_loyal(self._now + extension)
@@ -28,40 +28,40 @@ class Replication(MemberState):
 
     def _on_append(self, sender: str, append: AppendEntries) -> None:
         extension = min(append.extension, self.timing.extension_max)
-        if not self._follow(sender, append.term, extension):
+        if not self._accept_leader(sender, append.term, extension):
             self._reply(sender, append.seq, accepted=False, index=self.log.last_index)
             return
         verified = append.previous_index + len(append.entries)
         if append.previous_index < self.commit_index:
-            # Committed entries are in every leader's log; in this log a snapshot may have replaced them.
+            # Every leader has the committed entries, so skip the check: they may be compacted locally.
             new = tuple(entry for entry in append.entries if entry.index > self.commit_index)
             verified = max(verified, self.commit_index)
         elif self.log.term_at(append.previous_index) == append.previous_term:
             new = append.entries
         else:
-            agrees = self.log.conflict_before(append.previous_index, self.commit_index)
-            self._reply(sender, append.seq, accepted=False, index=agrees, extension=extension)
+            retry_index = self.log.conflict_before(append.previous_index, self.commit_index)
+            self._reply(sender, append.seq, accepted=False, index=retry_index, extension=extension)
             return
         self.log.merge(new, self.commit_index)
-        self._accept(sender, append.seq, verified, append.commit, extension)
+        self._acknowledge(sender, append.seq, verified, append.commit, extension)
 
-    def _on_install(self, sender: str, install: InstallSnapshot) -> None:
-        if not self._follow(sender, install.term):
+    def _on_install_snapshot(self, sender: str, install: InstallSnapshot) -> None:
+        if not self._accept_leader(sender, install.term):
             self._reply(sender, install.seq, accepted=False, index=self.log.last_index)
             return
         snapshot = install.snapshot
         if snapshot.index > self.commit_index:
             self.log.install(snapshot)
-            self.commit_index = self._handed_out = snapshot.index
+            self.commit_index = self._delivered_index = snapshot.index
             self._restore = snapshot
-        self._accept(sender, install.seq, max(snapshot.index, self.commit_index), snapshot.index)
+        self._acknowledge(sender, install.seq, max(snapshot.index, self.commit_index), snapshot.index)
         self.leader_commit = 0  # a snapshot does not say how much has been committed since
 
-    def _accept(self, sender: str, seq: int, verified: int, commit: int, extension: float = 0.0) -> None:
-        """This log is equal to the leader's up to ``verified``: no later entry may be committed here."""
+    def _acknowledge(self, sender: str, seq: int, verified: int, commit: int, extension: float = 0.0) -> None:
+        """Acknowledge that the log matches the leader's up to ``verified``, and commit no further."""
         self._verified, self.leader_commit = max(self._verified, verified), commit
         self._follow_commit(commit, verified)
-        self._consider_vote()
+        self._promote_learner_if_ready()
         self._reply(sender, seq, accepted=True, index=verified, extension=extension)
 
     def _follow_commit(self, commit: int, verified: int) -> None:
@@ -81,22 +81,22 @@ class Replication(MemberState):
             return
         leading.tick(self._now)
 
-    def _on_reply(self, sender: str, reply: AppendReply) -> None:
+    def _on_append_reply(self, sender: str, reply: AppendReply) -> None:
         if reply.term > self.hard.term:
             self._become_follower(reply.term)
             return
         if self._leading is None or reply.term < self.hard.term:
-            return  # a late answer to an earlier term of this member
+            return  # a late reply to a message from an earlier term
         if reply.accepted and reply.index > self.log.last_index:
-            raise ConsensusError(f"{sender} has entry {reply.index} of this leader, which has not written it")
+            raise ConsensusError(f"{sender} acknowledged entry {reply.index}, which this leader never wrote")
         self._leading.answered(sender, reply, self._now)
         self._advance_commit(self._leading)
         if self._leading.successor_is_due(sender, self.log.last_index, self._now):
             self._send(sender, TimeoutNow(self.hard.term))
 
     def _advance_commit(self, leading: LeaderState) -> None:
-        """Commits no entry of an older term by itself: it could be replaced although a majority has it
-        (figure 8 of the raft paper)."""
+        """Commit the entries that a majority has stored. An entry of an earlier term is never committed on
+        its own, because it could still be overwritten (figure 8 of the raft paper)."""
         index = leading.index_of_majority(self.log.last_index)
         if index > self.commit_index and self.log.term_at(index) == self.hard.term:
             self.commit_index = index

@@ -1,4 +1,4 @@
-"""What a member stores, what it returns to its caller, and its time-outs."""
+"""Data types of the raft core: persistent state, work returned to the caller, timeouts and errors."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ LEARNER = -1
 
 
 class ConsensusError(Exception):
-    """A state that is impossible while every member follows the rules. This member must stop."""
+    """A raft invariant was violated. The member must stop."""
 
 
 class NotLeadingError(Exception):
-    """This member is not the leader, or is handing over. Nothing was done."""
+    """The request was rejected because this member is not the leader or is transferring leadership."""
 
 
 class Role(str, Enum):
@@ -40,7 +40,7 @@ class Role(str, Enum):
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """In seconds, the same on all members. ``drift`` is the largest difference in speed of two clocks."""
+    """Timeouts in seconds, equal on all members. ``drift`` is the maximum relative clock rate difference."""
 
     heartbeat: float = 0.08
     election_min: float = 0.4
@@ -52,20 +52,21 @@ class Timing:
     def __post_init__(self) -> None:
         if not (0 < 2 * self.heartbeat < self.election_min < self.election_max and 0 <= self.drift < 0.5):
             raise ValueError(
-                f"two heartbeats of {self.heartbeat:g} s must fit into the shortest election timeout, "
-                f"{self.election_min:g} s, that into the longest, {self.election_max:g} s, and the drift of "
-                f"clocks, {self.drift:g}, must be less than a half"
+                f"two heartbeats of {self.heartbeat:g} s must be shorter than the minimum election timeout "
+                f"({self.election_min:g} s), which must be shorter than the maximum "
+                f"({self.election_max:g} s), and the clock drift ({self.drift:g}) must be below 0.5"
             )
 
     @property
     def lease(self) -> float:
-        """How long the leader may rely on a follower's answer, from when it sent the answered message."""
+        """Return the lease duration, which counts from when the leader sent the acknowledged message."""
         return self.election_min * (1 - self.drift)
 
 
 @dataclass(frozen=True, slots=True)
 class HardState:
-    """What a member must never lose. It votes only in terms after ``votes_after``; with LEARNER, in none."""
+    """The state that a member must never lose. The member votes only in terms after ``votes_after``, and not
+    at all if that field is LEARNER."""
 
     term: int = 0
     voted_for: str | None = None
@@ -74,11 +75,11 @@ class HardState:
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """What is on a member's disk. The log begins after (``base_index``, ``base_term``).
+    """The state loaded from a member's disk. The log starts after (``base_index``, ``base_term``).
 
-    ``founders`` are the voters until the log contains others, see ``voters``. They are empty while this
-    member has no vote: then the configured members are used. ``listed`` is the last configuration that
-    proposed nothing: a different one was edited since.
+    ``founders`` are the voters until the log contains a voter list (see ``voters``). The set is empty for a
+    learner, which uses the configured members instead. ``listed`` is the last configured member list that was
+    not a pending proposal, and is used to detect edits of the configuration.
     """
 
     hard: HardState = HardState()
@@ -93,8 +94,8 @@ class Stored:
 
 @dataclass(frozen=True, slots=True)
 class Persist:
-    """What to write in one transaction. None: unchanged. ``entries`` replace the whole log from
-    ``replace_from`` on."""
+    """Changes to write to disk in one transaction. A field that is None is unchanged. ``entries`` replace
+    the log from index ``replace_from`` onwards."""
 
     hard: HardState | None = None
     snapshot: Snapshot | None = None
@@ -106,12 +107,12 @@ class Persist:
 
     def __bool__(self) -> bool:
         changes = self.hard, self.snapshot, self.base, self.replace_from, self.listed
-        return self.extends_leases or any(one is not None for one in changes)
+        return self.extends_leases or any(change is not None for change in changes)
 
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """What the caller has to do, in this order: persist, then send, restore and apply."""
+    """Work that the caller must do in this order: persist, send, restore, apply."""
 
     persist: Persist
     messages: tuple[Envelope, ...] = ()
@@ -124,7 +125,7 @@ class Ready:
 
 @dataclass(frozen=True, slots=True)
 class Leadership:
-    """The right to act until ``deadline``, which is a time of the caller's clock."""
+    """A leader lease, valid until ``deadline`` on the caller's clock."""
 
     term: int
     deadline: float

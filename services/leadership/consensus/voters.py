@@ -1,12 +1,12 @@
-"""The members and the voters, as two lists that are replicated through the log.
+"""The member list and the voter list, both of which are replicated through the log.
 
-The *members* are those that exchange messages. A quorum is a majority of the *voters*: the newest list in the
-log, committed or not; before the first list, the members that founded the log. The leader moves the voters
-towards the members. Consecutive lists of voters differ by one member, so that any two of their majorities
-overlap. A member with an outdated list has an older log, too, and cannot be elected.
+*Members* exchange messages, and a majority of the *voters* forms a quorum. The voters are given by the latest
+voter list in the log, committed or not, or by the founding members if there is no list. The leader adjusts
+the voters to match the members, one at a time, so that majorities of consecutive lists always overlap. A
+member with an outdated list also has an outdated log, and cannot be elected.
 
-A log has no list of members while one of them runs a release that cannot read it. Until then, each node's
-configuration is its list. A snapshot stores the lists of its index in front of the state.
+No member list is written while any member runs a release that cannot read it. Until then, each node uses its
+own configuration. A snapshot stores the lists that were in effect at its index, followed by the state.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ Members = frozenset[str]
 
 
 class ListKind(Enum):
-    """The value begins the list's log command, which is never passed to the state machine."""
+    """The type of a list. Its value prefixes the log command, which the state machine never sees."""
 
     VOTERS = b"\0roster\0"
     MEMBERS = b"\0members\0"
@@ -60,7 +60,7 @@ def snapshot_data(lists: dict[ListKind, Members | None], state: bytes) -> bytes:
 
 
 def split_snapshot_data(data: bytes) -> tuple[dict[ListKind, Members | None], bytes]:
-    """Return the lists and the state in the data of a snapshot."""
+    """Split snapshot data into the membership lists and the state machine's state."""
     lists, start = {}, 0
     for kind in ListKind:
         if data.startswith(kind.value, start + 4):
@@ -70,10 +70,10 @@ def split_snapshot_data(data: bytes) -> tuple[dict[ListKind, Members | None], by
 
 
 def next_voters(voters: Members, wanted: Members, ready: Members) -> Members:
-    """The voters one step closer to ``wanted``; unchanged if no step is possible.
+    """Return the voters after one step towards ``wanted``, or unchanged if no step is possible.
 
-    Only ``ready`` members, which already hold the log, are added: a quorum must not depend on a member that
-    still has to copy the log, possibly without a leader to copy it from.
+    Only ``ready`` members, which already have the log, are added. A quorum must not depend on a member that
+    still has to copy the log, because there may be no leader to copy it from.
     """
     if gone := sorted(voters - wanted):
         return voters - {gone[0]}
@@ -83,25 +83,25 @@ def next_voters(voters: Members, wanted: Members, ready: Members) -> Members:
 
 
 class ListHistory:
-    """The lists of one kind in a log, by index."""
+    """The successive voter lists or member lists in a log, ordered by index."""
 
     def __init__(self, kind: ListKind, snapshot: Snapshot, entries: Iterable[Entry]) -> None:
         self._kind = kind
-        found = [(entry.index, kind.parse(entry.command)) for entry in entries]
-        found.append((snapshot.index, split_snapshot_data(snapshot.data)[0].get(kind)))
+        parsed = [(entry.index, kind.parse(entry.command)) for entry in entries]
+        parsed.append((snapshot.index, split_snapshot_data(snapshot.data)[0].get(kind)))
         self._lists = sorted(
-            ((index, members) for index, members in found if members is not None), key=lambda one: one[0]
+            ((index, members) for index, members in parsed if members is not None), key=lambda item: item[0]
         )
 
     def add(self, entries: Iterable[Entry]) -> None:
-        """Entries were appended."""
+        """Record the lists contained in newly appended entries."""
         for entry in entries:
             if (members := self._kind.parse(entry.command)) is not None:
                 self._lists.append((entry.index, members))
 
     def cut(self, first: int) -> None:
-        """Entries from ``first`` on were removed."""
-        self._lists = [one for one in self._lists if one[0] < first]
+        """Discard the lists at index ``first`` and later, after the log was truncated."""
+        self._lists = [item for item in self._lists if item[0] < first]
 
     def at(self, index: int) -> Members | None:
         return next((members for at, members in reversed(self._lists) if at <= index), None)

@@ -1,7 +1,7 @@
-"""Runs a raft member: writes to disk, sends and applies what ``services.leadership.consensus`` decides.
+"""Runs a raft member by providing disk, network and timers for ``services.leadership.consensus``.
 
-``driver`` keeps one member running, and ``node`` adds its commands. ``storage`` is its disk; ``applier``
-calls the state machine. ``peers`` has the connections to the other members and ``listener`` those from them;
-``channel`` authenticates both, and ``wire`` encodes messages. ``member_queries`` are requests outside the
-log. Nothing here knows what the commands mean, nor Ray.
+``driver`` runs the main loop, and ``node`` adds the commands. ``storage`` persists the log, and ``applier``
+calls the state machine. ``peers`` manages outgoing connections and ``listener`` incoming ones; ``channel``
+authenticates both, and ``wire`` encodes the messages. ``member_queries`` handles requests that bypass the
+log. This package treats commands as opaque bytes, and does not depend on Ray.
 """

@@ -1,4 +1,4 @@
-"""Decides whether two authenticated nodes belong to one raft cluster. Both get the same result."""
+"""Decides whether two authenticated nodes belong to the same raft cluster. Both reach the same result."""
 
 from __future__ import annotations
 
@@ -8,26 +8,26 @@ from typing import Any
 __all__ = ["PROTOCOL", "Standing", "founding_id", "must_yield", "recovered_id", "refusal", "supersedes"]
 
 PROTOCOL = 2
-"""What this release understands: standings, a list of members in the log, and stored cluster records."""
-_AFTER = "<"
+"""The protocol version. Version 2 adds status announcements, member lists and stored cluster records."""
+_ID_SEPARATOR = "<"
 _NO_LIST = (0, 0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Standing:
-    """What a node tells the others about itself. An earlier release tells only ``members``."""
+    """The status that a node announces to its peers. Earlier releases announce only ``members``."""
 
     members: frozenset[str] = frozenset()
     stamp: tuple[int, int] = _NO_LIST
-    """Term and index of the list of members in its log."""
+    """The term and index of the member list in the node's log."""
     cluster: str = ""
-    """Empty until it has the beginning of a log."""
+    """The cluster id, which is empty until the node has the first entries of a log."""
     protocol: int = 1
     version: str = ""
     is_learner: bool = False
     has_leader: bool = False
     problem: str = ""
-    """Why it takes no part, or cannot lead."""
+    """The reason why the node is not participating in raft or cannot lead."""
 
     @property
     def is_new(self) -> bool:
@@ -46,43 +46,43 @@ class Standing:
         }
 
     @classmethod
-    def from_wire(cls, told: Any) -> Standing:
-        """Fields of later releases are ignored. Raises ValueError or TypeError."""
-        if isinstance(told, list):
-            return cls(members=frozenset(map(str, told)))
+    def from_wire(cls, data: Any) -> Standing:
+        """Parse an announcement, ignoring fields of later releases. Raises ValueError or TypeError."""
+        if isinstance(data, list):
+            return cls(members=frozenset(map(str, data)))
         try:
-            term, index = told["stamp"]
+            term, index = data["stamp"]
             return cls(
-                members=frozenset(map(str, told["members"])),
+                members=frozenset(map(str, data["members"])),
                 stamp=(int(term), int(index)),
-                cluster=str(told["cluster"]),
-                protocol=int(told["protocol"]),
-                version=str(told["version"]),
-                is_learner=bool(told["is_learner"]),
-                has_leader=bool(told.get("has_leader")),
-                problem=str(told.get("problem", "")),
+                cluster=str(data["cluster"]),
+                protocol=int(data["protocol"]),
+                version=str(data["version"]),
+                is_learner=bool(data["is_learner"]),
+                has_leader=bool(data.get("has_leader")),
+                problem=str(data.get("problem", "")),
             )
         except KeyError as error:
-            raise ValueError(f"a standing without {error}") from None
+            raise ValueError(f"the status announcement lacks the field {error}") from None
 
 
 def recovered_id(new: str, former: str) -> str:
-    """Return the id of a recovered cluster. It names its predecessors, so that their members stop."""
-    return f"{new}{_AFTER}{former}" if former else new
+    """Return the id of a recovered cluster. It includes the former ids, so that the former members stop."""
+    return f"{new}{_ID_SEPARATOR}{former}" if former else new
 
 
 def founding_id(cluster: str) -> str:
     """Return the id that the cluster's first leader wrote into the log."""
-    return cluster.rpartition(_AFTER)[2]
+    return cluster.rpartition(_ID_SEPARATOR)[2]
 
 
 def supersedes(member: str, new: Standing, old: Standing) -> bool:
-    """Return whether ``member`` has recovered the cluster ``old``. A node outside that cluster cannot."""
-    return bool(old.cluster) and new.cluster.endswith(_AFTER + old.cluster) and member in old.members
+    """Return whether ``member`` ran disaster recovery on the cluster ``old``, of which it was a member."""
+    return bool(old.cluster) and new.cluster.endswith(_ID_SEPARATOR + old.cluster) and member in old.members
 
 
 def must_yield(me: str, own: Standing, theirs: Standing) -> bool:
-    """Return whether a cluster of one stands back for another working cluster among its ``RaftNodes``."""
+    """Return whether a single-node cluster must yield to another working cluster in its ``RaftNodes``."""
     is_rival = own.members == {me} and theirs.has_leader and theirs.cluster not in ("", own.cluster)
     if not is_rival or supersedes(me, own, theirs):
         return False
@@ -90,17 +90,18 @@ def must_yield(me: str, own: Standing, theirs: Standing) -> bool:
 
 
 def refusal(me: str, own: Standing, peer: str, theirs: Standing) -> str:
-    """Explain why two nodes must not exchange messages. Return "" if they may.
+    """Return why two nodes must not exchange messages, or "" if they may.
 
-    Each must be in the other's list, unless that list is the older one.
+    Each node must be in the other's member list, unless that list is the older of the two.
     """
     if own.cluster and theirs.cluster and own.cluster != theirs.cluster:
         return (
-            f"{peer} has the log of another raft cluster ({theirs.cluster[:8]}, here {own.cluster[:8]}): "
-            "on the node with the obsolete log, stop orchestray, move RaftDataDir away, and start it"
+            f"{peer} belongs to another raft cluster ({theirs.cluster[:8]}; this node is in "
+            f"{own.cluster[:8]}): on the node with the obsolete log, stop orchestray, move RaftDataDir away, "
+            "and start it again"
         )
     if theirs.protocol < PROTOCOL and own.stamp != _NO_LIST:
-        return f"{peer} runs an earlier release, which cannot read this log any more: upgrade it"
+        return f"{peer} runs an earlier release that cannot read this raft log: upgrade it"
     if me not in theirs.members and not (peer in own.members and own.stamp > theirs.stamp):
         if theirs.stamp == _NO_LIST:
             return f"{peer} does not have this node in its RaftNodes: {', '.join(sorted(theirs.members))}"

@@ -1,9 +1,8 @@
-"""Applies committed entries to the state machine, one by one, in order, each once.
+"""Applies committed entries to the state machine in order, exactly once each.
 
-A command that is not valid, for which the state machine raises ValueError, is recorded and skipped: this is
-the same on every member. A state machine that cannot work *here and now* (its store's disk is full, memory is
-short, it has a defect) is different: the entry is tried again until it works. Until then the member reports
-itself as *blocked*, and does not lead.
+An invalid command, for which the state machine raises ValueError, fails on every member, so it is recorded
+and skipped. A *local* failure (a full disk, low memory or a bug) is retried until the entry is applied. In
+the meantime the member reports itself as *blocked*, and cannot be the leader.
 """
 
 from __future__ import annotations
@@ -37,59 +36,57 @@ _ERRORS_KEPT = 10
 _RETRY_SECONDS = 0.5
 _CHECK_SECONDS = 1.0
 _STUCK_SECONDS = 2.0
-"""No command takes longer to apply on a member that works properly."""
+"""A healthy member applies any command within this time."""
 
 
 class StateMachine(Protocol):
-    """Deterministic: the same commands in the same order give the same state on every member.
+    """A deterministic state machine: the same sequence of commands gives the same state on every member.
 
-    Each method may raise MachineUnavailableError before it has changed anything, for a problem that can be
-    repaired. It is then called again.
+    On a recoverable problem, any method may raise MachineUnavailableError, provided that it has not changed
+    anything yet. The call is then retried.
     """
 
     log_id: str
-    """Identifies the log that the state comes from. Empty before ``begin``, and until an entry has set it."""
+    """The id of the log that produced the state. It is empty before ``begin``, and until an entry sets it."""
 
     async def begin(self, *, is_new: bool) -> int:
-        """The index up to which the state contains all entries. Later ones are applied, some of them perhaps
-        again.
+        """Return the index up to which all entries are applied. Some later entries may be applied twice.
 
-        ``is_new``: this member's log is empty, so the state is of another log and must be discarded.
+        If ``is_new`` is true, the log is empty, so any existing state is from another log: discard it.
         """
 
     async def apply(self, index: int, command: bytes) -> object:
-        """The result is returned to the proposer. So is a ValueError, which is recorded and never retried.
+        """Apply a command, and return its result for the proposer.
 
-        After any other error the same entry is applied again, until this returns: no entry is skipped on one
-        member only.
+        A ValueError is recorded, reported to the proposer and never retried. After any other error the entry
+        is retried until it succeeds, so that no entry is skipped on just one member.
         """
 
     async def check(self) -> None:
-        """Raise an error if no entry could be applied now. Called when there has been none for a while."""
+        """Raise an error if entries cannot currently be applied. This is called periodically while idle."""
 
     async def snapshot(self) -> bytes:
-        """The whole state."""
+        """Serialize the entire state."""
 
     async def restore(self, index: int, data: bytes) -> None:
-        """Replace the state by this one, which is that after entry ``index``."""
+        """Replace the state with a snapshot that was taken after entry ``index``."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Begin:
+class _StartRequest:
     is_new: bool
     is_learner: bool
     log_end: int
 
 
 class Applier:
-    """Calls the state machine. When the core is discarded and made anew from the disk, this object stays,
-    because the state does."""
+    """Feeds committed entries to the state machine. Like the state, it survives restarts of the core."""
 
     def __init__(
         self, machine: StateMachine, *, snapshot_every: int, keep: int, wake: Callable[[], None]
     ) -> None:
-        self.at = 0  # the index of the last entry in the state
-        self.is_ahead = False  # whether the state has entries that the log lacks: the log is an older copy
+        self.at = 0  # the index of the last applied entry
+        self.is_ahead = False  # the state has entries that the log lacks, so the log is an older copy
         self.has_begun = False
         self.failed = 0
         self.errors: deque[str] = deque(maxlen=_ERRORS_KEPT)
@@ -97,7 +94,7 @@ class Applier:
         self._snapshot_every, self._keep = snapshot_every, keep
         self._wake = wake
         self._core: Raft | None = None
-        self._queue: deque[Entry | Snapshot | _Begin] = deque()
+        self._queue: deque[Entry | Snapshot | _StartRequest] = deque()
         self._blocked_by = ""
         self._working_since: float | None = None
         self._arrived = asyncio.Event()
@@ -106,34 +103,34 @@ class Applier:
 
     @property
     def blocked_reason(self) -> str:
-        """Why no entry can be applied now, or empty."""
+        """Return why entries cannot currently be applied, or "" if they can."""
         if self._blocked_by or self._working_since is None:
             return self._blocked_by
         for_seconds = asyncio.get_running_loop().time() - self._working_since
         if for_seconds < _STUCK_SECONDS:
             return ""
-        return f"nothing could be applied for {for_seconds:.0f} s: does the store's disk or server hang?"
+        return f"applying entries has stalled for {for_seconds:.0f} s: check the store's disk or server"
 
     def begin(self, core: Raft, *, is_new: bool) -> None:
-        """Start with a new core: first its snapshot, then the entries that it commits."""
+        """Attach a new core, and queue its snapshot ahead of the entries that it will commit."""
         self._core, self.has_begun = core, False
         self._queue.clear()
-        self.put(_Begin(is_new, core.is_learner, core.log.last_index))
+        self.put(_StartRequest(is_new, core.is_learner, core.log.last_index))
         if core.log.snapshot.index:
             self.put(core.log.snapshot)
 
     def end(self) -> None:
-        """The core is discarded. The outcome of commands that still wait is unknown."""
+        """Detach the core, and fail all pending proposals, whose outcome is unknown."""
         self._core = None
         waiting, self._waiting = self._waiting, {}
         for _, future in waiting.values():
             _fail(
                 future,
-                CommitUnconfirmedError("this member's raft stopped: the command may still be committed"),
+                CommitUnconfirmedError("raft stopped on this node: the command may still be committed"),
             )
 
-    def put(self, *due: Entry | Snapshot | _Begin) -> None:
-        self._queue.extend(due)
+    def put(self, *items: Entry | Snapshot | _StartRequest) -> None:
+        self._queue.extend(items)
         self._arrived.set()
 
     @property
@@ -141,16 +138,16 @@ class Applier:
         return len(self._queue) + len(self._waiting)
 
     def wait_for(self, entry: Entry) -> asyncio.Future[object]:
-        """The result of an entry that has just been proposed."""
+        """Return a future for the result of a newly proposed entry."""
         future: asyncio.Future[object] = asyncio.get_running_loop().create_future()
         _, before = self._waiting.pop(entry.index, (0, None))
         if before is not None:
-            _fail(before, CommitUnconfirmedError("another term began: the command may still be committed"))
+            _fail(before, CommitUnconfirmedError("a new term started: the command may still be committed"))
         self._waiting[entry.index] = (entry.term, future)
         return future
 
     def forget(self, entry: Entry) -> None:
-        """The proposer does not wait any longer."""
+        """Stop tracking the result of an entry whose proposer has stopped waiting."""
         term, _ = self._waiting.get(entry.index, (0, None))
         if term == entry.term:
             del self._waiting[entry.index]
@@ -160,55 +157,54 @@ class Applier:
             try:
                 await wait_for(self._arrived.wait(), _CHECK_SECONDS)
             except asyncio.TimeoutError:
-                await self._until_it_works(self._machine.check, "check")
+                await self._retry_until_success(self._machine.check, "check")
                 continue
-            self._arrived.clear()  # before the work: what arrives meanwhile belongs to the next round
+            self._arrived.clear()  # clear first, so that new arrivals trigger another round
             while self._queue:
-                await self._do(self._queue.popleft())
+                await self._process(self._queue.popleft())
             if self._wants_snapshot and self._core is not None:
                 await self._compact(self._core)
 
-    async def _do(self, due: Entry | Snapshot | _Begin) -> None:
+    async def _process(self, item: Entry | Snapshot | _StartRequest) -> None:
         core = self._core
-        match due:
-            case _Begin():
-                await self._begin(due, core)
+        match item:
+            case _StartRequest():
+                await self._begin(item, core)
             case Snapshot():
-                if due.index > self.at:
-                    await self._restore(due)
+                if item.index > self.at:
+                    await self._restore(item)
             case Entry():
-                await self._apply(due)
+                await self._apply(item)
         if core is not None and core is self._core:
             core.applied(self.at)
             await self._compact(core)
         self._wake()
 
-    async def _begin(self, due: _Begin, core: Raft | None) -> None:
-        self.at = await self._until_it_works(lambda: self._machine.begin(is_new=due.is_new), "begin")
-        is_ahead = self.at > due.log_end
-        if is_ahead and due.is_learner:  # it starts from the beginning; the state is of its former log
-            self.at = await self._until_it_works(lambda: self._machine.begin(is_new=True), "begin")
+    async def _begin(self, item: _StartRequest, core: Raft | None) -> None:
+        self.at = await self._retry_until_success(lambda: self._machine.begin(is_new=item.is_new), "begin")
+        is_ahead = self.at > item.log_end
+        if is_ahead and item.is_learner:  # the state comes from a former log, so start from scratch
+            self.at = await self._retry_until_success(lambda: self._machine.begin(is_new=True), "begin")
         elif core is self._core:
             self.is_ahead = is_ahead
         self.has_begun = core is self._core
 
-    async def _until_it_works(self, work: Callable[[], Awaitable[T]], what: str) -> T:
-        """Repeat ``work`` until it succeeds. Until then no entry can be applied, and this member is
-        blocked."""
+    async def _retry_until_success(self, work: Callable[[], Awaitable[T]], what: str) -> T:
+        """Retry ``work`` until it succeeds. The member is blocked and applies no entries in the meantime."""
         while True:
             try:
-                done = await self._timed(work)
+                result = await self._run_timed(work)
             except MachineUnavailableError as error:
                 self._set_blocked_by(str(error))
             except Exception as error:
                 self._set_blocked_by(f"{what}: {error!r}")
-                _log.exception("the state machine fails", what=what)
+                _log.exception("the state machine failed", what=what)
             else:
                 self._set_blocked_by("")
-                return done
+                return result
             await asyncio.sleep(_RETRY_SECONDS)
 
-    async def _timed(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def _run_timed(self, work: Callable[[], Awaitable[T]]) -> T:
         self._working_since = asyncio.get_running_loop().time()
         try:
             return await work()
@@ -218,69 +214,67 @@ class Applier:
     def _set_blocked_by(self, why: str) -> None:
         if why != self._blocked_by:
             if why:
-                _log.error("no entry can be applied", reason=why, after=self.at)
+                _log.error("cannot apply raft entries", reason=why, after=self.at)
             else:
-                _log.info("entries are applied again", after=self.at)
+                _log.info("resumed applying raft entries", after=self.at)
             self._blocked_by = why
             self._wake()
 
     async def _restore(self, snapshot: Snapshot) -> None:
-        await self._until_it_works(
+        await self._retry_until_success(
             lambda: self._machine.restore(snapshot.index, split_snapshot_data(snapshot.data)[1]),
             f"restoring the snapshot at {snapshot.index}",
         )
         self.at = snapshot.index
-        self._restored(snapshot.index)
+        self._fail_proposals_up_to(snapshot.index)
 
     async def _apply(self, entry: Entry) -> None:
         term, future = self._waiting.pop(entry.index, (entry.term, None))
         if future is not None and term != entry.term:
-            _fail(future, ProposalLostError("another leader's entry has replaced this command: not done"))
+            _fail(future, ProposalLostError("the command was not applied: another leader overwrote it"))
             future = None
         if entry.index <= self.at:
             return
         result: object = None
         if entry.command is not None and not is_list(entry.command):
             try:
-                result = await self._apply_patiently(entry.index, entry.command)
+                result = await self._apply_with_retries(entry.index, entry.command)
             except ValueError as error:
                 self.failed += 1
                 self.errors.append(f"entry {entry.index}: {error!r}")
                 _log.exception("a committed command cannot be applied", index=entry.index)
                 if future is not None:
                     _fail(
-                        future, CommandFailedError(f"committed as entry {entry.index}, but failed: {error!r}")
+                        future, CommandFailedError(f"entry {entry.index} was committed but failed: {error!r}")
                     )
                 future = None
         self.at = entry.index
         if future is not None and not future.done():
             future.set_result(result)
 
-    async def _apply_patiently(self, index: int, command: bytes) -> object:
+    async def _apply_with_retries(self, index: int, command: bytes) -> object:
         while True:
             try:
-                result = await self._timed(lambda: self._machine.apply(index, command))
+                result = await self._run_timed(lambda: self._machine.apply(index, command))
             except MachineUnavailableError as error:
                 self._set_blocked_by(str(error))
             except ValueError:
                 self._set_blocked_by("")
                 raise
             except Exception as error:
-                why = f"entry {index} cannot be applied here, and none after it: {error!r}"
+                why = f"entry {index} cannot be applied on this node, and blocks all later entries: {error!r}"
                 if self._blocked_by != why:
-                    _log.exception("an entry cannot be applied here", index=index)
+                    _log.exception("cannot apply a raft entry on this node", index=index)
                 self._set_blocked_by(why)
             else:
                 self._set_blocked_by("")
                 return result
             await asyncio.sleep(_RETRY_SECONDS)
 
-    def _restored(self, index: int) -> None:
-        for known in [known for known in self._waiting if known <= index]:
-            _, future = self._waiting.pop(known)
-            _fail(
-                future, CommitUnconfirmedError("a snapshot has replaced its entry: the command may be in it")
-            )
+    def _fail_proposals_up_to(self, index: int) -> None:
+        for pending in [pending for pending in self._waiting if pending <= index]:
+            _, future = self._waiting.pop(pending)
+            _fail(future, CommitUnconfirmedError("the command's outcome is unknown after a snapshot restore"))
 
     def request_snapshot(self) -> None:
         """Take a snapshot as soon as the queue is empty."""
@@ -288,20 +282,20 @@ class Applier:
         self._arrived.set()
 
     async def _compact(self, core: Raft) -> None:
-        """Take a snapshot, between two entries, if one is due or requested."""
+        """Take a snapshot if one is due or was requested. This runs between entries."""
         if not self._wants_snapshot and self.at < core.log.snapshot.index + self._snapshot_every:
             return
         if self.at > core.commit_index:
-            return  # the state was ahead at the start; the core will learn that its entries are committed
+            return  # the state was ahead at startup; wait until the core learns that it is committed
         self._wants_snapshot = False
         try:
             data = await self._machine.snapshot()
         except Exception as error:
             self.errors.append(f"snapshot at {self.at}: {error!r}")
-            _log.exception("no snapshot of the state", index=self.at)
+            _log.exception("cannot take a snapshot of the state", index=self.at)
             return
         if len(data) > SNAPSHOT_BYTES_MAX:
-            self.errors.append(f"a snapshot of {len(data)} bytes, at most {SNAPSHOT_BYTES_MAX} are allowed")
+            self.errors.append(f"the snapshot has {len(data)} bytes, above the limit of {SNAPSHOT_BYTES_MAX}")
             return
         if core is self._core:
             core.compact(self.at, data, keep=self._keep)

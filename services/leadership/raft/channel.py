@@ -1,16 +1,16 @@
-"""An authenticated connection between two members. Messages go in one direction only.
+"""An authenticated, one-way connection between two members.
 
-The handshake: each side sends a greeting with a new X25519 key and 32 random bytes. With a secret, both
-derive a key for each direction from the secret, the keys' shared value and both greetings. From then on every
-frame is sealed with ChaCha20-Poly1305 under a nonce that counts frames. Without the secret nobody can read or
-forge a frame, and none can be repeated, left out, or copied from another connection. Then each side sends its
-id, the id of the member it wants to reach, and its `Standing`, by which the caller admits or refuses it. With
-TLS the certificate must name that member's id or host.
+The handshake starts with a greeting from each side, containing a fresh X25519 key and 32 random bytes. If a
+secret is configured, both sides derive one key per direction from the secret, the X25519 shared value and
+both greetings. All later frames are encrypted with ChaCha20-Poly1305, with a frame counter as the nonce.
+Without the secret, frames cannot be read, forged, replayed, dropped or copied from another connection. Each
+side then sends its own id, the id that it expects of the peer, and its `Standing`, which the caller uses to
+admit or refuse the peer. With TLS, a member's certificate must name its id or host.
 
-Earlier releases send and accept only the list of members in place of the standing. A tag in the greeting's
-random bytes, which they ignore, announces that a side understands more.
+Earlier releases exchange only the member list instead of the `Standing`. Later releases identify themselves
+with a tag in the greeting's random bytes, which earlier releases ignore.
 
-A frame is a length of four bytes and as many bytes. Longer messages are sent in parts.
+A frame is a four-byte length followed by the payload. Long messages are split into several frames.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ _TAG = b"standing"
 _RANDOM_BYTES = 32
 
 
-class _Seal:
-    """One direction of a connection."""
+class _FrameCipher:
+    """Encrypts or decrypts the frames in one direction of a connection."""
 
     def __init__(self, key: bytes) -> None:
         self._cipher = ChaCha20Poly1305(key)
@@ -53,47 +53,47 @@ class _Seal:
         self._count += 1
         return self._count.to_bytes(12, "big")
 
-    def close(self, data: bytes) -> bytes:
+    def encrypt(self, data: bytes) -> bytes:
         return self._cipher.encrypt(self._nonce(), data, None)
 
-    def open(self, data: bytes) -> bytes:
+    def decrypt(self, data: bytes) -> bytes:
         try:
             return self._cipher.decrypt(self._nonce(), data, None)
         except InvalidTag:
-            raise OtherSecretError("it has another secret, or frames were modified in transit") from None
+            raise OtherSecretError("the peer has another secret, or data was modified in transit") from None
 
 
 @dataclass(slots=True)
 class Channel:
-    """``member`` is the id of the other side, and ``standing`` what it has last announced."""
+    """A framed connection to the peer ``member``. ``standing`` is the peer's latest announced status."""
 
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
     member: str = ""
     standing: Standing = field(default_factory=Standing)
-    _sending: _Seal | None = None
-    _receiving: _Seal | None = None
+    _sending: _FrameCipher | None = None
+    _receiving: _FrameCipher | None = None
 
     def write(self, data: bytes) -> None:
         if self._sending is not None:
-            data = self._sending.close(data)
+            data = self._sending.encrypt(data)
         self.writer.write(struct.pack(">I", len(data)) + data)
 
     async def read(self, bytes_max: int = FRAME_BYTES_MAX) -> bytes:
-        """The next frame. Raises PeerError if the connection ends or the frame is not valid."""
+        """Read the next frame. Raises PeerError if the connection closes or the frame is invalid."""
         try:
             (length,) = struct.unpack(">I", await self.reader.readexactly(4))
             if length > bytes_max:
-                raise PeerError(f"a frame of {length} bytes, at most {bytes_max} are allowed")
+                raise PeerError(f"received a frame of {length} bytes, but at most {bytes_max} are allowed")
             data = await self.reader.readexactly(length)
         except ssl.SSLError as error:
             raise PeerError(
-                f"it ended TLS ({error.reason or error}): it accepts no certificate that is not signed by "
-                "the authority in its RaftSSLCAFile"
+                f"the peer closed the TLS session ({error.reason or error}): it accepts only certificates "
+                "signed by the authority in its RaftSSLCAFile"
             ) from error
         except (asyncio.IncompleteReadError, OSError) as error:
-            raise PeerError("the connection ended") from error
-        return data if self._receiving is None else self._receiving.open(data)
+            raise PeerError("the connection was closed") from error
+        return data if self._receiving is None else self._receiving.decrypt(data)
 
     def abort(self) -> None:
         self.writer.transport.abort()
@@ -102,102 +102,102 @@ class Channel:
 async def greet(
     channel: Channel, config: RaftConfig, standing: Standing, member: str, secret: str | None
 ) -> None:
-    """The handshake of the side that connected to ``member``. Raises PeerError."""
-    own, theirs, private = await _greetings(channel)
+    """Perform the client side of the handshake with ``member``. Raises PeerError."""
+    own, theirs, private = await _exchange_greetings(channel)
     if secret is not None:
-        there, back = _keys(secret, private, own, theirs, first=own)
-        channel._sending, channel._receiving = _Seal(there), _Seal(back)
-    channel.write(_identity(config, standing, member, theirs))
+        client_key, server_key = _derive_keys(secret, private, own, theirs, first=own)
+        channel._sending, channel._receiving = _FrameCipher(client_key), _FrameCipher(server_key)
+    channel.write(_encode_identity(config, standing, member, theirs))
     try:
         identity = await channel.read(_HANDSHAKE_FRAME_BYTES_MAX)
     except PeerError as error:
-        why = "it has another secret, or this node is not in its RaftNodes; its health and its log show which"
+        why = "it has another secret, or this node is not in its RaftNodes; check its health status and log"
         if _is_tagged(theirs):
             why = "it has another secret, or does not accept this node's certificate or address"
-        raise OtherSecretError(f"it closed the connection in the handshake ({error}): {why}") from error
-    _identify(channel, config, identity)
+        raise OtherSecretError(f"the peer aborted the handshake ({error}): {why}") from error
+    _verify_identity(channel, config, identity)
     if channel.member != member:
-        raise PeerError(f"its id is {channel.member!r}, which is not {member}")
+        raise PeerError(f"the peer identified itself as {channel.member!r} instead of {member}")
 
 
 async def accept(channel: Channel, config: RaftConfig, standing: Standing) -> None:
-    """The handshake of the side that accepted the connection. Raises PeerError."""
-    own, theirs, private = await _greetings(channel)
+    """Perform the server side of the handshake. Raises PeerError."""
+    own, theirs, private = await _exchange_greetings(channel)
     frame = await channel.read(_HANDSHAKE_FRAME_BYTES_MAX)
     for number, secret in enumerate(config.secrets, start=1):
         try:
             if secret is not None:
-                there, back = _keys(secret, private, own, theirs, first=theirs)
-                channel._receiving, channel._sending = _Seal(there), _Seal(back)
-            _identify(
-                channel, config, frame if channel._receiving is None else channel._receiving.open(frame)
+                client_key, server_key = _derive_keys(secret, private, own, theirs, first=theirs)
+                channel._receiving, channel._sending = _FrameCipher(client_key), _FrameCipher(server_key)
+            _verify_identity(
+                channel, config, frame if channel._receiving is None else channel._receiving.decrypt(frame)
             )
             break
         except OtherSecretError:
             channel._receiving = channel._sending = None
             if number == len(config.secrets):
                 raise
-    channel.write(_identity(config, standing, channel.member, theirs))
+    channel.write(_encode_identity(config, standing, channel.member, theirs))
 
 
 def _is_tagged(greeting: bytes) -> bool:
     return greeting[-_RANDOM_BYTES:].startswith(_TAG)
 
 
-async def _greetings(channel: Channel) -> tuple[bytes, bytes, X25519PrivateKey]:
+async def _exchange_greetings(channel: Channel) -> tuple[bytes, bytes, X25519PrivateKey]:
     private = X25519PrivateKey.generate()
     own = _MAGIC + private.public_key().public_bytes_raw() + _TAG + os.urandom(_RANDOM_BYTES - len(_TAG))
     channel.write(own)
     theirs = await channel.read(_HANDSHAKE_FRAME_BYTES_MAX)
     if len(theirs) != len(own) or not theirs.startswith(_MAGIC):
-        raise PeerError("the process there does not speak this version of raft")
+        raise PeerError("the peer does not support this version of the raft protocol")
     if theirs == own:
-        raise PeerError("it sent this node's own greeting back")
+        raise PeerError("the peer echoed this node's own greeting")
     return own, theirs, private
 
 
-def _keys(
+def _derive_keys(
     secret: str, private: X25519PrivateKey, own: bytes, theirs: bytes, *, first: bytes
 ) -> tuple[bytes, bytes]:
-    """The keys for frames from the connecting side, and to it. ``first`` is that side's greeting."""
+    """Derive the client's and the server's sending keys. ``first`` is the client's greeting."""
     public = X25519PublicKey.from_public_bytes(theirs[len(_MAGIC) : len(_MAGIC) + 32])
     try:
         shared = private.exchange(public)
-    except ValueError as error:  # a point of low order
-        raise PeerError("its key is not valid") from error
+    except ValueError as error:  # a low-order point
+        raise PeerError("the peer's public key is invalid") from error
     transcript = hashlib.sha256(first + (theirs if first is own else own)).digest()
     root = hmac.new(secret.encode(), transcript + shared, hashlib.sha256).digest()
-    there = hmac.new(root, b"from the dialler", hashlib.sha256).digest()
-    return there, hmac.new(root, b"to the dialler", hashlib.sha256).digest()
+    client_key = hmac.new(root, b"from the dialler", hashlib.sha256).digest()
+    return client_key, hmac.new(root, b"to the dialler", hashlib.sha256).digest()
 
 
-def _identity(config: RaftConfig, standing: Standing, to: str, their_greeting: bytes) -> bytes:
-    told = standing.to_wire() if _is_tagged(their_greeting) else sorted(standing.members)
-    return bytes(msgpack.packb([config.node_id, to, told]))
+def _encode_identity(config: RaftConfig, standing: Standing, to: str, their_greeting: bytes) -> bytes:
+    announced = standing.to_wire() if _is_tagged(their_greeting) else sorted(standing.members)
+    return bytes(msgpack.packb([config.node_id, to, announced]))
 
 
-def _identify(channel: Channel, config: RaftConfig, identity: bytes) -> None:
+def _verify_identity(channel: Channel, config: RaftConfig, identity: bytes) -> None:
     try:
-        member, to, told = msgpack.unpackb(identity)
-        standing = Standing.from_wire(told)
+        member, to, announced = msgpack.unpackb(identity)
+        standing = Standing.from_wire(announced)
         config.address_of(member)
     except (ValueError, TypeError, AttributeError, msgpack.UnpackException) as error:
-        raise OtherSecretError("it has another secret, or did not send its id") from error
+        raise OtherSecretError("the peer has another secret, or did not send its id") from error
     if to != config.node_id:
-        raise PeerError(f"{member} expects {to!r} here, but this is {config.node_id}: an address is wrong")
+        raise PeerError(f"{member} tried to reach {to!r}, but reached {config.node_id}: an address is wrong")
     if member == config.node_id:
-        raise PeerError(f"it has this node's own id, {member}")
+        raise PeerError(f"the peer uses the same id as this node, {member}")
     if config.tls is not None:
         check_name(channel.writer.get_extra_info("peercert") or {}, config, member)
     channel.member, channel.standing = member, standing
 
 
 def check_name(certificate: dict[str, Any], config: RaftConfig, member: str) -> None:
-    """Raises PeerError unless the certificate names the member."""
+    """Raise PeerError unless the certificate names the member's id or host."""
     names = {name for _, name in certificate.get("subjectAltName", ())}
     host = config.address_of(member).host
     if not names & {member, host}:
         raise PeerError(
-            f"the certificate of {member} names {', '.join(sorted(names)) or 'nobody'}: it must name "
-            f"{member} or {host} among its alternative names"
+            f"the certificate of {member} is issued for {', '.join(sorted(names)) or 'no host'}: its subject "
+            f"alternative names must include {member} or {host}"
         )

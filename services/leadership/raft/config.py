@@ -1,5 +1,4 @@
-"""The configuration of one member: all members with their addresses, the credentials, and the file of the
-log."""
+"""The configuration of a raft member: member addresses, credentials and the path of the log file."""
 
 from __future__ import annotations
 
@@ -18,7 +17,7 @@ __all__ = ["Address", "RaftConfig", "TlsFiles"]
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """``host`` is a name, which is resolved again for each connection, or an IP address."""
+    """A host and port. The host is an IP address, or a name that is resolved for every connection."""
 
     host: str
     port: int
@@ -29,7 +28,8 @@ class Address:
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """PEM files. Each member's certificate names its id or its host, and ``authority`` signed all of them."""
+    """The paths of the PEM files. Each member's certificate must name its id or host, and must be signed by
+    ``authority``."""
 
     certificate: Path
     key: Path
@@ -38,10 +38,10 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaftConfig:
-    """``members`` maps each configured id, including this member's, to the address that others connect to.
+    """A raft member's settings. ``members`` maps every id, including its own, to its advertised address.
 
-    ``secret`` or ``tls`` is required unless all addresses are on loopback. Both can be used together.
-    ``second_secret`` is accepted too, and tried if the first is refused.
+    ``secret``, ``tls`` or both are required unless all addresses are loopback addresses. ``second_secret``
+    is also accepted from peers, and is tried when a peer rejects the first secret.
     """
 
     node_id: str
@@ -53,22 +53,22 @@ class RaftConfig:
     tls: TlsFiles | None = None
     timing: Timing = field(default_factory=Timing)
     snapshot_every: int = 1024  # entries
-    keep_entries: int = 1024  # before the snapshot's index, for members that are a little behind
+    keep_entries: int = 1024  # kept after a snapshot, for members that are slightly behind
 
     def __post_init__(self) -> None:
         if self.node_id not in self.members:
             raise RaftConfigurationError(
                 f"this node, {self.node_id}, is not among the raft members "
-                f"{', '.join(sorted(self.members))}: add it, on every node"
+                f"{', '.join(sorted(self.members))}: add it to the configuration of every node"
             )
         if any(len(secret) < SECRET_CHARACTERS_MIN for secret in self.secrets if secret is not None):
             raise RaftConfigurationError(
-                f"the raft secret has fewer than {SECRET_CHARACTERS_MIN} characters: it can be guessed"
+                f"the raft secret has fewer than {SECRET_CHARACTERS_MIN} characters, so it can be guessed"
             )
         if not self.is_protected and not is_loopback(self.bind.host):
             raise RaftConfigurationError(
-                f"raft does not listen at {self.bind} without TLS files or a secret: any client "
-                "could influence the election. Configure one of them, or bind to 127.0.0.1"
+                f"raft refuses to listen on {self.bind} without TLS files or a secret, because any client "
+                "could influence elections. Configure one of them, or bind to 127.0.0.1"
             )
 
     @property
@@ -77,11 +77,11 @@ class RaftConfig:
 
     @property
     def secrets(self) -> tuple[str | None, ...]:
-        """In the order in which they are tried. None stands for a connection without a secret."""
+        """Return the secrets in the order in which they are tried. None means that no secret is used."""
         return (self.secret,) if self.second_secret is None else (self.secret, self.second_secret)
 
     def address_of(self, member: str) -> Address:
-        """The id of a member that is not configured is its address. Raises ValueError."""
+        """Return a member's address, parsing its id if it is not configured. Raises ValueError."""
         if member in self.members:
             return self.members[member]
         key = InstanceKey.parse(member)

@@ -1,10 +1,10 @@
-"""Drives the consensus core with the clock, the disk and the peers, in the order that the core demands.
+"""Connects the raft core to the clock, the disk and the peers, following the core's contract.
 
-* ``leadership()`` is computed from the clock at each call, and never overlaps with another member's.
-* If the state machine cannot work now, this member applies nothing and does not lead, but still votes and
-  keeps the log. It hands the leadership over and starts no election.
-* If the disk fails, the core is discarded with everything it knew, and nothing more is sent. Each second the
-  member tries to start again from what is on the disk. ``state().error`` says what to repair.
+* ``leadership()`` checks the clock on every call, so the leases of two members never overlap.
+* While the state machine is unavailable, the member applies nothing, but still votes and stores the log. It
+  transfers leadership if it is the leader, and starts no elections.
+* If the disk fails, the core and its in-memory state are discarded, and no more messages are sent. The member
+  tries to restart from disk once a second. ``state().error`` describes the problem.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ __all__ = ["Driver"]
 _log = structlog.get_logger(__name__)
 
 _RESTART_SECONDS = 1.0
-_DISK_STALLS_SECONDS = 1.0
+_DISK_STALL_SECONDS = 1.0
 
 
 class Driver:
@@ -71,22 +71,23 @@ class Driver:
             machine, snapshot_every=config.snapshot_every, keep=config.keep_entries, wake=self._wake.set
         )
         self._machine = machine
-        self._own = OwnEnd(config, self._superseded)
+        self._own = OwnEnd(config, self._on_superseded)
         self._superseded_by = ""
-        self._unused_credentials: tuple[str, ...] = ()
+        self._credential_warnings: tuple[str, ...] = ()
         self._peers = Peers(self._own, self._receive, answer)
         self._changes = MemberChanges(self._leading_core, self._peers, clock, self._wake.set)
         self._catching_up = CatchingUp()
         self._tasks: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
-        """Raises RaftConfigurationError, but no error if the disk fails: see ``state``."""
+        """Start the member. Raises RaftConfigurationError; disk errors are reported by ``state`` instead."""
         await self._peers.start()
-        works = (self._run(), self._applier.run(), self._changes.run())
-        self._tasks = [asyncio.ensure_future(work) for work in works]
+        loops = (self._run(), self._applier.run(), self._changes.run())
+        self._tasks = [asyncio.ensure_future(loop) for loop in loops]
 
     async def stop(self) -> None:
-        """The others elect a leader as if this member had died. Call ``yield_to`` first to avoid the gap."""
+        """Stop the member. Peers treat this as a crash, so call ``yield_to`` first to avoid a period
+        without a leader."""
         self._error = "stopped"
         await cancel_and_wait(self._tasks)
         await self._peers.stop()
@@ -98,15 +99,15 @@ class Driver:
     # State
 
     def leadership(self) -> Leadership | None:
-        """The right to act as of now, or None. Its deadline is a time of ``boottime``."""
-        if self._core is None or self._failure is not None or self._blocked:
+        """Return the leader lease, or None if there is none. Its deadline uses the ``boottime`` clock."""
+        if self._core is None or self._failure is not None or self._blocked_reason:
             return None
         return self._core.leadership(self._clock())
 
     @property
     def leader(self) -> str | None:
-        """The id of the leader, as far as this member knows."""
-        return None if self._core is None or self._stall else self._core.leader
+        """Return the id of the last known leader, or None."""
+        return None if self._core is None or self._stall_reason else self._core.leader
 
     @property
     def members(self) -> frozenset[str]:
@@ -117,21 +118,21 @@ class Driver:
         return frozenset() if self._core is None else self._core.voters
 
     @property
-    def _stall(self) -> str:
-        """Why this member cannot answer now, or empty."""
+    def _stall_reason(self) -> str:
+        """Return an error message if a stalled disk write keeps this member from replying, or else ""."""
         stalls = self._clock() - self._writing_since if self._writing_since is not None else 0.0
-        if stalls <= _DISK_STALLS_SECONDS:
+        if stalls <= _DISK_STALL_SECONDS:
             return ""
-        return f"the disk of {self.config.file} hangs: it has not finished a write for {stalls:.0f} s"
+        return f"the disk holding {self.config.file} hangs: a write has been pending for {stalls:.0f} s"
 
     @property
-    def _blocked(self) -> str:
-        """Why this member must not lead, or empty."""
+    def _blocked_reason(self) -> str:
+        """Return why this member must not be the leader, or "" if it may."""
         return self._applier.blocked_reason or self._own.rival()
 
     @property
     def _problem(self) -> str:
-        return self._error or self._stall or self._blocked
+        return self._error or self._stall_reason or self._blocked_reason
 
     def state(self) -> RaftState:
         core = self._core
@@ -155,7 +156,7 @@ class Driver:
             snapshot_index=0 if core is None else core.log.snapshot.index,
             failed_commands=self._applier.failed,
             last_failures=tuple(self._applier.errors),
-            takes_part=core is not None and not self._stall,
+            takes_part=core is not None and not self._stall_reason,
             error=self._problem,
         )
 
@@ -183,21 +184,21 @@ class Driver:
         return self._peers.has_secret_mismatch
 
     def connection_problems(self) -> tuple[str, ...]:
-        """Members with a different configuration, and refused connections."""
+        """Return warnings about mismatched member lists, refused connections and unusable TLS files."""
         others = self._peers.differently_configured.items()
         lists = (f"{member} has other RaftNodes: {', '.join(sorted(theirs))}" for member, theirs in others)
-        return (*lists, *self._peers.refused, *self._unused_credentials)
+        return (*lists, *self._peers.refused, *self._credential_warnings)
 
     def _successors(self, core: Raft) -> list[str]:
-        """The members that could take over from this leader, the best first."""
+        """Return the members that could take over leadership, the most up-to-date first."""
         up = core.answering(self._clock()) & core.voters
-        able = [one for one in self.peers() if one.member in up and one.can_send and not one.is_learner]
-        return [one.member for one in sorted(able, key=lambda one: -(one.match_index or 0))]
+        able = [peer for peer in self.peers() if peer.member in up and peer.can_send and not peer.is_learner]
+        return [peer.member for peer in sorted(able, key=lambda peer: -(peer.match_index or 0))]
 
     def _leading_core(self) -> Raft | None:
         return None if self.leadership() is None else self._core
 
-    # The core, from its start to an error
+    # Main loop
 
     async def _run(self) -> None:
         while True:
@@ -207,12 +208,12 @@ class Driver:
                 problem, repairable = str(error), error.repairable
             except ConsensusError as error:
                 problem, repairable = (
-                    f"{error}. This must not happen: keep {self.config.file}, report it",
+                    f"{error}. This is a bug: keep {self.config.file} and report it",
                     False,
                 )
             self._discard_core()
             if problem != self._error:
-                _log.error("raft: this node takes no part", node=self.config.node_id, error=problem)
+                _log.error("raft: this node cannot participate", node=self.config.node_id, error=problem)
             self._error = problem
             self._announce_problem()
             with contextlib.suppress(StorageError):
@@ -222,7 +223,7 @@ class Driver:
             await asyncio.sleep(_RESTART_SECONDS)
 
     async def _run_core(self) -> None:
-        """Start from what is on the disk, then run the core until it or the disk fails."""
+        """Load the state from disk, and run the core until the core or the disk fails."""
         stored = await self._storage.open()
         core = Raft(
             self.config.node_id,
@@ -242,27 +243,27 @@ class Driver:
                 raise self._storage.outdated(core.log.last_index, self._applier.at)
             await self._check_cluster()
             if self._applier.blocked_reason:
-                self._stand_back(core)
+                self._avoid_leadership(core)
             core.set_round_trip(round_trips.allowance(1))
             core.tick(self._clock())
             ready = core.ready()
-            self._stand(core)
-            self._note_progress(core)  # the state can be read during the disk write
+            self._announce_status(core)
+            self._record_progress(core)  # state() may be called during the disk write
             if ready or not self._storage.is_cluster_saved:
-                await self._do(ready)
-            self._note_progress(core)
+                await self._process_ready(ready)
+            self._record_progress(core)
             self._report_changes()
             if ready:
                 continue
             with contextlib.suppress(asyncio.TimeoutError):
                 await wait_for(self._wake.wait(), max(0.001, core.wake_at() - self._clock()))
 
-    def _superseded(self, member: str) -> None:
+    def _on_superseded(self, member: str) -> None:
         self._superseded_by = member
         self._wake.set()
 
     async def _check_cluster(self) -> None:
-        """The cluster's id is that of its log, which the state machine knows from the first entries."""
+        """Raise StorageError if the cluster was superseded, or the store belongs to a different log."""
         if self._superseded_by:
             raise await self._storage.retire(self._superseded_by)
         log_id = self._machine.log_id if self._applier.has_begun else ""
@@ -270,7 +271,7 @@ class Driver:
         if log_id and log_id != founding_id(self._storage.cluster):
             raise self._storage.foreign_store()
 
-    def _stand(self, core: Raft) -> None:
+    def _announce_status(self, core: Raft) -> None:
         if self._storage.cluster or self._applier.has_begun or not core.log.last_index:
             standing = Standing(
                 members=core.configured,
@@ -288,15 +289,15 @@ class Driver:
         if self._own.is_ready.is_set():
             self._peers.stand(replace(self._own.standing, has_leader=False, problem=self._problem))
 
-    def _stand_back(self, core: Raft) -> None:
-        """Let another member lead, if one can."""
+    def _avoid_leadership(self, core: Raft) -> None:
+        """Transfer leadership if a successor is available, or postpone elections if not the leader."""
         if core.role is not Role.LEADER:
             core.stand_back(self._clock())
             return
         if able := self._successors(core):
             core.transfer(able[0], self._clock())
 
-    def _note_progress(self, core: Raft) -> None:
+    def _record_progress(self, core: Raft) -> None:
         if core.leader is not None:
             committed = core.commit_index if core.role is Role.LEADER else core.leader_commit
             self._catching_up.note(self._applier.at, committed, self._clock())
@@ -320,8 +321,8 @@ class Driver:
             self._reported = state
             self._changed()
 
-    async def _do(self, ready: Ready) -> None:
-        """In the order of the contract in ``services.leadership.consensus.core``."""
+    async def _process_ready(self, ready: Ready) -> None:
+        """Persist, send and apply, in the order required by ``services.leadership.consensus.core``."""
         if ready.persist or not self._storage.is_cluster_saved:
             self._writing_since = self._clock()
             try:
@@ -346,15 +347,15 @@ class Driver:
         if core is None:
             return
         now = self._clock()
-        if self._stall:
+        if self._stall_reason:
             if not self._own.standing.problem:
                 self._announce_problem()
-            return  # the answers would only pile up
+            return  # replies would only accumulate until the write finishes
         if not self._storage.cluster and isinstance(message, AppendEntries | InstallSnapshot):
             self._storage.cluster = (self._peers.standing_of(sender) or Standing()).cluster
         try:
             core.step(sender, message, now)
-            self._stand(core)
+            self._announce_status(core)
         except ConsensusError as error:
             self._failure = error
         self._wake.set()

@@ -1,14 +1,13 @@
-"""The errors of raft. Each says what failed and what to do::
+"""Raft errors. Each message says what failed and what to do::
 
 RaftError
-|-- RaftConfigurationError   the configuration can never work
-|-- StorageError             the file of the log is missing, full, corrupt or another member's
-|-- MachineUnavailableError  the state machine cannot work now: nothing was done, raft tries again
-|-- PeerError                a connection was refused or broken; raft connects again by itself
-|-- NotLeadingError          another member leads: nothing was done
-|-- BusyError                too many commands are waiting: nothing was done
-|-- ProposalLostError        another leader's entry has replaced this one: it was not done, and never will
-  be
+|-- RaftConfigurationError   the configuration is invalid
+|-- StorageError             the log file is missing, corrupt or another member's, or the disk is full
+|-- MachineUnavailableError  the state machine is temporarily unavailable; nothing changed, and raft retries
+|-- PeerError                a connection was refused or lost; raft reconnects automatically
+|-- NotLeadingError          this member is not the leader; nothing changed
+|-- BusyError                too many commands are pending; nothing changed
+|-- ProposalLostError        another leader overwrote the entry, so the command will never be applied
 |-- CommitUnconfirmedError   the command may or may not be committed
 `-- CommandFailedError       the command was committed, but could not be applied; it is not retried
 """
@@ -32,16 +31,16 @@ __all__ = [
 
 
 class RaftError(Exception):
-    """``str(error)`` is for people."""
+    """Base class of raft errors. The message is suitable for showing to users."""
 
 
 class RaftConfigurationError(RaftError):
-    """Settings that contradict each other, or that would be unsafe."""
+    """The raft settings are contradictory or unsafe."""
 
 
 class StorageError(RaftError):
-    """The member neither votes nor answers until this is repaired. If not ``repairable``, it also needs a
-    restart."""
+    """The log file is unusable. The member neither votes nor replies until the problem is fixed, and also
+    needs a restart if ``repairable`` is false."""
 
     def __init__(self, message: str, *, repairable: bool = True) -> None:
         super().__init__(message)
@@ -49,19 +48,19 @@ class StorageError(RaftError):
 
 
 class MachineUnavailableError(RaftError):
-    """The cause affects only this member, like a full disk, so no entry may be skipped because of it."""
+    """A local problem, such as a full disk, blocks the state machine. The entry must not be skipped."""
 
 
 class PeerError(RaftError):
-    """One connection to or from one peer."""
+    """A connection to or from a peer failed."""
 
 
 class OtherSecretError(PeerError):
-    """The handshake failed in the way that a different secret would cause."""
+    """The handshake failed in a way that suggests that the peer uses a different secret."""
 
 
 class NotAdmittedError(PeerError):
-    """``member`` has authenticated, but does not belong to this cluster."""
+    """The peer ``member`` authenticated successfully, but does not belong to this cluster."""
 
     def __init__(self, member: str, reason: str) -> None:
         super().__init__(reason)
@@ -69,26 +68,28 @@ class NotAdmittedError(PeerError):
 
 
 class NotLeadingError(RaftError):
-    """Send the command to ``leader`` instead, if there is one."""
+    """This member is not the leader. Send the command to ``leader`` instead, if one is known."""
 
     def __init__(self, leader: str | None) -> None:
         super().__init__(
-            "there is no raft leader now, try again" if leader is None else f"the raft leader is {leader}"
+            "there is currently no raft leader, try again"
+            if leader is None
+            else f"the raft leader is {leader}"
         )
         self.leader = leader
 
 
 class BusyError(RaftError):
-    """Try again later."""
+    """Too many commands are pending. Try again later."""
 
 
 class ProposalLostError(RaftError):
-    """Propose the command again, if it is still wanted."""
+    """Another leader overwrote the entry. The command can safely be proposed again."""
 
 
 class CommitUnconfirmedError(RaftError):
-    """Check the state before proposing the command again."""
+    """The outcome of the command is unknown. Check the state before proposing it again."""
 
 
 class CommandFailedError(RaftError):
-    """The same on every member, if the state machine is deterministic."""
+    """A committed command failed. With a deterministic state machine, it fails on every member."""

@@ -1,7 +1,7 @@
-"""The configuration of a raft member, and of a node's HTTP address, from the settings.
+"""Builds the raft configuration and the node's HTTP address from the settings.
 
-The id of a member is its entry in ``RaftNodes``, with a port. It stays the same when the host gets another
-address: names are resolved again for each connection.
+A member's id is its entry in ``RaftNodes``, including the port. The id survives a change of IP address,
+because host names are resolved for every connection.
 """
 
 from __future__ import annotations
@@ -19,16 +19,15 @@ from services.model.keys import InstanceKey
 __all__ = ["http_uri", "member_id", "raft_config", "shared_http_uri"]
 
 _TIMING = Timing(heartbeat=0.1, election_min=0.6, election_max=1.1)
-"""A dead leader is replaced within about a second; a process that gets no processor for half of one still
-leads."""
+"""A dead leader is replaced in about a second, but a leader survives half a second of CPU starvation."""
 _LOG_FILE = "orchestray-raft.db"
-_ANY = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - the addresses that name no interface
+_WILDCARD_HOSTS = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - only compared, never bound
 
 
 def raft_config(settings: Settings) -> RaftConfig:
-    """Raises RaftConfigurationError if they can never work."""
+    """Build the raft configuration. Raises RaftConfigurationError if the settings are invalid."""
     configured = [str(_address(member)) for member in raft_members(settings)]
-    members = _with_released_changes(Path(settings.RaftDataDir), configured)
+    members = _apply_legacy_members_file(Path(settings.RaftDataDir), configured)
     tls = (settings.RaftSSLCertFile, settings.RaftSSLPrivateKeyFile, settings.RaftSSLCAFile)
     return RaftConfig(
         node_id=str(_address(raft_self(settings))),
@@ -43,12 +42,12 @@ def raft_config(settings: Settings) -> RaftConfig:
 
 
 def member_id(settings: Settings, text: str) -> str:
-    """The id of the member with that address, which may lack its port. Raises InvalidInstanceKeyError."""
+    """Return the member id for an address with an optional port. Raises InvalidInstanceKeyError."""
     return str(_address(InstanceKey.parse(text, settings.DefaultRaftPort)))
 
 
-def _with_released_changes(folder: Path, configured: list[str]) -> list[str]:
-    """Earlier releases kept requested changes of the members in a file, valid until RaftNodes changed."""
+def _apply_legacy_members_file(folder: Path, configured: list[str]) -> list[str]:
+    """Return the members from the ``members.json`` of an earlier release, unless RaftNodes has changed."""
     file = folder / "members.json"
     try:
         kept = json.loads(file.read_text())
@@ -66,8 +65,8 @@ def _with_released_changes(folder: Path, configured: list[str]) -> list[str]:
 
 
 def http_uri(settings: Settings) -> str:
-    """The address at which other nodes reach this one's HTTP interface: ``HTTPAdvertise``, or else the host
-    of the raft member with the port of ``ListenAddress``."""
+    """Return the URI at which other nodes reach this node's HTTP API: ``HTTPAdvertise`` if set, or else the
+    raft host with the port of ``ListenAddress``."""
     if settings.HTTPAdvertise:
         return settings.HTTPAdvertise
     _, port = settings.listen_endpoint
@@ -76,13 +75,13 @@ def http_uri(settings: Settings) -> str:
 
 
 def shared_http_uri(settings: Settings, hostname: str) -> str:
-    """The same without raft: ``HTTPAdvertise``, or else the listening address, or this host's name if the
-    node listens on all interfaces."""
+    """Return this node's HTTP URI in a setup without raft: ``HTTPAdvertise`` if set, or else the listen
+    address, with ``hostname`` in place of a wildcard host."""
     if settings.HTTPAdvertise:
         return settings.HTTPAdvertise
     host, port = settings.listen_endpoint
     scheme = "https" if settings.UseSSL else "http"
-    return f"{scheme}://{Address(hostname if host in _ANY else host, port)}"
+    return f"{scheme}://{Address(hostname if host in _WILDCARD_HOSTS else host, port)}"
 
 
 def _address(key: InstanceKey) -> Address:

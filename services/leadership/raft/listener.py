@@ -1,8 +1,8 @@
-"""Incoming connections of a raft member. They are used once the other side has authenticated.
+"""Accepts and authenticates incoming raft connections.
 
-The number of unauthenticated connections and their time are limited, including the TLS handshake. Refused
-connections are reported to the operator for a minute, with the reason: a different secret, or a member that
-is not in this node's configuration.
+Unauthenticated connections are limited in number and in duration, including the TLS handshake. A refused
+connection is reported to the operator for one minute, with the reason, such as a different secret or a member
+that is missing from this node's configuration.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _UNAUTHENTICATED_MAX = 32
 _BACKLOG = 64
 _REFUSED_MAX = 8
 _REFUSED_SECONDS = 60.0
-_ACCEPT_AGAIN_SECONDS = 0.2
+_ACCEPT_RETRY_SECONDS = 0.2
 
 Receive = Callable[[Channel], Awaitable[None]]
 
@@ -51,11 +51,11 @@ class _RefusedConnection(NamedTuple):
 
 
 class Listener:
-    """``receive`` reads from each admitted connection until it ends."""
+    """Listens on the raft port, and runs ``receive`` on each admitted connection until it closes."""
 
     def __init__(self, own: OwnEnd, receive: Receive) -> None:
         self.channels: dict[str, Channel] = {}
-        """By member."""
+        """The admitted connections, keyed by member id."""
         self._own, self._receive = own, receive
         self._sockets: list[socket.socket] = []
         self._tasks = TaskSet()
@@ -63,31 +63,31 @@ class Listener:
         self._refused: dict[str, _RefusedConnection] = {}
 
     async def start(self) -> None:
-        """Raises RaftConfigurationError if the address cannot be used."""
+        """Start listening. Raises RaftConfigurationError if the address cannot be bound."""
         bind = self._own.config.bind
         try:
-            self._sockets = await _listening(bind.host, bind.port)
+            self._sockets = await _open_sockets(bind.host, bind.port)
         except OSError as error:
-            raise RaftConfigurationError(f"raft cannot listen at {bind}: {error}") from error
-        for one in self._sockets:
-            self._spawn(self._accept_all(one))
+            raise RaftConfigurationError(f"raft cannot listen on {bind}: {error}") from error
+        for sock in self._sockets:
+            self._spawn(self._accept_loop(sock))
 
     async def stop(self) -> None:
         await cancel_and_wait(self._tasks)
-        for one in self._sockets:
-            one.close()
+        for sock in self._sockets:
+            sock.close()
 
     @property
     def has_refused_secret(self) -> bool:
-        """Whether a recent connection was refused because it uses a different secret."""
+        """Return whether a connection was recently refused because the peer uses a different secret."""
         oldest = boottime() - _REFUSED_SECONDS
         return any(refusal.has_other_secret and refusal.at > oldest for refusal in self._refused.values())
 
     @property
     def refused(self) -> tuple[str, ...]:
-        """Recently refused connections, with the reason."""
+        """Return a message with the reason for each recently refused connection."""
         oldest = boottime() - _REFUSED_SECONDS
-        self._refused = {host: one for host, one in self._refused.items() if one.at > oldest}
+        self._refused = {host: refusal for host, refusal in self._refused.items() if refusal.at > oldest}
         return tuple(
             f"refused a raft connection from {host}: {refusal.reason}"
             for host, refusal in sorted(self._refused.items())
@@ -96,17 +96,17 @@ class Listener:
     def _spawn(self, work: Awaitable[None]) -> asyncio.Task[None]:
         return self._tasks.start(work)
 
-    async def _accept_all(self, listening: socket.socket) -> None:
+    async def _accept_loop(self, listening: socket.socket) -> None:
         await self._own.is_ready.wait()
         while True:
             try:
-                await _readable(listening)
+                await _wait_readable(listening)
                 connection, address = listening.accept()
             except BlockingIOError:
                 continue
-            except OSError as error:  # no more file descriptors, or it was closed already
-                _log.warning("raft: a connection is not accepted", reason=str(error))
-                await asyncio.sleep(_ACCEPT_AGAIN_SECONDS)
+            except OSError as error:  # out of file descriptors, or the connection is already closed
+                _log.warning("raft: cannot accept a connection", reason=str(error))
+                await asyncio.sleep(_ACCEPT_RETRY_SECONDS)
                 continue
             if self._unauthenticated >= _UNAUTHENTICATED_MAX:
                 connection.close()
@@ -124,16 +124,16 @@ class Listener:
                 seconds = HANDSHAKE_SECONDS + round_trips.allowance(4, host)
                 channel = await wait_for(self._authenticate(connection), seconds, release=Channel.abort)
             except asyncio.TimeoutError:
-                raise PeerError("it did not authenticate in time") from None
+                raise PeerError("the peer did not authenticate in time") from None
             finally:
                 self._unauthenticated -= 1
             self._replace_channel(channel, host)
             await self._receive(channel)
         except (PeerError, OSError) as error:
             if channel is None:
-                self._note_refusal(error.member if isinstance(error, NotAdmittedError) else host, error)
+                self._record_refusal(error.member if isinstance(error, NotAdmittedError) else host, error)
             else:
-                _log.info("raft: a connection ended", member=channel.member, error=str(error))
+                _log.info("raft: connection closed", member=channel.member, error=str(error))
         finally:
             if channel is not None:
                 channel.abort()
@@ -156,7 +156,7 @@ class Listener:
             await accept(channel, self._own.config, self._own.standing)
             self._own.admit(channel)
         except NotAdmittedError:
-            channel.writer.close()  # it still gets this node's standing, which explains the refusal
+            channel.writer.close()  # flush this node's status, so that the peer can explain the refusal
             raise
         except BaseException:
             channel.abort()
@@ -166,13 +166,13 @@ class Listener:
     def _replace_channel(self, channel: Channel, host: str) -> None:
         self._refused.pop(channel.member, None)
         if host in self._refused and boottime() - self._refused[host].at < HANDSHAKE_SECONDS:
-            del self._refused[host]  # it has tried its other secret
+            del self._refused[host]  # the peer succeeded with its second secret
         before = self.channels.get(channel.member)
         if before is not None:
-            before.abort()  # the member has connected again
+            before.abort()  # the member has reconnected
         self.channels[channel.member] = channel
 
-    def _note_refusal(self, host: str, error: Exception) -> None:
+    def _record_refusal(self, host: str, error: Exception) -> None:
         known, why = self._refused.pop(host, None), str(error)
         if known is None or known.reason != why:
             _log.warning("raft: a connection was refused", host=host, reason=why)
@@ -181,35 +181,35 @@ class Listener:
         self._refused[host] = _RefusedConnection(boottime(), why, isinstance(error, OtherSecretError))
 
 
-async def _listening(host: str, port: int) -> list[socket.socket]:
-    """One listening socket for each address of the host. Raises OSError."""
+async def _open_sockets(host: str, port: int) -> list[socket.socket]:
+    """Open a listening socket on each address of the host. Raises OSError."""
     with contextlib.ExitStack() as opened:
         sockets = []
-        for family, address in await _addresses(host, port):
-            one = opened.enter_context(socket.socket(family, socket.SOCK_STREAM))
-            one.setblocking(False)
-            one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        for family, address in await _resolve_bind_addresses(host, port):
+            sock = opened.enter_context(socket.socket(family, socket.SOCK_STREAM))
+            sock.setblocking(False)
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             if family == socket.AF_INET6:
-                one.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-            one.bind(address)
-            one.listen(_BACKLOG)
-            sockets.append(one)
-        opened.pop_all()  # they stay open
+                sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+            sock.bind(address)
+            sock.listen(_BACKLOG)
+            sockets.append(sock)
+        opened.pop_all()  # keep the sockets open
         return sockets
 
 
-async def _addresses(host: str, port: int) -> list[tuple[int, Any]]:
+async def _resolve_bind_addresses(host: str, port: int) -> list[tuple[int, Any]]:
     try:
-        number = ipaddress.ip_address(host)
+        ip = ipaddress.ip_address(host)
     except ValueError:
         loop = asyncio.get_running_loop()
-        found = await loop.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-        return list(dict.fromkeys((family, address) for family, _, _, _, address in found))
-    return [(socket.AF_INET if number.version == 4 else socket.AF_INET6, (host, port))]
+        infos = await loop.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        return list(dict.fromkeys((family, address) for family, _, _, _, address in infos))
+    return [(socket.AF_INET if ip.version == 4 else socket.AF_INET6, (host, port))]
 
 
-async def _readable(listening: socket.socket) -> None:
-    """``sock_accept`` would lose a connection that arrives together with a cancellation."""
+async def _wait_readable(listening: socket.socket) -> None:
+    """Wait for a connection. ``sock_accept`` would lose one that arrives just as the task is cancelled."""
     loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
     loop.add_reader(listening, is_readable.set)
     try:
@@ -219,5 +219,5 @@ async def _readable(listening: socket.socket) -> None:
 
 
 def _close_if_cancelled(connection: socket.socket, task: asyncio.Task[None]) -> None:
-    if task.cancelled():  # perhaps before it began
+    if task.cancelled():  # the task may never have started
         connection.close()

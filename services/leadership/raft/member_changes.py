@@ -1,4 +1,4 @@
-"""Changes the members of a running cluster: on request, or because all of them have another ``RaftNodes``."""
+"""Changes the membership of a running cluster, on request or after ``RaftNodes`` changes on all nodes."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from services.leadership.raft.peers import Peers
 __all__ = ["MEMBERS_QUERY", "MemberChanges", "members_reply", "why_not_change"]
 
 MEMBERS_QUERY = b'{"ask":"members"}'
-"""The first release does not answer it, so no list of voters is written to a log that it must read."""
-_ANSWER_SECONDS = 1.0
+"""Asks for a peer's member list. The first release never replies, so it is never sent a voter list."""
+_REPLY_SECONDS = 1.0
 _STEP_SECONDS = 0.1
-_UNANIMITY_SECONDS = 0.5
-_TURN_SECONDS = 3.0
+_AGREEMENT_RETRY_SECONDS = 0.5
+_PREVIOUS_CHANGE_SECONDS = 3.0
 
 
 def members_reply(members: Members) -> bytes:
@@ -30,31 +30,32 @@ def members_reply(members: Members) -> bytes:
 
 
 def why_not_change(members: Members, voters: Members, up: Members, wanted: Members) -> str:
-    """Explain how adding or removing one member would endanger the quorum. Return "" if it would not.
+    """Return why adding or removing one member would endanger the quorum, or "" if the change is safe.
 
-    ``up`` are the members that answer the leader and can vote.
+    ``up`` contains the members that are in contact with the leader and able to vote.
     """
     if wanted - members:
         if missing := sorted(members - (up & voters)):
             return (
-                f"{', '.join(missing)} cannot vote now, and a new member needs the answer of every other: "
-                f"wait or start it, or run `orchestray raft remove {missing[0]}` first"
+                f"{', '.join(missing)} cannot vote, and a new member needs a reply from every member: "
+                f"wait, start the node, or run `orchestray raft remove {missing[0]}` first"
             )
         return ""
     staying = voters & wanted
     if not staying:
-        return "it is the last member that votes"
+        return "it is the last voting member"
     if len(staying & up) < majority(len(staying)):
         missing = sorted(staying - up)
         return (
-            f"only {len(staying & up)} of the remaining {len(staying)} voters would be up, which is no "
+            f"only {len(staying & up)} of the remaining {len(staying)} voters would be up, leaving no "
             f"majority: start {', '.join(missing)}, or run `orchestray raft remove {missing[0]}` first"
         )
     return ""
 
 
 class MemberChanges:
-    """``leading`` returns the core while this member may act. ``wake`` has it persist and send."""
+    """Performs membership changes. ``leading`` returns the core while this member holds the leader lease, and
+    ``wake`` makes the driver persist and send new entries."""
 
     def __init__(
         self,
@@ -66,15 +67,15 @@ class MemberChanges:
         self._leading, self._peers, self._clock, self._wake = leading, peers, clock, wake
 
     async def run(self) -> None:
-        """Record the members once all agree on them, and move the voters towards them."""
+        """Write the member list to the log once all members agree on it, and adjust the voters to match."""
         while True:
             await asyncio.sleep(_STEP_SECONDS)
             core = self._leading()
             if core is None or (core.are_members_recorded and not core.wants_other_voters):
                 continue
             members = core.configured
-            if not core.are_members_recorded and not await self._is_unanimous(core):
-                await asyncio.sleep(_UNANIMITY_SECONDS)
+            if not core.are_members_recorded and not await self._all_members_agree(core):
+                await asyncio.sleep(_AGREEMENT_RETRY_SECONDS)
                 continue
             with contextlib.suppress(CoreNotLeadingError):
                 if core.are_members_recorded or self.outdated(members, core):
@@ -84,18 +85,18 @@ class MemberChanges:
             self._wake()
 
     def outdated(self, members: Members, core: Raft) -> list[str]:
-        """Return the members that are not known to understand a list of members."""
+        """Return the members that are not known to support member lists in the log."""
         if core.members_stamp > (0, 0):
             return []
         standings = {name: self._peers.standing_of(name) for name in sorted(members - {core.node_id})}
-        return [name for name, one in standings.items() if one is None or one.protocol < PROTOCOL]
+        return [name for name, status in standings.items() if status is None or status.protocol < PROTOCOL]
 
-    async def _is_unanimous(self, core: Raft) -> bool:
+    async def _all_members_agree(self, core: Raft) -> bool:
         members, same = core.configured, {core.node_id}
         if self._peers.differently_configured.keys() & members:
             return False
         if self.outdated(members, core) and not core.wants_other_voters:
-            return False  # there is nothing to write that all of them could read
+            return False  # there is no change that every member could read
         expected = members_reply(members)
 
         def compare(member: str, reply: bytes) -> bool:
@@ -104,12 +105,12 @@ class MemberChanges:
             return reply != expected
 
         await self._peers.queries.send(
-            members - same, MEMBERS_QUERY, seconds=_ANSWER_SECONDS, on_reply=compare
+            members - same, MEMBERS_QUERY, seconds=_REPLY_SECONDS, on_reply=compare
         )
         return same == members
 
     def wanted(self, member: str, *, is_member: bool) -> Members | None:
-        """Return the members after a change, or None if there is nothing to do. Raises RaftError."""
+        """Return the member list after a change, or None if it is the same. Raises RaftError if unsafe."""
         core = self._core()
         members = core.log.member_history.newest[1] or core.configured
         wanted = members | {member} if is_member else members - {member}
@@ -118,24 +119,24 @@ class MemberChanges:
         unable = {
             name
             for name in members
-            if (one := self._peers.standing_of(name)) and (one.is_learner or one.problem)
+            if (status := self._peers.standing_of(name)) and (status.is_learner or status.problem)
         }
         why = why_not_change(members, core.voters, core.answering(self._clock()) - unable, wanted)
         if not why and (old := self.outdated(wanted & members, core)):
             why = f"{', '.join(old)} is down or runs an earlier release: upgrade it first, or edit RaftNodes"
         if why:
-            raise RaftError(f"{member} is not {'added' if is_member else 'removed'}: {why}")
+            raise RaftError(f"{member} was not {'added' if is_member else 'removed'}: {why}")
         return wanted
 
     async def append(self, member: str, *, is_member: bool) -> Entry | None:
-        """Append the changed list, unless it is the same. The member must not be this one."""
-        deadline = self._clock() + _TURN_SECONDS
+        """Append the new member list to the log, if it differs. The leader must not remove itself."""
+        deadline = self._clock() + _PREVIOUS_CHANGE_SECONDS
         while (wanted := self.wanted(member, is_member=is_member)) is not None:
             entry = self._core().record_members(wanted, self._clock(), leaving="" if is_member else member)
             if entry is not None:
                 return entry
             if self._clock() > deadline:
-                raise RaftError("the previous change of members is not committed yet: try again")
+                raise RaftError("the previous membership change is not committed yet: try again")
             await asyncio.sleep(_STEP_SECONDS)
         return None
 

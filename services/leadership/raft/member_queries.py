@@ -1,8 +1,8 @@
-"""Queries between members, outside the log: the current state of a member.
+"""Queries that ask other members for their current state, bypassing the log.
 
-A query goes out on the connection that this member opened, its reply comes on the one that it accepted. Both
-are authenticated, so only members that are connected both ways take part. Nothing is stored or repeated: a
-late reply is dropped.
+A query is sent on the outgoing connection, and the reply arrives on the incoming one. Both are authenticated,
+and only members connected in both directions can reply. Queries are neither stored nor retried, and late
+replies are dropped.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from services.leadership.raft.errors import PeerError
 __all__ = ["QUERY", "REPLY", "MemberQueries", "QueryHandler", "refuse_queries"]
 
 QUERY, REPLY = b"\2", b"\3"
-"""Kinds of frames, beside those in ``peers``."""
+"""The frame types for queries and replies. See ``peers`` for the other types."""
 
 _BYTES_MAX = 16 * 1024
-_ANSWERING_MAX = 16
-_ANSWER_SECONDS = 2.0 + round_trips.LOGIN * round_trips.SECONDS_MAX  # an answer may need a distant login
+_CONCURRENT_QUERIES_MAX = 16
+_ANSWER_SECONDS = 2.0 + round_trips.LOGIN * round_trips.SECONDS_MAX  # allows for a login to a distant server
 _log = structlog.get_logger(__name__)
 
 QueryHandler = Callable[[bytes], Awaitable[bytes]]
@@ -35,23 +35,23 @@ QueryHandler = Callable[[bytes], Awaitable[bytes]]
 
 
 async def refuse_queries(query: bytes) -> bytes:
-    raise PeerError("this member answers no queries")
+    raise PeerError("this member does not accept queries")
 
 
 class MemberQueries:
-    """``send`` sends a frame to a member and returns whether it is connected."""
+    """Sends and answers queries. ``send`` queues a frame for a member and returns whether it is connected."""
 
     def __init__(self, send: Callable[[str, bytes], bool], answer: QueryHandler) -> None:
         self._send, self._answer = send, answer
-        self._numbers = itertools.count(secrets.randbits(48))  # replies to an earlier run do not match
+        self._numbers = itertools.count(secrets.randbits(48))  # must not match replies from before a restart
         self._pending: dict[int, asyncio.Queue[tuple[str, bytes]]] = {}
         self._answering = TaskSet()
 
     async def send(
         self, members: Iterable[str], query: bytes, *, seconds: float, on_reply: Callable[[str, bytes], bool]
     ) -> None:
-        """Pass each reply to ``on_reply``, until this returns True, all members have replied, or the time is
-        up."""
+        """Send a query to ``members``, and pass each reply to ``on_reply``. Stop when the callback returns
+        True, all members have replied, or the timeout expires."""
         number, replies = next(self._numbers), asyncio.Queue[tuple[str, bytes]]()
         self._pending[number] = replies
         frame = QUERY + bytes(msgpack.packb([number, query]))
@@ -72,29 +72,29 @@ class MemberQueries:
             del self._pending[number]
 
     def received(self, sender: str, kind: bytes, data: bytes) -> None:
-        """Handle a frame of either kind. Raises PeerError if it is malformed."""
+        """Handle a query or reply frame. Raises PeerError if it is malformed."""
         try:
             number, content = msgpack.unpackb(data)
             is_valid = type(number) is int and type(content) is bytes and len(content) <= _BYTES_MAX
         except (ValueError, TypeError, msgpack.UnpackException) as error:
-            raise PeerError("a malformed query or reply") from error
+            raise PeerError("received a malformed query or reply") from error
         if not is_valid:
-            raise PeerError("a malformed query or reply")
+            raise PeerError("received a malformed query or reply")
         if kind == QUERY:
             self._handle(sender, number, content)
         elif number in self._pending:
             self._pending[number].put_nowait((sender, content))
 
     def _handle(self, sender: str, number: int, query: bytes) -> None:
-        if len(self._answering) >= _ANSWERING_MAX:
-            return  # to the sender this is a member that does not reply
+        if len(self._answering) >= _CONCURRENT_QUERIES_MAX:
+            return  # the sender will time out
         self._answering.start(self._reply(sender, number, query))
 
     async def _reply(self, sender: str, number: int, query: bytes) -> None:
         try:
             reply = await wait_for(self._answer(query), _ANSWER_SECONDS)
-        except Exception as error:  # no reply is better than a guess
-            _log.warning("raft: a query is not answered", member=sender, reason=repr(error))
+        except Exception as error:  # send no reply rather than a guess
+            _log.warning("raft: failed to answer a query", member=sender, reason=repr(error))
             return
         self._send(sender, REPLY + bytes(msgpack.packb([number, reply])))
 

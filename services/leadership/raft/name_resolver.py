@@ -1,8 +1,7 @@
-"""Resolves the host name of another member, again for each connection.
+"""Resolves a peer's host name before every connection attempt.
 
-A name server that hangs blocks a thread for ten seconds and more, and cannot be interrupted. So each member
-has a thread of its own, with one query at a time: it delays no other member, and nothing else that needs a
-thread.
+An unresponsive DNS server blocks a thread for ten seconds or more, and the lookup cannot be interrupted. Each
+peer therefore has a dedicated thread that runs one lookup at a time, so that it cannot delay any other work.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ _ADDRESSES_MAX = 4
 
 
 class NameResolver:
-    """``error`` is why the last query failed, or empty."""
+    """Resolves one host name. ``error`` describes why the last lookup failed, and is empty after success."""
 
     def __init__(self, address: Address) -> None:
         self._address = address
@@ -31,8 +30,8 @@ class NameResolver:
         self.error = ""
 
     async def addresses(self) -> tuple[str, ...]:
-        """At most four IP addresses. If the query fails, those of the last answer: the process there has to
-        authenticate anyway. Raises PeerError if there has never been an answer.
+        """Return up to four IP addresses. If the lookup fails, return the previous result, which is safe
+        because the peer must still authenticate. Raises PeerError if no lookup has ever succeeded.
         """
         if self._pending is None:
             self._pending = asyncio.get_running_loop().run_in_executor(self._thread, self._resolve)
@@ -55,9 +54,9 @@ class NameResolver:
         return self._known
 
     def _resolve(self) -> tuple[str, ...]:
-        found = socket.getaddrinfo(self._address.host, self._address.port, type=socket.SOCK_STREAM)
-        return tuple(dict.fromkeys(str(address[0]) for *_, address in found))[:_ADDRESSES_MAX]
+        infos = socket.getaddrinfo(self._address.host, self._address.port, type=socket.SOCK_STREAM)
+        return tuple(dict.fromkeys(str(address[0]) for *_, address in infos))[:_ADDRESSES_MAX]
 
     def end(self) -> None:
-        """Release the thread. Call nothing afterwards."""
+        """Shut down the lookup thread. The resolver cannot be used afterwards."""
         self._thread.shutdown(wait=False)

@@ -1,4 +1,4 @@
-"""What all connections of one member share: its credentials and its standing, which change while it runs."""
+"""The credentials and announced status that a member's connections share. Both can change at runtime."""
 
 from __future__ import annotations
 
@@ -20,25 +20,25 @@ _RIVAL_SECONDS = 5.0
 
 
 class OwnEnd:
-    """``superseded`` is called with a member that has recovered this cluster without this member.
+    """The local side of all raft connections. Raises RaftConfigurationError if the TLS files are unusable.
 
-    Raises RaftConfigurationError for unusable TLS files.
+    ``superseded`` is called with the id of any peer that has run disaster recovery without this member.
     """
 
     def __init__(self, config: RaftConfig, superseded: Callable[[str], None] = lambda member: None) -> None:
         self.config = config
         self.standing = Standing(members=frozenset(config.members), protocol=PROTOCOL)
         self.is_ready = asyncio.Event()
-        """Set once ``standing`` comes from the log. No connection is made before."""
+        """Set once ``standing`` has been loaded from the log. No connections are made until then."""
         self.server_context, self.client_context = tls_contexts(config.tls)
-        self._tls_material = _material(config.tls)
-        self._superseded = superseded
+        self._tls_material = _read_tls_files(config.tls)
+        self._on_superseded = superseded
         self.refused: dict[str, tuple[float, Standing]] = {}
-        """When each configured or former member was last refused, and with which standing."""
+        """The time and the announced status of the last refusal of each configured or former member."""
 
     def use_credentials(self, config: RaftConfig) -> bool:
-        """Take over secrets and TLS files, and return whether they have changed."""
-        material = _material(config.tls)
+        """Load the secrets and TLS files from ``config``, and return whether they have changed."""
+        material = _read_tls_files(config.tls)
         if (config.secrets, material) == (self.config.secrets, self._tls_material):
             return False
         self.server_context, self.client_context = verified_tls_contexts(config)
@@ -52,39 +52,39 @@ class OwnEnd:
         return refusal(self.config.node_id, self.standing, channel.member, channel.standing)
 
     def admit(self, channel: Channel) -> None:
-        """Raises NotAdmittedError unless the authenticated member belongs to this cluster."""
+        """Raise NotAdmittedError unless the authenticated peer belongs to this cluster."""
         if supersedes(channel.member, channel.standing, self.standing):
-            self._superseded(channel.member)
+            self._on_superseded(channel.member)
         if reason := self.refusal(channel):
             self.refused[channel.member] = boottime(), channel.standing
             raise NotAdmittedError(channel.member, reason)
 
     def rival(self) -> str:
-        """Describe a working cluster for which this member must stand back. Return "" if there is none."""
+        """Return an error message if this member must yield to another working cluster, or else ""."""
         me, oldest = self.config.node_id, boottime() - _RIVAL_SECONDS
         for member, (at, theirs) in self.refused.items():
             if at > oldest and member in self.config.members and must_yield(me, self.standing, theirs):
                 return (
-                    f"{member} is in another working raft cluster, so this node does not lead: stop the "
-                    "nodes with the obsolete log, empty their RaftDataDir, and run `orchestray raft add`"
+                    f"{member} is in another working raft cluster, so this node cannot be the leader: stop "
+                    "the nodes with the obsolete log, empty their RaftDataDir, and run `orchestray raft add`"
                 )
         return ""
 
 
-def _material(files: TlsFiles | None) -> tuple[bytes, ...]:
+def _read_tls_files(files: TlsFiles | None) -> tuple[bytes, ...]:
     try:
         return tuple(file.read_bytes() for file in astuple(files)) if files is not None else ()
     except OSError as error:
-        raise RaftConfigurationError(f"a TLS file of raft cannot be read: {error}") from error
+        raise RaftConfigurationError(f"cannot read a raft TLS file: {error}") from error
 
 
 def verified_tls_contexts(config: RaftConfig) -> tuple[ssl.SSLContext | None, ssl.SSLContext | None]:
-    """As ``tls_contexts``, if this member would accept its own certificate."""
+    """Create the TLS contexts, and verify that this member would accept its own certificate."""
     server, client = tls_contexts(config.tls)
     if config.tls is None or server is None or client is None:
         return None, None
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
-    ends = client.wrap_bio(back, there), server.wrap_bio(there, back, server_side=True)
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = client.wrap_bio(to_client, to_server), server.wrap_bio(to_server, to_client, server_side=True)
     try:
         for end in ends * 2:
             with contextlib.suppress(ssl.SSLWantReadError):
@@ -99,7 +99,7 @@ def verified_tls_contexts(config: RaftConfig) -> tuple[ssl.SSLContext | None, ss
 
 
 def tls_contexts(files: TlsFiles | None) -> tuple[ssl.SSLContext | None, ssl.SSLContext | None]:
-    """For incoming and outgoing connections. ``channel`` checks which member the certificate names."""
+    """Create the server and client TLS contexts. The name in the certificate is checked by ``channel``."""
     if files is None:
         return None, None
     contexts = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -112,7 +112,7 @@ def tls_contexts(files: TlsFiles | None) -> tuple[ssl.SSLContext | None, ssl.SSL
             context.load_verify_locations(files.authority)
         except (OSError, ssl.SSLError) as error:
             raise RaftConfigurationError(
-                f"the TLS files of raft, {files.certificate}, {files.key} and {files.authority}, "
-                f"cannot be used: {error}"
+                f"cannot load the raft TLS files {files.certificate}, {files.key} and {files.authority}: "
+                f"{error}"
             ) from error
     return contexts

@@ -1,8 +1,8 @@
-"""The outgoing connection to one other member.
+"""The outgoing connection to one peer.
 
-Everything has a limit: the queue of messages (the oldest are dropped; raft sends them again), the size of a
-message, the time of a handshake and of a write, the number of incoming connections. A long message is sent in
-parts, and shorter ones pass between them: a snapshot delays no heartbeat.
+The send queue, message size, handshake time, write time and number of incoming connections are all bounded.
+When the queue is full, the oldest messages are dropped, and raft resends them. A snapshot is sent in parts
+that are interleaved with other messages, so that it does not delay heartbeats.
 """
 
 from __future__ import annotations
@@ -42,11 +42,11 @@ _QUEUE_MAX = 256
 _CONNECT_SECONDS = 1.0
 _WRITE_SECONDS = 2.0
 _RECONNECT_SECONDS = (0.05, 1.0)
-_ANSWERED_SECONDS = 5.0
+_RECENTLY_REACHED_SECONDS = 5.0
 
 
 class Peer:
-    """The connection to one other member. ``error`` is why there is none, or empty."""
+    """Maintains the connection to one peer. While it is down, ``error`` gives the reason."""
 
     def __init__(self, own: OwnEnd, member: str) -> None:
         self.member = member
@@ -55,23 +55,23 @@ class Peer:
         self.error = "not connected yet"
         self.has_other_secret = False
         self.dropped = 0
-        self._answered_at = -math.inf
+        self._reached_at = -math.inf
         self._own = own
         self._channel: Channel | None = None
         self._announced = own.standing
         self._names = NameResolver(self.address)
         self._queue: deque[bytes] = deque()
         self._parts: deque[bytes] = deque()
-        self._bulk = 0
+        self._transfer_id = 0
         self._arrived = asyncio.Event()
 
     @property
     def answers(self) -> bool:
-        """Whether a process listens there, even if it refuses this member."""
-        return self.connected or boottime() - self._answered_at < _ANSWERED_SECONDS
+        """Return whether a process is listening at the peer's address, even if it refuses this member."""
+        return self.connected or boottime() - self._reached_at < _RECENTLY_REACHED_SECONDS
 
     async def connect_once(self) -> None:
-        """Only shake hands."""
+        """Attempt one handshake, and then disconnect."""
         try:
             with contextlib.suppress(PeerError, OSError, asyncio.TimeoutError):
                 (await self._connect()).abort()
@@ -89,25 +89,25 @@ class Peer:
         self.send_frame(b"\0" + encode(message))
 
     def send_frame(self, frame: bytes) -> bool:
-        """Queue a frame. False if there is no connection; if this one breaks, the frame is lost."""
+        """Queue a frame, or return False if disconnected. The frame is lost if the connection breaks."""
         if not self.connected:
             return False
         if len(self._queue) >= _QUEUE_MAX:
             if self._queue.popleft().startswith(STANDING):
-                self.reconnect()  # nothing repeats this frame but a handshake
+                self.reconnect()  # only a new handshake resends a dropped status announcement
             self.dropped += 1
         self._queue.append(frame)
         self._arrived.set()
         return True
 
     def announce(self) -> None:
-        """Send this member's standing if it has changed. It precedes the messages that depend on it."""
+        """Send this member's status if it has changed, ahead of any message that depends on it."""
         standing = self._own.standing
         if self._channel is None or standing == self._announced:
             return
         if self._channel.standing.protocol >= PROTOCOL:
             self.send_frame(STANDING + bytes(msgpack.packb(standing.to_wire())))
-        elif standing.members != self._announced.members:  # an earlier release learns it in the handshake
+        elif standing.members != self._announced.members:  # earlier releases read it only in the handshake
             self.reconnect()
         self._announced = standing
 
@@ -117,48 +117,48 @@ class Peer:
 
     def _send_in_parts(self, message: InstallSnapshot) -> None:
         if self._parts:
-            return  # another one is being sent
+            return  # a snapshot is already being sent
         data = encode(message)
-        self._bulk += 1
+        self._transfer_id += 1
         count = -(-len(data) // PART_BYTES)
         for number in range(count):
             part = data[number * PART_BYTES : (number + 1) * PART_BYTES]
-            self._parts.append(b"\1" + bytes(msgpack.packb([self._bulk, number, count, part])))
+            self._parts.append(b"\1" + bytes(msgpack.packb([self._transfer_id, number, count, part])))
         self._arrived.set()
 
     async def run(self) -> None:
-        """Connect, send, and connect again, until cancelled."""
+        """Send queued messages, reconnecting as needed, until cancelled."""
         backoff = Backoff(*_RECONNECT_SECONDS)
         try:
             await self._own.is_ready.wait()
             while True:
                 try:
                     channel = await self._connect()
-                except Exception as error:  # whatever it was, a link that is given up never returns
-                    self._failed(error)
+                except Exception as error:  # an uncaught error would leave this link down permanently
+                    self._record_failure(error)
                 else:
                     backoff.reset()
-                    await self._use(channel)
-                await asyncio.sleep(backoff.next() * random.uniform(0.8, 1.2))  # noqa: S311  (spreads, hides nothing)
+                    await self._run_connection(channel)
+                await asyncio.sleep(backoff.next() * random.uniform(0.8, 1.2))  # noqa: S311  (only jitter)
         finally:
             self._names.end()
 
     async def _connect(self) -> Channel:
-        """To the first of the member's addresses at which it authenticates."""
+        """Try each of the peer's addresses, and return the first connection that authenticates."""
         failures: list[Exception] = []
         for address in await self._names.addresses():
             try:
-                return await self._with_either_secret(address)
+                return await self._connect_with_any_secret(address)
             except (PeerError, OSError, asyncio.TimeoutError) as error:
                 failures.append(error)
-        # A refusal by a process there says more than an address at which nothing answers.
-        failure = next((one for one in failures if isinstance(one, PeerError)), failures[-1])
+        # A failed handshake is more informative than an unreachable address.
+        failure = next((error for error in failures if isinstance(error, PeerError)), failures[-1])
         if self._names.error:
             kind = OtherSecretError if isinstance(failure, OtherSecretError) else PeerError
-            raise kind(f"{self._names.error}; at its last known address: {_text(failure)}")
+            raise kind(f"{self._names.error}; at its last known address: {_error_text(failure)}")
         raise failure
 
-    async def _with_either_secret(self, address: str) -> Channel:
+    async def _connect_with_any_secret(self, address: str) -> Channel:
         *first, last = self._own.config.secrets
         for secret in first:
             with contextlib.suppress(OtherSecretError):
@@ -168,7 +168,7 @@ class Peer:
     async def _connect_to(self, address: str, secret: str | None) -> Channel:
         own = self._own
         if not own.config.is_protected and not is_loopback(address):
-            raise PeerError(f"{address} is not of this host, and there are neither TLS files nor a secret")
+            raise PeerError(f"{address} is a remote address, but raft has neither TLS files nor a secret")
         connecting = asyncio.open_connection(
             address, self.address.port, ssl=own.client_context, limit=2 * FRAME_BYTES_MAX
         )
@@ -178,11 +178,11 @@ class Peer:
                 *await wait_for(connecting, seconds, release=lambda pair: pair[1].transport.abort())
             )
         except ssl.SSLError as error:
-            self._answered_at = boottime()
+            self._reached_at = boottime()
             raise self._tls_error(error) from error
-        self._answered_at = boottime()
+        self._reached_at = boottime()
         try:
-            _tune(channel)
+            _configure_socket(channel)
             seconds = HANDSHAKE_SECONDS + round_trips.allowance(3, address)
             self._announced = own.standing
             await wait_for(greet(channel, own.config, own.standing, self.member, secret), seconds)
@@ -198,19 +198,21 @@ class Peer:
         assert files is not None
         if isinstance(error, ssl.SSLCertVerificationError):
             return PeerError(
-                f"its certificate is not accepted ({error.verify_message}): it must be signed by the "
-                f"authority in {files.authority}, which must be the same on all members"
+                f"its certificate is not accepted ({error.verify_message}): it must be signed by "
+                f"the authority in {files.authority}, which must be the same on all members"
             )
-        return PeerError(f"no TLS with it ({error.reason or error}): all members must use the RaftSSL files")
+        return PeerError(
+            f"TLS setup failed ({error.reason or error}): all members must use the RaftSSL files"
+        )
 
-    async def _use(self, channel: Channel) -> None:
+    async def _run_connection(self, channel: Channel) -> None:
         self._queue.clear()
         self._parts.clear()
         self.connected, self.error, self._channel = True, "", channel
         self.has_other_secret = False
         self.announce()
-        ended = asyncio.ensure_future(channel.read(0))  # the other side never sends on it
-        sending = asyncio.ensure_future(self._send_all(channel))
+        ended = asyncio.ensure_future(channel.read(0))  # the peer never sends on this connection
+        sending = asyncio.ensure_future(self._send_loop(channel))
         try:
             await asyncio.wait({ended, sending}, return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -218,9 +220,9 @@ class Peer:
             channel.abort()
             await cancel_and_wait((ended, sending))
         errors = (task.exception() for task in (ended, sending) if not task.cancelled())
-        self._failed(next(filter(None, errors), PeerError("it ended")))
+        self._record_failure(next(filter(None, errors), PeerError("the connection was closed")))
 
-    async def _send_all(self, channel: Channel) -> None:
+    async def _send_loop(self, channel: Channel) -> None:
         while True:
             await self._arrived.wait()
             while self._queue or self._parts:
@@ -231,23 +233,23 @@ class Peer:
                 await wait_for(channel.writer.drain(), _WRITE_SECONDS)
             self._arrived.clear()
 
-    def _failed(self, error: BaseException) -> None:
-        text = _text(error)
+    def _record_failure(self, error: BaseException) -> None:
+        text = _error_text(error)
         if text != self.error:
             _log.info("raft: no connection", member=self.member, address=str(self.address), error=text)
         self.error = text
         self.has_other_secret = isinstance(error, OtherSecretError)
 
 
-def _text(error: BaseException) -> str:
+def _error_text(error: BaseException) -> str:
     return str(error) or type(error).__name__
 
 
-def _tune(channel: Channel) -> None:
-    """Data that is not acknowledged in time ends the connection, so that there is a new one sooner."""
-    found: socket.socket = channel.writer.get_extra_info("socket")
+def _configure_socket(channel: Channel) -> None:
+    """Set the TCP options, including a timeout for unacknowledged data to detect dead links sooner."""
+    sock: socket.socket = channel.writer.get_extra_info("socket")
     with contextlib.suppress(OSError):
-        found.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if hasattr(socket, "TCP_USER_TIMEOUT"):
-            found.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(_WRITE_SECONDS * 1000))
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(_WRITE_SECONDS * 1000))
     channel.writer.transport.set_write_buffer_limits(high=4 * PART_BYTES)

@@ -1,5 +1,5 @@
-"""Connections between members. Each member connects to every other: it sends on the connections that it
-opened and receives on those that it accepted. The set of connections follows the list of members.
+"""Maintains the full mesh of connections between members, and updates it when the member list changes. A
+member sends on the connections that it opened, and receives on those that it accepted.
 """
 
 from __future__ import annotations
@@ -26,23 +26,23 @@ from services.leadership.raft.wire import SNAPSHOT_BYTES_MAX, STANDING, decode, 
 __all__ = ["Peers"]
 
 _LINGER_SECONDS = 1.0
-"""A removed member keeps its connections for at least this time, so that it gets the reply to its request."""
+"""The minimum time that a removed member stays connected, so that it receives the reply to its request."""
 
 Receive = Callable[[str, Message], None]
 
 
 @dataclass(slots=True)
-class _Parts:
-    bulk: int = 0
+class _PartialMessage:
+    transfer_id: int = 0
     data: bytearray | None = None
     next: int = 0
 
 
 class Peers:
-    """All connections of one member. ``receive`` is called in the event loop for each message; ``answer``
-    replies to queries of other members.
+    """Manages all connections of one member. ``receive`` is called in the event loop for each message, and
+    ``answer`` handles queries from other members.
 
-    ``members`` also has the admitted members that joined while this one was away.
+    ``members`` also includes admitted peers that joined the cluster while this member was down.
     """
 
     def __init__(self, own: OwnEnd, receive: Receive, answer: QueryHandler = refuse_queries) -> None:
@@ -54,10 +54,10 @@ class Peers:
         self._closing: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Raises RaftConfigurationError if the address cannot be used."""
+        """Start listening and connecting. Raises RaftConfigurationError if the address cannot be bound."""
         await self._listener.start()
-        self._closing = asyncio.ensure_future(self._close_unwanted())
-        self._connect_wanted()
+        self._closing = asyncio.ensure_future(self._close_unneeded_connections())
+        self._connect_required_peers()
 
     async def stop(self) -> None:
         closing, self._closing = self._closing, None
@@ -66,16 +66,16 @@ class Peers:
         await self.queries.stop()
 
     def stand(self, standing: Standing) -> None:
-        """Announce this member's standing, and connect to its members."""
+        """Announce this member's status, and connect to the members that it lists."""
         self._own.is_ready.set()
         if standing != self._own.standing:
             self._own.standing = standing
-            self._connect_wanted()
+            self._connect_required_peers()
             for peer in self.members.values():
                 peer.announce()
 
     def use_credentials(self, config: RaftConfig) -> None:
-        """Authenticate all connections again if they have changed. Raises RaftConfigurationError."""
+        """Reopen all connections if the credentials have changed. Raises RaftConfigurationError."""
         if self._own.use_credentials(config):
             for peer in self.members.values():
                 peer.reconnect()
@@ -90,7 +90,7 @@ class Peers:
         return member in self.members and self.members[member].send_frame(frame)
 
     def standing_of(self, member: str) -> Standing | None:
-        """What another member has announced; None unless it has a connection to this one."""
+        """Return a peer's announced status, or None if there is no admitted connection from that peer."""
         channel = self._listener.channels.get(member)
         return None if channel is None or self._own.refusal(channel) else channel.standing
 
@@ -99,51 +99,53 @@ class Peers:
 
     @property
     def has_secret_mismatch(self) -> bool:
-        """Whether a connection in either direction has failed because the secrets differ."""
+        """Return whether a connection in either direction has failed because the secrets differ."""
         return self._listener.has_refused_secret or any(
             peer.has_other_secret for peer in self.members.values()
         )
 
     @property
     def refused(self) -> tuple[str, ...]:
-        """Recently refused connections, with the reason."""
+        """Return a message with the reason for each recently refused connection."""
         return self._listener.refused
 
     @property
     def differently_configured(self) -> dict[str, frozenset[str]]:
-        """Connected members that have another list of members than this one."""
+        """Return the connected peers whose member list differs from the local one, with their lists."""
         own = self._own.standing.members
         standings = {name: self.standing_of(name) for name in self._listener.channels}
-        return {name: one.members for name, one in standings.items() if one and one.members != own}
+        return {
+            name: status.members for name, status in standings.items() if status and status.members != own
+        }
 
-    def _wanted(self) -> set[str]:
+    def _required_peers(self) -> set[str]:
         admitted = filter(self.can_receive_from, self._listener.channels)
         config, members = self._own.config, self._own.standing.members
         possible_rivals = config.members if members == {config.node_id} else ()
         return {*members, *admitted, *possible_rivals} - {config.node_id}
 
-    def _connect_wanted(self) -> None:
-        for member in self._wanted() - self.members.keys() if self._closing is not None else ():
+    def _connect_required_peers(self) -> None:
+        for member in self._required_peers() - self.members.keys() if self._closing is not None else ():
             self.members[member] = Peer(self._own, member)
             self._connecting[member] = asyncio.ensure_future(self.members[member].run())
 
-    async def _close_unwanted(self) -> None:
+    async def _close_unneeded_connections(self) -> None:
         unwanted: set[str] = set()
         while True:
             await asyncio.sleep(_LINGER_SECONDS)
             channels = self._listener.channels
             refused = {name for name in channels if not self.can_receive_from(name)}
-            before, unwanted = unwanted, (self.members.keys() - self._wanted()) | refused
+            before, unwanted = unwanted, (self.members.keys() - self._required_peers()) | refused
             for member in before & refused:
                 channels[member].abort()
-            gone = before & self.members.keys() - self._wanted()
+            gone = before & self.members.keys() - self._required_peers()
             for member in gone:
                 del self.members[member]
             await cancel_and_wait([self._connecting.pop(member) for member in gone])
 
     async def _receive_from(self, channel: Channel) -> None:
-        parts, announced = _Parts(), 0.0
-        self._connect_wanted()
+        parts, announced = _PartialMessage(), 0.0
+        self._connect_required_peers()
         while True:
             frame = await channel.read()
             extension, announced = announced, extension_in(frame)
@@ -151,13 +153,13 @@ class Peers:
             if kind in (QUERY, REPLY):
                 self.queries.received(channel.member, kind, data)
             elif kind == STANDING:
-                channel.standing = _standing_in(data)
+                channel.standing = _decode_status(data)
             elif kind not in (b"\0", b"\1"):
-                raise PeerError(f"a frame of the unknown kind {kind!r}")
-            elif (whole := data if kind == b"\0" else _joined(parts, data)) is not None:
-                self._pass_on(channel, decode(whole), extension)
+                raise PeerError(f"received a frame of unknown type {kind!r}")
+            elif (whole := data if kind == b"\0" else _reassemble(parts, data)) is not None:
+                self._deliver(channel, decode(whole), extension)
 
-    def _pass_on(self, channel: Channel, message: Message, extension: float) -> None:
+    def _deliver(self, channel: Channel, message: Message, extension: float) -> None:
         if extension and isinstance(message, AppendEntries | AppendReply):
             message = replace(message, extension=extension)
         is_admitted = not self._own.refusal(channel)
@@ -165,24 +167,24 @@ class Peers:
             self._receive(channel.member, message)
 
 
-def _standing_in(data: bytes) -> Standing:
+def _decode_status(data: bytes) -> Standing:
     try:
         return Standing.from_wire(msgpack.unpackb(data))
     except (ValueError, TypeError, msgpack.UnpackException) as error:
-        raise PeerError("a malformed standing") from error
+        raise PeerError("received a malformed status announcement") from error
 
 
-def _joined(parts: _Parts, data: bytes) -> bytes | None:
-    """The whole message, once its last part is here. Parts come in order, or from the first one again."""
+def _reassemble(parts: _PartialMessage, data: bytes) -> bytes | None:
+    """Add a part, and return the message once it is complete. Parts must arrive in order, or restart at 0."""
     try:
-        bulk, number, count, part = msgpack.unpackb(data)
+        transfer_id, number, count, part = msgpack.unpackb(data)
         fits = 0 <= number < count and count * PART_BYTES <= 2 * SNAPSHOT_BYTES_MAX
     except (ValueError, TypeError, msgpack.UnpackException) as error:
-        raise PeerError("a malformed part of a message") from error
+        raise PeerError("received a malformed message part") from error
     if number == 0:
-        parts.bulk, parts.data, parts.next = bulk, bytearray(), 0
-    if not fits or parts.data is None or bulk != parts.bulk or number != parts.next:
-        raise PeerError("a part of a message that does not follow the one before")
+        parts.transfer_id, parts.data, parts.next = transfer_id, bytearray(), 0
+    if not fits or parts.data is None or transfer_id != parts.transfer_id or number != parts.next:
+        raise PeerError("received a message part out of sequence")
     parts.data += part
     parts.next += 1
     if parts.next < count:

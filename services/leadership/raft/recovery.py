@@ -1,4 +1,4 @@
-"""Turns one stopped member into a new cluster of its own, which refuses the former members."""
+"""Disaster recovery: turns a stopped member into a new single-node cluster that refuses former members."""
 
 from __future__ import annotations
 
@@ -19,12 +19,13 @@ from services.leadership.raft.storage import Storage
 __all__ = ["TERMS_SKIPPED", "Survivor", "found_cluster", "new_cluster_id", "recover", "survivor_of"]
 
 TERMS_SKIPPED = 32
-"""Lost members may have had later terms. A leader notices the locks of terms up to twice this far ahead."""
+"""The number of terms that a recovery skips, because the lost members may have reached later terms. A leader
+detects the locks of terms up to twice this far ahead."""
 
 
 @dataclass(frozen=True, slots=True)
 class Survivor:
-    """What a member's log holds."""
+    """A summary of the surviving member's log."""
 
     cluster: str
     term: int
@@ -33,7 +34,7 @@ class Survivor:
 
 
 @contextlib.asynccontextmanager
-async def _opened(config: RaftConfig) -> AsyncIterator[tuple[Storage, Stored]]:
+async def _open_storage(config: RaftConfig) -> AsyncIterator[tuple[Storage, Stored]]:
     storage = Storage(config.file, config.node_id, frozenset(config.members))
     try:
         yield storage, await storage.open(for_recovery=True)
@@ -47,10 +48,10 @@ def new_cluster_id(former: str) -> str:
 
 
 async def survivor_of(config: RaftConfig) -> Survivor:
-    """Raises StorageError, also while the member runs."""
+    """Read a summary of the local log. Raises StorageError if the log is unreadable or still in use."""
     if not config.file.exists():
         return Survivor("", 0, 0, ())
-    async with _opened(config) as (storage, stored):
+    async with _open_storage(config) as (storage, stored):
         log = Log(stored)
         members = log.member_history.newest[1] or frozenset(config.members)
         return Survivor(
@@ -59,15 +60,15 @@ async def survivor_of(config: RaftConfig) -> Survivor:
 
 
 async def recover(config: RaftConfig, log_id: str) -> None:
-    """Make this member the only one. Its whole log will be committed. Raises StorageError.
+    """Make this node the only member, which will commit its entire log. Raises StorageError.
 
-    ``log_id`` comes from its store, for a log that an earlier release wrote.
+    ``log_id`` is the cluster id from the store, which is needed if an earlier release wrote the log.
     """
-    async with _opened(config) as (storage, stored):
+    async with _open_storage(config) as (storage, stored):
         last, term = Log(stored).last_index, stored.hard.term + TERMS_SKIPPED
         if not (former := storage.cluster or log_id) or not last:
             raise StorageError(
-                f"{config.file} holds no log: run this on another member, or use `orchestray restore`"
+                f"{config.file} contains no raft log: run this on another member, or use `orchestray restore`"
             )
         alone = frozenset({config.node_id})
         entries = tuple(
@@ -87,11 +88,11 @@ async def recover(config: RaftConfig, log_id: str) -> None:
 
 
 async def found_cluster(config: RaftConfig, cluster: str, term: int, state: bytes) -> None:
-    """Replace this member's log by one that begins with ``state``, and make it the only member."""
+    """Create a single-node cluster, replacing the local log with one that starts from ``state``."""
     for suffix in ("", "-wal"):
         config.file.with_name(config.file.name + suffix).unlink(missing_ok=True)
     snapshot = Snapshot(1, term, snapshot_data(dict.fromkeys(ListKind, frozenset({config.node_id})), state))
-    async with _opened(config) as (storage, _):
+    async with _open_storage(config) as (storage, _):
         storage.cluster = cluster
         await storage.write(
             Persist(

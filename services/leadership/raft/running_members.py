@@ -1,4 +1,4 @@
-"""Asks the other raft nodes whether their cluster still works, before a stopped node founds a new one."""
+"""Checks that the old raft cluster is down before a stopped node creates a new one."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ __all__ = ["refuse_working_cluster"]
 
 
 async def refuse_working_cluster(config: RaftConfig, others: Iterable[str]) -> None:
-    """Raises RaftError if one of ``others`` has a leader, or if enough of them run to elect one."""
+    """Raise RaftError if any of ``others`` has a leader, or if enough of them are up to elect one."""
     own = OwnEnd(config)
     own.standing = replace(own.standing, members=frozenset())  # so that no node admits this connection
     names = sorted({*others, *config.members} - {config.node_id})
@@ -24,11 +24,11 @@ async def refuse_working_cluster(config: RaftConfig, others: Iterable[str]) -> N
     await asyncio.gather(*(peer.connect_once() for peer in peers))
     running = [peer.member for peer in peers if peer.answers]
     led = [name for name in names if name in own.refused and own.refused[name][1].has_leader]
-    # A node with an empty disk waits to be added, and elects no leader.
+    # A node with an empty disk is waiting to be added, and cannot elect a leader.
     empty = {name for name, (_, standing) in own.refused.items() if standing.is_learner or standing.is_new}
     if led or len(set(running) - empty) >= majority(len(names) + 1):
         raise RaftError(
-            f"nothing was done, because a raft cluster runs on {', '.join(led or running)}. To make this "
-            "node its member, empty RaftDataDir, start it, and run "
+            f"nothing was changed, because a raft cluster runs on {', '.join(led or running)}. To join this "
+            "node to it, empty RaftDataDir, start the node, and run "
             f"`orchestray raft add {config.node_id}`. To replace that cluster, stop all its nodes first"
         )

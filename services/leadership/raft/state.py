@@ -1,4 +1,4 @@
-"""What a raft member reports about itself and its peers."""
+"""The state that a raft member reports about itself and its peers."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _BEHIND_SECONDS = 2.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaftState:
-    """The state of this member. ``error`` says what to repair, or is empty."""
+    """The state of the local member. ``error`` describes the current problem, if any."""
 
     node_id: str
     role: Role
@@ -23,38 +23,38 @@ class RaftState:
     members: tuple[str, ...]
     voters: tuple[str, ...]
     cluster: str
-    is_upgraded: bool  # all members have run this release, so the log may use all that it understands
+    is_upgraded: bool  # all members have run this release, so the log may use all of its features
     is_learner: bool
     is_behind: bool
-    waits_for: tuple[str, ...]  # members whose answer a learner needs
+    waits_for: tuple[str, ...]  # members whose reply a learner is waiting for
     commit_index: int
     applied_index: int
     last_index: int
     snapshot_index: int
     failed_commands: int
     last_failures: tuple[str, ...]
-    takes_part: bool  # whether it votes and keeps the log
+    takes_part: bool  # whether the member votes and stores the log
     error: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerState:
-    """Another member, as seen from this one. ``version`` is empty for an earlier release."""
+    """The local view of another member. ``version`` is empty if the peer runs an earlier release."""
 
     member: str
     address: str
     can_send: bool
     can_receive: bool
     error: str
-    match_index: int | None  # the index up to which it has the log; None if this member does not lead
+    match_index: int | None  # the highest index replicated on the peer; known only to the leader
     version: str
     is_learner: bool
-    answers: bool  # a process listens there, even if it refuses this member
-    problem: str  # as it has announced
+    answers: bool  # a process is listening at the address, even if it refuses this member
+    problem: str  # as announced by the peer
 
 
 class CatchingUp:
-    """Tracks how recently a member had applied everything that its leader had committed."""
+    """Tracks when a member was last up to date with the leader's commit index."""
 
     def __init__(self) -> None:
         self._target, self._target_at = 0, -math.inf
@@ -62,7 +62,7 @@ class CatchingUp:
         self._has_backlog = False
 
     def note(self, applied: int, committed: int, now: float) -> None:
-        """Record the indexes while a leader is known. ``committed`` is 0 if the leader has not reported it."""
+        """Record progress while a leader is known. ``committed`` is 0 until the leader has reported it."""
         self._has_backlog = not committed or applied < committed
         if not self._has_backlog:
             self._current_at, self._target = now, 0

@@ -1,4 +1,4 @@
-"""The state of a raft member in the terms of the API, for the ``raft-…`` routes."""
+"""The status of a raft member, as the ``raft-…`` API routes report it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ LEADER, FOLLOWER, CANDIDATE, SHUTDOWN = "Leader", "Follower", "Candidate", "Shut
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Member:
-    """A member, as one node sees it. ``problem`` says why it cannot vote now, or is empty."""
+    """One node's view of a member. ``problem`` explains why the member cannot vote, or is empty."""
 
     address: str
     is_reached: bool
@@ -21,10 +21,10 @@ class Member:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberStatus:
-    """Members are named by their entries in ``RaftNodes``, with a port.
+    """The raft status of one node. Members are identified by their ``RaftNodes`` entries, with the port.
 
-    ``state`` is ``Candidate`` for a leader that may not act (it has just been elected, or has lost its
-    quorum), and for a member that knows no leader; ``Shutdown`` for one that takes no part in raft.
+    ``state`` is ``Candidate`` if no leader is known, or if this node is a leader without a lease (just
+    elected, or without a quorum). It is ``Shutdown`` if the node is not participating in raft.
     """
 
     bind: str
@@ -33,17 +33,17 @@ class MemberStatus:
     leader: str = ""
     leader_uri: str = ""
     peers: tuple[str, ...] = ()
-    """All members."""
+    """The ids of all members."""
     reached: tuple[str, ...] = ()
-    """The members that are connected both ways, including this one."""
+    """The members that are connected in both directions, plus this node."""
     members: tuple[Member, ...] = ()
     cluster: str = ""
     unready: str = ""
-    """Why this member cannot vote, or lacks the leader's state, although it has a leader."""
+    """The reason why this member cannot vote or is not up to date, even though a leader is known."""
     term: int = 0
     applied_index: int = 0
     notes: tuple[str, ...] = ()
-    """Problems that an operator should know, although this node works."""
+    """Warnings for the operator that do not prevent this node from working."""
 
     @property
     def is_part_of_quorum(self) -> bool:

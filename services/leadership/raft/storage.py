@@ -1,13 +1,11 @@
-"""The disk of one member: term, vote, log and snapshot in an SQLite file of their own, used by a thread of
-its own.
+"""Stores a member's term, vote, log and snapshot in a dedicated SQLite file, accessed from one thread.
 
-* A `Persist` is written in one transaction, which is on disk (WAL, ``synchronous=FULL``) when ``write``
+* Each `Persist` is written in one transaction, which is durable (WAL, ``synchronous=FULL``) when ``write``
   returns.
-* No second process can open the file: it is locked exclusively until ``close``.
-* The file contains the member's id, so that a copied file gives no other member its votes. Each row has a
-  checksum.
-* A file that is missing or empty makes the member a learner. Any other file that cannot be read is an error,
-  which names the file and what to do. The state is never guessed.
+* The file is locked exclusively until ``close``, so no other process can open it.
+* The file records the member's id, so that no other member can reuse its votes. Every row has a checksum.
+* A missing or empty file makes the member a learner. Any other unreadable file causes an error that names
+  the file and the fix. The state is never guessed.
 """
 
 from __future__ import annotations
@@ -35,7 +33,7 @@ T = TypeVar("T")
 
 _VERSION = 1
 _VERSION_WITH_MEMBERS = 2
-"""Set with the first list of members in the log, which earlier releases cannot apply."""
+"""The file version once the log contains a member list, which earlier releases cannot apply."""
 _NOTES = "CREATE TABLE IF NOT EXISTS notes (name TEXT PRIMARY KEY, value TEXT NOT NULL)"
 _SCHEMA = (
     "CREATE TABLE member (one INTEGER PRIMARY KEY CHECK (one = 1), node_id TEXT NOT NULL,"
@@ -46,14 +44,14 @@ _SCHEMA = (
     " term INTEGER NOT NULL, data BLOB NOT NULL, crc INTEGER NOT NULL)",
     f"PRAGMA user_version = {_VERSION}",
 )
-_TO_REPLACE = (
-    "stop this node, move the file (and its -wal) away and start it: it then learns everything from the "
-    "others and votes again after that. Never do this on a majority of the nodes at once"
+_HOW_TO_REPLACE = (
+    "stop this node, move the file (and its -wal) away and start the node again: it will copy the log from "
+    "the other members and then resume voting. Never do this on a majority of the nodes at once"
 )
 
 
 class Storage:
-    """``open``, then ``write`` one after another, then ``close``. Each raises StorageError."""
+    """The raft log file. Call ``open``, ``write`` and ``close`` in sequence; each may raise StorageError."""
 
     def __init__(self, file: Path, node_id: str, members: frozenset[str]) -> None:
         self._file = file
@@ -67,15 +65,15 @@ class Storage:
         """The id of the cluster that the log belongs to; empty until it is known."""
 
     async def open(self, *, for_recovery: bool = False) -> Stored:
-        """``for_recovery`` accepts a log with which this member could not take part."""
+        """Open the file and load the state. ``for_recovery`` skips the retirement and membership checks."""
         return await self._run(lambda: self._open(for_recovery=for_recovery))
 
     async def retire(self, by: str) -> StorageError:
-        """Remember that the member ``by`` has recovered the cluster without this one. Returns the error."""
-        await self._run(lambda: self._note({"retired_by": by}))
-        return self._retired(by)
+        """Record that the member ``by`` has recovered the cluster without this node, and return the error."""
+        await self._run(lambda: self._write_notes({"retired_by": by}))
+        return self._retired_error(by)
 
-    def _retired(self, by: str) -> StorageError:
+    def _retired_error(self, by: str) -> StorageError:
         return StorageError(
             f"{by} has recovered the raft cluster without this node, so {self._file} is obsolete: stop this "
             "node, move RaftDataDir away, start it, and run "
@@ -85,22 +83,21 @@ class Storage:
 
     def foreign_store(self) -> StorageError:
         return StorageError(
-            f"{self._file} and this node's store come from different raft clusters: {_TO_REPLACE}",
+            f"{self._file} and this node's store come from different raft clusters: {_HOW_TO_REPLACE}",
             repairable=False,
         )
 
     def outdated(self, last_index: int, applied_index: int) -> StorageError:
-        """The error for a log that lacks entries which the store has applied: an older copy has replaced
-        it."""
+        """Return the error for a log that was replaced by an older copy, and is behind the store."""
         return StorageError(
-            f"{self._file} ends at entry {last_index}, but this node has applied entry {applied_index}: it "
-            "is an older copy. A member that has lost its votes and acknowledged entries can cause a "
-            f"second leader or lost changes; {_TO_REPLACE}",
+            f"{self._file} is an older copy: it ends at entry {last_index}, but this node has applied entry "
+            f"{applied_index}. A member that has lost its votes and acknowledged entries can cause a "
+            f"second leader or lost changes; {_HOW_TO_REPLACE}",
             repairable=False,
         )
 
     async def write(self, persist: Persist) -> None:
-        """Also stores a new value of ``cluster``, in the same transaction."""
+        """Write the changes, and any new value of ``cluster``, in one transaction."""
         await self._run(lambda: self._write(persist))
 
     @property
@@ -108,23 +105,23 @@ class Storage:
         return self.cluster == self._saved_cluster
 
     async def close(self) -> None:
-        """Release the file. It can be opened again."""
+        """Close and unlock the file. It can be opened again."""
         await self._run(self._close)
 
     def end(self) -> None:
-        """Release the thread, after ``close``. Call nothing afterwards."""
+        """Shut down the storage thread after ``close``. The object cannot be used afterwards."""
         self._thread.shutdown(wait=False)
 
     async def _run(self, work: Callable[[], T]) -> T:
-        def named() -> T:
+        def translate_errors() -> T:
             try:
                 return work()
             except (sqlite3.Error, OSError, OverflowError) as error:
                 raise self._as_storage_error(error) from error
 
-        return await asyncio.get_running_loop().run_in_executor(self._thread, named)
+        return await asyncio.get_running_loop().run_in_executor(self._thread, translate_errors)
 
-    # What runs in the thread
+    # Methods that run in the storage thread
 
     def _open(self, *, for_recovery: bool) -> Stored:
         self._close()
@@ -136,33 +133,33 @@ class Storage:
         self._file.chmod(0o600)
         for setting in ("locking_mode = EXCLUSIVE", "journal_mode = WAL", "synchronous = FULL"):
             connection.execute(f"PRAGMA {setting}").fetchall()
-        with _transaction(connection):  # takes the lock, which lasts
-            self._prepare(connection)
+        with _transaction(connection):  # takes the exclusive lock, which is held until the file is closed
+            self._ensure_schema(connection)
         notes = dict(connection.execute("SELECT name, value FROM notes").fetchall())
         self.cluster = self._saved_cluster = notes.get("cluster", "")
         stored = replace(self._read(connection), listed=frozenset(notes.get("listed", "").split()))
         if not for_recovery:
             if "retired_by" in notes:
-                raise self._retired(notes["retired_by"])
+                raise self._retired_error(notes["retired_by"])
             self._check_members(stored)
         return stored
 
-    def _prepare(self, connection: sqlite3.Connection) -> None:
+    def _ensure_schema(self, connection: sqlite3.Connection) -> None:
         (version,) = connection.execute("PRAGMA user_version").fetchone()
         if version == 0 and not connection.execute("SELECT name FROM sqlite_master").fetchall():
             for statement in _SCHEMA:
                 connection.execute(statement)
         elif version not in (_VERSION, _VERSION_WITH_MEMBERS):
             raise StorageError(
-                f"{self._file} is not a raft log that this release can read: run the one that wrote it, "
-                f"or {_TO_REPLACE}"
+                f"{self._file} is not a raft log that this release can read: run the release that wrote it, "
+                f"or {_HOW_TO_REPLACE}"
             )
         connection.execute(_NOTES)  # earlier releases ignore this table
 
     def _read(self, connection: sqlite3.Connection) -> Stored:
         (check,) = connection.execute("PRAGMA quick_check(1)").fetchone()
         if check != "ok":
-            raise self._corrupt(check)
+            raise self._corruption_error(check)
         row = connection.execute(
             "SELECT node_id, members, term, voted_for, votes_after, base_index, base_term, crc FROM member"
         ).fetchone()
@@ -170,12 +167,12 @@ class Storage:
         snapshot = self._read_snapshot(connection)
         if row is None:
             if entries or snapshot is not EMPTY_SNAPSHOT:
-                raise self._corrupt("its log belongs to no member")
+                raise self._corruption_error("it has a log but no member record")
             self._hard, self._base, self._founders = HardState(), (0, 0), self._configured
             return Stored()
         node_id, members, term, voted_for, votes_after, base_index, base_term, crc = row
         if crc != _crc(*row[:-1]):
-            raise self._corrupt("the checksum of its term and vote is wrong")
+            raise self._corruption_error("the checksum of its term and vote is wrong")
         self._check_owner(node_id)
         self._hard, self._base = HardState(term, voted_for, votes_after), (base_index, base_term)
         founders = frozenset() if votes_after == LEARNER else frozenset(map(str, json.loads(members)))
@@ -183,21 +180,23 @@ class Storage:
         indexes = [entry.index for entry in entries]
         last = base_index + len(indexes)
         if indexes != list(range(base_index + 1, last + 1)) or not base_index <= snapshot.index <= last:
-            raise self._corrupt(f"its log after {base_index}, with a snapshot at {snapshot.index}, has gaps")
+            raise self._corruption_error(
+                f"gaps in the log after entry {base_index}, snapshot at {snapshot.index}"
+            )
         extends = connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'extends_leases'").fetchall()
         return Stored(self._hard, snapshot, base_index, base_term, tuple(entries), founders, bool(extends))
 
     def _check_owner(self, node_id: str) -> None:
         if node_id != self._node_id:
             raise StorageError(
-                f"{self._file} belongs to the raft member {node_id}, this is {self._node_id}: two members "
-                "with the same votes could elect two leaders. Give this node its own directory, or its "
-                f"former name; or {_TO_REPLACE}"
+                f"{self._file} belongs to the raft member {node_id}, but this node is {self._node_id}: "
+                "sharing votes could elect two leaders. Give this node its own directory, or restore its "
+                f"former name; or {_HOW_TO_REPLACE}"
             )
 
     def _check_members(self, stored: Stored) -> None:
-        """A configuration matters only if it is a proposal, or if the log has no list of members."""
-        is_ignored = stored.listed == self._configured and _has_members(stored.snapshot, stored.entries)
+        """Validate the configured members, if they were edited or the log has no member list."""
+        is_ignored = stored.listed == self._configured and _has_member_list(stored.snapshot, stored.entries)
         if is_ignored or stored.hard.votes_after == LEARNER:
             return
         members = ListHistory(ListKind.VOTERS, stored.snapshot, stored.entries).newest[1] or self._founders
@@ -205,7 +204,7 @@ class Storage:
         if error:
             raise StorageError(
                 f"the voting raft members in {self._file} are {', '.join(sorted(members))}: {error}. "
-                "Change fewer of them at a time in RaftNodes; if the others are gone for good, run "
+                "Change fewer members at a time in RaftNodes; if the others are permanently lost, run "
                 "`orchestray raft recover`"
             )
 
@@ -215,7 +214,7 @@ class Storage:
             "SELECT idx, term, command, crc FROM log ORDER BY idx"
         ):
             if crc != _crc(index, term, command):
-                raise self._corrupt(f"the checksum of entry {index} is wrong")
+                raise self._corruption_error(f"the checksum of entry {index} is wrong")
             entries.append(Entry(index, term, command))
         return entries
 
@@ -224,7 +223,7 @@ class Storage:
         if row is None:
             return EMPTY_SNAPSHOT
         if row[3] != _crc(*row[:3]):
-            raise self._corrupt("the checksum of its snapshot is wrong")
+            raise self._corruption_error("the checksum of its snapshot is wrong")
         return Snapshot(*row[:3])
 
     def _write(self, persist: Persist) -> None:
@@ -235,17 +234,17 @@ class Storage:
         cluster = self.cluster
         with _transaction(connection):
             if cluster != self._saved_cluster:
-                self._note({"cluster": cluster})
+                self._write_notes({"cluster": cluster})
                 connection.execute("DELETE FROM notes WHERE name = 'retired_by'")
             if persist.listed is not None:
-                self._note({"listed": " ".join(sorted(persist.listed))})
-            if _has_members(persist.snapshot or EMPTY_SNAPSHOT, persist.entries):
+                self._write_notes({"listed": " ".join(sorted(persist.listed))})
+            if _has_member_list(persist.snapshot or EMPTY_SNAPSHOT, persist.entries):
                 connection.execute(f"PRAGMA user_version = {_VERSION_WITH_MEMBERS}")
             if persist.extends_leases:  # an empty table as a flag: earlier releases can still read the file
                 connection.execute("CREATE TABLE IF NOT EXISTS extends_leases (unused INTEGER)")
             if persist.snapshot is not None:
-                one = (persist.snapshot.index, persist.snapshot.term, persist.snapshot.data)
-                connection.execute("REPLACE INTO snapshot VALUES (1, ?, ?, ?, ?)", (*one, _crc(*one)))
+                values = (persist.snapshot.index, persist.snapshot.term, persist.snapshot.data)
+                connection.execute("REPLACE INTO snapshot VALUES (1, ?, ?, ?, ?)", (*values, _crc(*values)))
             if persist.base is not None:
                 connection.execute("DELETE FROM log WHERE idx <= ?", (base[0],))
             if persist.replace_from is not None:
@@ -262,7 +261,7 @@ class Storage:
                 )
         self._hard, self._base, self._saved_cluster = hard, base, cluster
 
-    def _note(self, notes: dict[str, str]) -> None:
+    def _write_notes(self, notes: dict[str, str]) -> None:
         assert self._connection is not None
         self._connection.executemany("REPLACE INTO notes VALUES (?, ?)", notes.items())
 
@@ -273,28 +272,28 @@ class Storage:
 
     # Errors
 
-    def _corrupt(self, what: str) -> StorageError:
-        return StorageError(f"{self._file} is corrupt ({what}): {_TO_REPLACE}")
+    def _corruption_error(self, what: str) -> StorageError:
+        return StorageError(f"{self._file} is corrupt ({what}): {_HOW_TO_REPLACE}")
 
     def _as_storage_error(self, error: Exception) -> StorageError:
         text = str(error)
         name = getattr(error, "sqlite_errorname", "")
         if "locked" in text:
             return StorageError(
-                f"{self._file} is used by another process: end it, two members must not share a log"
+                f"{self._file} is used by another process: stop that process, as members cannot share a log"
             )
         if "full" in text:
             return StorageError(
-                f"the disk of {self._file} is full: free some space, raft then continues by itself"
+                f"the disk holding {self._file} is full: free some space, and raft will resume automatically"
             )
         if "FSYNC" in name:
             return StorageError(
                 f"{self._file} could not be written to disk ({text}): the disk may have lost data. "
-                f"Check it, then {_TO_REPLACE}",
+                f"Check the disk, then {_HOW_TO_REPLACE}",
                 repairable=False,
             )
         if "malformed" in text or "not a database" in text or isinstance(error, OverflowError):
-            return self._corrupt(text)
+            return self._corruption_error(text)
         return StorageError(
             f"{self._file} cannot be used ({text or error!r}): check the disk and its permissions"
         )
@@ -302,7 +301,7 @@ class Storage:
 
 @contextlib.contextmanager
 def _transaction(connection: sqlite3.Connection) -> Iterator[None]:
-    """All or nothing; with the write lock from the beginning."""
+    """Run the block in a transaction that takes the write lock immediately."""
     connection.execute("BEGIN IMMEDIATE")
     try:
         yield
@@ -322,5 +321,5 @@ def _crc(*values: object) -> int:
     return crc
 
 
-def _has_members(snapshot: Snapshot, entries: Iterable[Entry]) -> bool:
+def _has_member_list(snapshot: Snapshot, entries: Iterable[Entry]) -> bool:
     return ListHistory(ListKind.MEMBERS, snapshot, entries).newest[1] is not None

@@ -1,7 +1,6 @@
-"""The encoding of messages between members: msgpack, a number for the kind, then the fields in order.
+"""Encodes raft messages as msgpack arrays: a type number followed by the fields in order.
 
-Received messages are checked field by field: a value of another type, or a missing or additional one, is an
-error.
+Decoding validates every field, and rejects wrong types as well as missing or extra fields.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ __all__ = [
 ]
 
 STANDING = b"\4"
-"""The kind of frame that announces a member's new standing."""
+"""The frame type that announces a change in a member's status."""
 COMMAND_BYTES_MAX = 512 * 1024
 SNAPSHOT_BYTES_MAX = 256 * 1024 * 1024
 
@@ -57,23 +56,23 @@ def encode(message: Message) -> bytes:
 
 
 def decode(data: bytes) -> Message:
-    """Raises PeerError."""
+    """Decode and validate a message. Raises PeerError if it is malformed."""
     try:
         number, *values = msgpack.unpackb(data, use_list=True, strict_map_key=True)
         kind: type[Any] = _KINDS[number]
         return typing.cast(Message, _from_list(kind, values))
     except (ValueError, TypeError, KeyError, msgpack.UnpackException) as error:
-        raise PeerError(f"a malformed message: {error!r}") from error
+        raise PeerError(f"received a malformed message: {error!r}") from error
 
 
 def extension_frame(seconds: float) -> bytes:
-    """Precedes a message that has an ``extension``. Earlier releases reject additional fields, but ignore
-    this frame as a reply to no query; so they grant no extension, and can be upgraded one at a time."""
+    """Build the frame that carries the next message's lease extension. Earlier releases reject extra fields,
+    but ignore this frame as an unmatched reply. They grant no extension, and rolling upgrades still work."""
     return _EXTENSION_PREFIX + _EXTENSION.pack(seconds)
 
 
 def extension_in(frame: bytes) -> float:
-    """Zero for any other frame."""
+    """Return the lease extension in a frame, in seconds, or 0 if it is not an extension frame."""
     if len(frame) != len(_EXTENSION_PREFIX) + _EXTENSION.size or not frame.startswith(_EXTENSION_PREFIX):
         return 0.0
     seconds: float = _EXTENSION.unpack_from(frame, len(_EXTENSION_PREFIX))[0]
@@ -94,29 +93,29 @@ def _to_list(value: Any) -> list[Any]:
 
 @cache
 def _field_names(name: str) -> tuple[str, ...]:
-    return tuple(each.name for each in fields(getattr(messages, name)) if each.name != "extension")
+    return tuple(field.name for field in fields(getattr(messages, name)) if field.name != "extension")
 
 
 @cache
-def _types(name: str) -> tuple[Any, ...]:
+def _field_types(name: str) -> tuple[Any, ...]:
     kind = getattr(messages, name)
     hints = typing.get_type_hints(kind)
-    return tuple(hints[each] for each in _field_names(name))
+    return tuple(hints[field] for field in _field_names(name))
 
 
 def _from_list(kind: type[Any], values: list[Any]) -> Any:
-    expected = _types(kind.__name__)
+    expected = _field_types(kind.__name__)
     if len(values) != len(expected):
-        raise ValueError(f"{kind.__name__} with {len(values)} fields")
-    return kind(*(_checked(hint, value) for hint, value in zip(expected, values, strict=True)))
+        raise ValueError(f"{kind.__name__} has the wrong number of fields ({len(values)})")
+    return kind(*(_decode_field(hint, value) for hint, value in zip(expected, values, strict=True)))
 
 
-def _checked(hint: Any, value: Any) -> Any:
+def _decode_field(hint: Any, value: Any) -> Any:
     if hint is Snapshot:
         return _from_list(Snapshot, value)
     if typing.get_origin(hint) is tuple:
         return tuple(_from_list(Entry, entry) for entry in value)
     allowed = typing.get_args(hint) if typing.get_origin(hint) in (typing.Union, types.UnionType) else (hint,)
     if type(value) not in allowed:
-        raise TypeError(f"{type(value).__name__} where {hint} is expected")
+        raise TypeError(f"expected {hint}, got {type(value).__name__}")
     return value
