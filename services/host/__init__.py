@@ -1,1 +1,1 @@
-"""The host that a process runs on: its clock, its processors, its processes. Knows nothing of MySQL."""
+"""Utilities for the local host: clocks, CPU load, processes and sockets. Independent of MySQL."""

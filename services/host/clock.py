@@ -1,4 +1,4 @@
-"""The clock of elections and leases."""
+"""The clock used for elections and leases."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ __all__ = ["boot_id", "boottime"]
 
 
 def boottime() -> float:
-    """Seconds since the host started. This clock is never set, and is the same in all processes of the host.
+    """Return the seconds since boot, from a clock that is never set and is shared by all local processes.
 
-    It continues while the host is suspended, so that a lease can expire meanwhile.
+    The clock keeps running while the host is suspended, so a lease can expire during a suspension.
     """
     if hasattr(time, "CLOCK_BOOTTIME"):
         return time.clock_gettime(time.CLOCK_BOOTTIME)
@@ -21,7 +21,7 @@ def boottime() -> float:
 
 @functools.cache
 def boot_id() -> str:
-    """An id of this boot of this host; empty if the system has none."""
+    """Return the unique ID of the host's current boot, or "" if the system does not provide one."""
     try:
         return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
     except OSError:

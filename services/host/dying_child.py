@@ -1,4 +1,4 @@
-"""Has the kernel signal a child process when its parent dies, however that ends."""
+"""Makes the kernel send a signal to a child process when its parent exits for any reason."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ import sys
 
 __all__ = ["dying_with_us"]
 
-# Runs in place of the program: requests the signal from the kernel, then becomes the program. Used instead of
-# preexec_fn, which may deadlock in a process that has threads.
+# This launcher requests the signal and then executes the actual program. It is used instead of preexec_fn,
+# which can deadlock in a multithreaded process.
 _LAUNCHER = """
 import ctypes, os, sys
 PR_SET_PDEATHSIG = 1
 if ctypes.CDLL(None, use_errno=True).prctl(PR_SET_PDEATHSIG, int(sys.argv[2]), 0, 0, 0) != 0:
     sys.exit("prctl(PR_SET_PDEATHSIG): " + os.strerror(ctypes.get_errno()))
 if os.getppid() != int(sys.argv[1]):
-    sys.exit("the process that started this one is gone")
+    sys.exit("the parent process has already exited")
 os.execv(sys.argv[3], sys.argv[3:])
 """
 
 
 def dying_with_us(number: signal.Signals, *command: str) -> list[str]:
-    """``command`` so that it receives this signal when the *thread* that starts it ends, however it ends."""
+    """Wrap a command so that it receives the signal when the *thread* that started it exits in any way."""
     return [sys.executable, "-I", "-S", "-c", _LAUNCHER, str(os.getpid()), str(int(number)), *command]

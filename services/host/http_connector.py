@@ -1,6 +1,6 @@
-"""Connectors for aiohttp, whose own resolver would block the default executor during a DNS outage.
+"""Creates aiohttp connectors. aiohttp's own resolver would block the default executor during a DNS outage.
 
-Import it where it is used: aiohttp is slow to load.
+Import this module lazily, because aiohttp is slow to load.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ _THREADS = 8
 
 
 def http_connector(system: str, **options: Any) -> TCPConnector:
-    """Resolves names in threads that only connectors of the same external ``system`` share."""
-    return TCPConnector(resolver=_resolver_of(system), **options)
+    """Create a connector that resolves names in a thread pool dedicated to the external ``system``."""
+    return TCPConnector(resolver=_resolver_for(system), **options)
 
 
 @cache
-def _resolver_of(system: str) -> _Resolver:
+def _resolver_for(system: str) -> _Resolver:
     return _Resolver(Lookups(f"resolve-{system}", _THREADS))
 
 
@@ -38,10 +38,10 @@ class _Resolver(AbstractResolver):
     ) -> list[ResolveResult]:
         numeric = socket.AI_NUMERICHOST | socket.AI_NUMERICSERV
         return [
-            ResolveResult(hostname=host, host=address[0], port=port, family=found, proto=0, flags=numeric)
-            for found, address in await self._lookups.addresses(host, port)
-            if family in (socket.AF_UNSPEC, found)
+            ResolveResult(hostname=host, host=address[0], port=port, family=af, proto=0, flags=numeric)
+            for af, address in await self._lookups.addresses(host, port)
+            if family in (socket.AF_UNSPEC, af)
         ]
 
     async def close(self) -> None:
-        """The threads outlive each connector."""
+        """Do nothing, because the thread pool is shared and outlives each connector."""

@@ -1,7 +1,7 @@
-"""Blocking queries to a name service (DNS, LDAP), which can hang and cannot be interrupted.
+"""Runs blocking name service lookups (DNS, LDAP), which can hang and cannot be interrupted.
 
-Each user has its own threads, never the event loop's default executor, so an outage delays no other work.
-Callers that ask the same question share one query, so retries use no more threads and build no backlog.
+Each subsystem has its own threads and never uses the event loop's default executor, so an outage delays no
+other work. Identical concurrent lookups share one query, so retries need no extra threads and do not pile up.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _PENDING_MAX = 4096
 
 
 class Lookups:
-    """May be shared by event loops. Callers set their own time limits."""
+    """A thread pool for lookups that several event loops can share. Callers apply their own timeouts."""
 
     def __init__(self, name: str, threads: int) -> None:
         self._threads = ThreadPoolExecutor(threads, thread_name_prefix=name)
@@ -30,30 +30,30 @@ class Lookups:
         self._waiting: dict[Hashable, set[asyncio.Future[Any]]] = {}
 
     async def run(self, query: Callable[..., T], *arguments: Hashable) -> T:
-        """Raises what ``query`` raises, or OSError if too many different queries are pending."""
-        answer: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+        """Run a lookup in a thread. Raises its error, or OSError if too many distinct lookups are pending."""
+        future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         with self._lock:
             waiting = self._waiting.get((query, arguments))
             if waiting is None:
                 if len(self._waiting) >= _PENDING_MAX:
                     raise OSError(errno.EAGAIN, "too many name lookups are pending")
-                self._threads.submit(self._query, query, arguments)
+                self._threads.submit(self._run_query, query, arguments)
                 waiting = self._waiting[query, arguments] = set()
-            waiting.add(answer)
+            waiting.add(future)
         try:
-            return await answer
+            return await future
         finally:
             with self._lock:
-                waiting.discard(answer)
+                waiting.discard(future)
 
     async def addresses(self, host: str, port: int) -> list[tuple[socket.AddressFamily, Any]]:
-        """Families and socket addresses for TCP. Raises OSError or UnicodeError."""
-        found = await self.run(_resolve, host)
-        return [(family, (address[0], port, *address[2:])) for family, *_, address in found]
+        """Resolve a host to its TCP address families and socket addresses. Raises OSError or UnicodeError."""
+        records = await self.run(_resolve, host)
+        return [(family, (address[0], port, *address[2:])) for family, *_, address in records]
 
-    def _query(self, query: Callable[..., object], arguments: tuple[Hashable, ...]) -> None:
+    def _run_query(self, query: Callable[..., object], arguments: tuple[Hashable, ...]) -> None:
         with self._lock:
-            if not self._waiting[query, arguments]:  # all callers gave up while it was queued
+            if not self._waiting[query, arguments]:  # all callers gave up while the query was queued
                 del self._waiting[query, arguments]
                 return
         result, failure = None, None
@@ -62,17 +62,17 @@ class Lookups:
         except Exception as error:
             failure = error
         with self._lock:
-            for answer in self._waiting.pop((query, arguments)):
-                answer.get_loop().call_soon_threadsafe(_settle, answer, result, failure)
+            for future in self._waiting.pop((query, arguments)):
+                future.get_loop().call_soon_threadsafe(_complete_future, future, result, failure)
 
 
-def _settle(answer: asyncio.Future[Any], result: object, failure: Exception | None) -> None:
-    if answer.done():
+def _complete_future(future: asyncio.Future[Any], result: object, failure: Exception | None) -> None:
+    if future.done():
         return
     if failure is None:
-        answer.set_result(result)
+        future.set_result(result)
     else:
-        answer.set_exception(failure)
+        future.set_exception(failure)
 
 
 def _resolve(host: str) -> list[Any]:

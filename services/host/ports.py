@@ -1,4 +1,4 @@
-"""A free TCP port on loopback."""
+"""Finds free TCP ports on the loopback interface, and binds Unix sockets."""
 
 from __future__ import annotations
 
@@ -26,22 +26,22 @@ class NoFreePortError(Exception):
 
 
 def free_port() -> int:
-    """A port on which nothing listens, outside the range that the kernel uses for outgoing connections.
+    """Return an unused port outside the kernel's ephemeral port range.
 
-    A port of that range could be taken while its server is down, and the server could not start again.
-    No process is given a port that was recently handed out. Another program may still take it before the
-    caller does: then call this again.
+    An outgoing connection could take an ephemeral port while its server is down, and prevent a restart.
+    Recently returned ports are not given to any process again. Another program can still bind the port before
+    the caller does; in that case, call this function again.
     """
-    low, high = _ephemeral()
+    low, high = _ephemeral_range()
     for _ in range(_TRIES):
         port = _RANDOM.randint(_FIRST, _LAST)
-        if not low <= port <= high and is_free(port) and _claim(port):
+        if not low <= port <= high and is_free(port) and _reserve_port(port):
             return port
     raise NoFreePortError(f"no free port on {LOOPBACK} within {_FIRST}..{_LAST} after {_TRIES} tries")
 
 
-def _claim(port: int) -> bool:
-    """Hold an abstract socket name for the port: such names are unique within a network namespace."""
+def _reserve_port(port: int) -> bool:
+    """Reserve the port by binding an abstract socket name, which is unique within the network namespace."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as claim:
         try:
             claim.bind(f"\0orchestray-port-{port}")
@@ -54,7 +54,7 @@ def _claim(port: int) -> bool:
 
 
 def is_free(port: int) -> bool:
-    """True if a socket can be bound to it, as a server would."""
+    """Return whether a server could bind to the port on the loopback interface."""
     with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -64,18 +64,18 @@ def is_free(port: int) -> bool:
     return True
 
 
-def _ephemeral() -> tuple[int, int]:
+def _ephemeral_range() -> tuple[int, int]:
     try:
         low, high = Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()
     except OSError:
         return _DEFAULT_EPHEMERAL
     if int(low) <= _FIRST and int(high) >= _LAST - 1000:
-        return _DEFAULT_EPHEMERAL  # the range is everything: there is no better choice
+        return _DEFAULT_EPHEMERAL  # the configured range leaves almost no ports, so it cannot be avoided
     return int(low), int(high)
 
 
 def bind_unix(path: str) -> socket.socket:
-    """A bound socket. One that a dead process has left there is replaced. Raises OSError."""
+    """Bind a Unix socket, replacing a stale socket file left by a dead process. Raises OSError."""
     with socket.socket(socket.AF_UNIX) as probe:
         probe.settimeout(1.0)
         if Path(path).is_socket() and probe.connect_ex(path) == errno.ECONNREFUSED:

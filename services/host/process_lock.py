@@ -1,8 +1,8 @@
-"""Allows one process of a kind on this host, by an exclusive ``flock``, and can end a holder that hangs.
+"""Ensures with an exclusive ``flock`` that only one process of a kind runs, and can kill a hung lock holder.
 
-Ray's named actors are not exclusive, and Ray does not notice a stopped process. The kernel releases the lock
-when its holder ends. The file contains the holder's pid and start time, so that no other process with a
-reused pid is killed.
+Ray's named actors are not exclusive, and Ray does not detect a stopped process. The kernel releases the lock
+when its holder exits. The lock file contains the holder's PID and start time, so that an unrelated process
+that reuses the PID is never killed.
 """
 
 from __future__ import annotations
@@ -22,20 +22,18 @@ _RETRY_SECONDS = 0.05
 
 
 class ProcessLock:
-    """Held until the process ends. It cannot be released before."""
+    """A host-wide lock that is held until the process exits and cannot be released earlier."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._fd = -1
 
     async def acquire(self, *, patience: float | None = None) -> None:
-        """Wait until no other process holds the lock. Raises OSError if the file cannot be created.
+        """Wait for the lock and acquire it. Raises OSError if the lock file cannot be created.
 
-        A process that still holds it after ``patience`` seconds is killed: it may be stopped, and without a
-        parent that could end it.
-
-        A second call returns at once: another descriptor of the same process would wait for the first one
-        forever.
+        A process that still holds the lock after ``patience`` seconds is killed, because it may be stopped
+        and have no parent left to terminate it. A second call returns immediately, since locking a second
+        descriptor in the same process would block forever.
         """
         if self._fd >= 0:
             return
@@ -56,7 +54,7 @@ class ProcessLock:
 
 
 def holder_of(path: Path) -> tuple[int, int] | None:
-    """Pid and start time (clock ticks since boot) of the living holder, or None."""
+    """Return the lock holder's PID and start time (clock ticks since boot), or None if it is not running."""
     try:
         pid, started = (int(part) for part in path.read_text().split())
     except (OSError, ValueError):
@@ -65,7 +63,7 @@ def holder_of(path: Path) -> tuple[int, int] | None:
 
 
 def end_holder(path: Path) -> int | None:
-    """SIGKILL to the process that holds the lock. Returns its pid, or None if there is none."""
+    """Send SIGKILL to the process that holds the lock. Returns its PID, or None if there is no holder."""
     holder = holder_of(path)
     if holder is None:
         return None
@@ -74,7 +72,7 @@ def end_holder(path: Path) -> int | None:
 
 
 def _start_time(pid: int) -> int:
-    """Field 22 of /proc/PID/stat; 0 if there is no such process."""
+    """Return a process's start time (field 22 of /proc/PID/stat), or 0 if the process does not exist."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
     except OSError:

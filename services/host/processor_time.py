@@ -1,9 +1,9 @@
-"""Whether a process hangs or lacks processor time, and time limits that allow for a busy host.
+"""Distinguishes a hung process from one that is starved of CPU time, and provides load-aware timeouts.
 
-For each thread the kernel counts the time that it ran and the time that it was ready and had to wait
-(``/proc/PID/task/TID/schedstat``, in nanoseconds). A thread with work to do spends all of its time in these
-two states; a thread that hangs spends none. The waiting is counted when it ends, so a thread that waits for
-long is recognised by its state instead: it is runnable (``R``) at every check.
+The kernel records how long each thread has run and how long it has waited for a CPU, in nanoseconds
+(``/proc/PID/task/TID/schedstat``). A busy thread spends all its time in these two states, and a hung thread
+spends none. A wait is recorded only when it ends, so a thread in a long wait is recognised by its state
+instead: it is runnable (``R``) at every check.
 """
 
 from __future__ import annotations
@@ -17,41 +17,41 @@ __all__ = ["LoadAwareDeadline", "hangs"]
 
 _OBSERVED_SECONDS = 0.5
 _CHECKS = 5
-_AT_WORK = 0.5
-"""A thread that ran or waited for this part of the time has work to do."""
+_BUSY_FRACTION = 0.5
+"""A thread counts as busy if it was running or waiting for a CPU for this fraction of the time."""
 _FACTOR_MAX = 10.0
 _STOPPED = frozenset("TtZX")
 
 
 async def hangs(pid: int) -> bool:
-    """Whether a process of this host whose answer is overdue hangs.
+    """Return whether a local process whose reply is overdue is hung.
 
-    False if it works or waits for a processor, and also if this process waits for one: the answer may have
-    arrived already. A stopped process is recognised at once, others are observed for half a second.
+    Returns False if it is running or waiting for a CPU, or if this process is waiting for a CPU and may have
+    an unread reply. A stopped process is detected immediately; any other is observed for half a second.
     """
     if _is_stopped(pid):
         return True
-    began, theirs, ours = time.monotonic(), _threads(pid), _threads(os.getpid())
-    runnable = _runnable(pid)
+    began, theirs, ours = time.monotonic(), _cpu_times(pid), _cpu_times(os.getpid())
+    runnable = _runnable_threads(pid)
     for _ in range(_CHECKS):
         await asyncio.sleep(_OBSERVED_SECONDS / _CHECKS)
-        runnable &= _runnable(pid)
-    enough = _AT_WORK * (time.monotonic() - began)
-    at_work = bool(runnable) or any(
-        sum(now) - sum(theirs.get(thread, now)) >= 1e9 * enough for thread, now in _threads(pid).items()
+        runnable &= _runnable_threads(pid)
+    enough = _BUSY_FRACTION * (time.monotonic() - began)
+    is_busy = bool(runnable) or any(
+        sum(now) - sum(theirs.get(thread, now)) >= 1e9 * enough for thread, now in _cpu_times(pid).items()
     )
-    we_wait = any(
-        now[1] - ours.get(thread, now)[1] >= 1e9 * enough for thread, now in _threads(os.getpid()).items()
+    is_self_starved = any(
+        now[1] - ours.get(thread, now)[1] >= 1e9 * enough for thread, now in _cpu_times(os.getpid()).items()
     )
-    return not (at_work or we_wait)
+    return not (is_busy or is_self_starved)
 
 
 def _is_stopped(pid: int) -> bool:
     return _state(Path(f"/proc/{pid}")) in _STOPPED
 
 
-def _runnable(pid: int) -> set[str]:
-    """The threads of the process that run or wait for a processor."""
+def _runnable_threads(pid: int) -> set[str]:
+    """Return the IDs of the process's threads that are running or waiting for a CPU."""
     try:
         threads = list(Path(f"/proc/{pid}/task").iterdir())
     except OSError:
@@ -60,34 +60,34 @@ def _runnable(pid: int) -> set[str]:
 
 
 def _state(process: Path) -> str:
-    """The state of a process or a thread; that of a zombie if it has ended."""
+    """Return the state letter of a process or thread, or "Z" (zombie) if it has exited."""
     try:
         return (process / "stat").read_text().rpartition(")")[2].split()[0]
     except (OSError, IndexError):
         return "Z"
 
 
-def _threads(pid: int) -> dict[str, tuple[int, int]]:
-    """For each thread, the nanoseconds that it ran and that it waited for a processor."""
-    found: dict[str, tuple[int, int]] = {}
+def _cpu_times(pid: int) -> dict[str, tuple[int, int]]:
+    """Return the nanoseconds that each thread has spent running and waiting for a CPU."""
+    times: dict[str, tuple[int, int]] = {}
     try:
         threads = list(Path(f"/proc/{pid}/task").iterdir())
     except OSError:
-        return found
+        return times
     for thread in threads:
         try:
             ran, waited, _ = (thread / "schedstat").read_text().split()
-        except (OSError, ValueError):  # it ended meanwhile, or the kernel does not count
+        except (OSError, ValueError):  # the thread has exited, or the kernel keeps no statistics
             continue
-        found[thread.name] = int(ran), int(waited)
-    return found
+        times[thread.name] = int(ran), int(waited)
+    return times
 
 
 class LoadAwareDeadline:
-    """A time limit that is extended while there are more runnable threads than processors.
+    """A deadline that is extended while the host has more runnable threads than CPUs.
 
-    It lasts ``seconds`` on an idle host, and up to ``factor_max`` times as long on a busy one. ``is_over``
-    samples the load, so call it often.
+    It expires after ``seconds`` on an idle host, and takes up to ``factor_max`` times as long on a busy one.
+    ``is_over`` samples the load, so check it frequently.
     """
 
     def __init__(self, seconds: float, factor_max: float = _FACTOR_MAX) -> None:
@@ -105,7 +105,7 @@ class LoadAwareDeadline:
 
 
 def _contention() -> float:
-    """Runnable threads for each processor, at least 1."""
+    """Return the number of runnable threads per CPU, but at least 1."""
     try:
         runnable = int(Path("/proc/loadavg").read_text().split()[3].partition("/")[0])
     except (OSError, ValueError, IndexError):

@@ -1,6 +1,6 @@
-"""Network round-trip times to the hosts that this process connects to. Time limits are extended by them.
+"""Tracks the network round-trip time to each host that this process connects to, for extending timeouts.
 
-They come from the kernel's TCP statistics, so neither a slow server nor a busy event loop looks distant.
+The times come from the kernel's TCP statistics, so a slow server or a busy event loop does not inflate them.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from functools import cache
 __all__ = ["LOGIN", "SECONDS_MAX", "allowance", "measure"]
 
 SECONDS_MAX = 0.5
-"""A longer round trip extends no limit further."""
+"""Measured round-trip times are capped at this value."""
 LOGIN = 16
-"""Round trips for a MySQL login at most: a refused attempt without TLS, then one with it."""
+"""The maximum number of round trips for a MySQL login: a rejected attempt without TLS, then one with TLS."""
 
-_LOCAL_SECONDS = 0.005  # shorter ones count as zero: the fixed part of each limit covers them
+_LOCAL_SECONDS = 0.005  # shorter round trips count as zero, because the base timeouts cover them
 _HOSTS_MAX = 16_384
 _MIN_RTT = struct.Struct("=148xI")  # tcpi_min_rtt of struct tcp_info, in microseconds
 _NOT_MEASURED = 0xFFFFFFFF
@@ -25,7 +25,7 @@ _by_host: dict[str, float] = {}
 
 
 def measure(host: str, connected: socket.socket) -> None:
-    """Remember the shortest round trip that this connection has had."""
+    """Record the connection's minimum round-trip time as the host's round-trip time."""
     try:
         info = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _MIN_RTT.size)
         (microseconds,) = _MIN_RTT.unpack(info)
@@ -39,14 +39,14 @@ def measure(host: str, connected: socket.socket) -> None:
     if len(_by_host) > _HOSTS_MAX:
         del _by_host[next(iter(_by_host))]
     if _by_host[host] != before:
-        _slowest.cache_clear()
+        _slowest_round_trip.cache_clear()
 
 
 def allowance(count: float, host: str = "") -> float:
-    """Seconds for ``count`` round trips to ``host``; to the most distant host if that one is not measured."""
-    return count * (_by_host[host] if host in _by_host else _slowest())
+    """Return the seconds for ``count`` round trips to ``host``, or to the slowest host if it is unknown."""
+    return count * (_by_host[host] if host in _by_host else _slowest_round_trip())
 
 
 @cache
-def _slowest() -> float:
+def _slowest_round_trip() -> float:
     return max(_by_host.values(), default=0.0)

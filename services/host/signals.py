@@ -1,4 +1,4 @@
-"""Signals a process that is known by its pid, which another process may have taken since."""
+"""Sends a signal to a process by PID, guarding against reuse of the PID by another process."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ __all__ = ["open_pidfd", "signal_if"]
 
 
 def open_pidfd(pid: int) -> int | None:
-    """None where Python (conda-forge's) or the kernel has no pidfds. Raises ProcessLookupError."""
+    """Return a pidfd, or None if the kernel or Python (conda-forge) lacks them. Raises ProcessLookupError."""
     try:
         return os.pidfd_open(pid) if hasattr(signal, "pidfd_send_signal") else None
     except ProcessLookupError:
@@ -20,7 +20,10 @@ def open_pidfd(pid: int) -> int | None:
 
 
 def signal_if(pid: int, number: signal.Signals, is_same: Callable[[], bool]) -> bool:
-    """Returns whether it was sent. With a pidfd, the pid cannot change hands after ``is_same`` was asked."""
+    """Send the signal if ``is_same`` confirms the process's identity, and return whether it was sent.
+
+    If pidfds are supported, the signal cannot reach a process that reuses the PID after the check.
+    """
     pidfd = None
     try:
         pidfd = open_pidfd(pid)

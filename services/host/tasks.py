@@ -13,10 +13,10 @@ _CANCEL_AGAIN_SECONDS = 0.1
 
 
 class TaskSet(set[asyncio.Task[Any]]):
-    """The tasks that are still running. The event loop alone would let them be garbage-collected."""
+    """Holds references to running tasks, which the event loop does not protect from garbage collection."""
 
     def start(self, work: Awaitable[T]) -> asyncio.Task[T]:
-        """Run ``work`` as a task, which leaves the set when it ends."""
+        """Run ``work`` as a task, and remove the task from the set when it finishes."""
         task = asyncio.ensure_future(work)
         self.add(task)
         task.add_done_callback(self.discard)
@@ -28,7 +28,7 @@ class TaskSet(set[asyncio.Task[Any]]):
 
 
 async def cancel_and_wait(tasks: Iterable[asyncio.Task[Any]]) -> None:
-    """Cancel the tasks repeatedly until they have ended, because library code may swallow a cancellation."""
+    """Cancel the tasks repeatedly until they finish, because library code may swallow a cancellation."""
     running = set(tasks)
     while running:
         for task in running:

@@ -1,4 +1,4 @@
-"""A time limit for an awaitable that never loses a cancellation."""
+"""A replacement for ``asyncio.wait_for`` that never swallows a cancellation."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ async def wait_for(
 ) -> T:
     """Await ``work``; after ``seconds``, cancel it and raise ``asyncio.TimeoutError``.
 
-    Before Python 3.12, ``asyncio.wait_for`` ignores a cancellation that arrives just as its work ends. A loop
-    around it then runs for ever, and so does whoever waits for that loop. Here the result is dropped
-    instead, and passed to ``release``.
+    Before Python 3.12, ``asyncio.wait_for`` ignores a cancellation that arrives just as the work finishes. An
+    enclosing loop then runs forever and blocks any task that awaits it. This function propagates the
+    cancellation instead, and passes the unused result to ``release``.
     """
     future = asyncio.ensure_future(work)
     try:

@@ -1,6 +1,6 @@
-"""Times as the store keeps them: text in UTC, to the second, ``2026-11-22T20:46:24Z``.
+"""Timestamps in the store's format: UTC strings with one-second precision, such as ``2026-11-22T20:46:24Z``.
 
-All have the same width, so that they compare as text alike in every database.
+They have a fixed width, so string comparison orders them the same way in every database.
 """
 
 from __future__ import annotations
@@ -17,21 +17,21 @@ def utc_now() -> str:
 
 
 def checked(text: str) -> str:
-    """The same text. ValueError if it is not a time as the store keeps it."""
+    """Validate and return a timestamp. Raises ValueError if it is not in the store's format."""
     return _parse(text).strftime(_FORMAT)
 
 
 def shifted(text: str, seconds: float) -> str:
-    """The time so many seconds later, or earlier if negative; fractions are rounded up.
+    """Add ``seconds``, which may be negative, to a timestamp.
 
-    Up, because what is computed with it are ends of blocks.
+    Fractions are rounded up, so that a blocking period computed with this function never ends early.
     """
     whole = int(seconds) + (seconds > int(seconds))
     return (_parse(text) + timedelta(seconds=whole)).strftime(_FORMAT)
 
 
 def seconds_until(text: str) -> float:
-    """From now; negative if it has passed."""
+    """Return the seconds from now until the timestamp. The result is negative for a time in the past."""
     return (_parse(text) - datetime.now(timezone.utc)).total_seconds()
 
 

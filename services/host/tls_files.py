@@ -1,4 +1,4 @@
-"""TLS contexts that follow their files, so that a certificate can be replaced without a restart."""
+"""Reloads TLS contexts when their files change, so that a certificate can be replaced without a restart."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ _contexts: dict[Hashable, tuple[list[Stamp], ssl.SSLContext]] = {}
 def stamp_of(file: str) -> Stamp:
     """Return a value that changes when the file is written or replaced; None if it cannot be read."""
     try:
-        found = Path(file).stat()
+        stat = Path(file).stat()
     except OSError:
         return None
-    return found.st_ino, found.st_size, found.st_mtime_ns
+    return stat.st_ino, stat.st_size, stat.st_mtime_ns
 
 
 def current_context(
     purpose: Hashable, files: Iterable[str], make: Callable[[], ssl.SSLContext]
 ) -> ssl.SSLContext:
-    """Return the context that ``make`` builds from ``files``, building it again if they have changed.
+    """Return the context that ``make`` builds from ``files``, rebuilding it if the files have changed.
 
-    While they are unusable, as between the replacement of a key and its certificate, the last good context
-    stays in use. Raises OSError if there is none.
+    While the files are unusable, for example after a key is replaced but before its certificate is, the last
+    valid context stays in use. Raises OSError if there is no such context.
     """
     names = tuple(filter(None, files))
     stamps, known = [stamp_of(name) for name in names], _contexts.get((purpose, names))

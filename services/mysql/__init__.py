@@ -1,5 +1,5 @@
-"""One MySQL server: connecting, polling, watching and changing it, in each flavour and version.
+"""Connects to, polls, watches and changes individual MySQL servers of every supported flavour and version.
 
-The only package that speaks the MySQL protocol. It knows nothing of clusters, nor of what should be done: it
-executes a request on one server within a time limit, and returns the result.
+This is the only package that implements the MySQL protocol. It has no knowledge of clusters and makes no
+decisions: it executes a request on one server within a timeout, and returns the result.
 """

@@ -1,4 +1,4 @@
-"""Waiting in an event loop: for an event, a while at most, and for an answer that is late."""
+"""Event loop timers: an interruptible sleep, and a callback for overdue replies."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from collections.abc import Callable
 
 __all__ = ["Alarm", "ReplyTimeout"]
 
-_OWN_DELAY = 0.25
-"""If this process is late by this part of the time, the answer may have come long ago."""
-_MORE_TIMES = 3
+_LOOP_LAG_FRACTION = 0.25
+"""If the timer fires late by this fraction of the timeout, the reply may have arrived but not been read."""
+_MAX_RESTARTS = 3
 
 
 class Alarm:
-    """``asyncio.wait_for`` on an Event does the same with a task for each wait."""
+    """An event with a timed wait. Unlike ``asyncio.wait_for`` on an Event, a wait creates no task."""
 
     def __init__(self) -> None:
         self._waiter: asyncio.Future[None] | None = None
@@ -21,18 +21,18 @@ class Alarm:
 
     def ring(self) -> None:
         self.rings = True
-        _end(self._waiter)
+        _wake(self._waiter)
 
     def reset(self) -> None:
         self.rings = False
 
     async def wait(self, seconds: float) -> None:
-        """Return when it rings, or after so many seconds."""
+        """Wait until the alarm is triggered or ``seconds`` have passed."""
         if self.rings or seconds <= 0:
             return
         loop = asyncio.get_running_loop()
         self._waiter = loop.create_future()
-        timer = loop.call_later(seconds, _end, self._waiter)
+        timer = loop.call_later(seconds, _wake, self._waiter)
         try:
             await self._waiter
         finally:
@@ -41,34 +41,34 @@ class Alarm:
 
 
 class ReplyTimeout:
-    """Calls ``act`` once unless it is cancelled within so many seconds.
+    """Calls ``act`` once after ``seconds``, unless the timeout is cancelled first.
 
-    A process that is late itself waits again, up to three times: an answer that it has not read yet is no
-    reason to act, and acting would add to its load.
+    If this process is itself running late, the timer restarts, up to three times. The reply may simply not
+    have been read yet, and the callback would add to the load.
     """
 
     def __init__(self, seconds: float, act: Callable[[], None]) -> None:
         self._loop = asyncio.get_running_loop()
         self._seconds = seconds
-        self._act = act
-        self._more_times = _MORE_TIMES
-        self._wait()
+        self._callback = act
+        self._restarts_left = _MAX_RESTARTS
+        self._start_timer()
 
-    def _wait(self) -> None:
+    def _start_timer(self) -> None:
         self._due = self._loop.time() + self._seconds
-        self._timer = self._loop.call_at(self._due, self._is_over)
+        self._timer = self._loop.call_at(self._due, self._on_timeout)
 
-    def _is_over(self) -> None:
-        if self._more_times and self._loop.time() - self._due > _OWN_DELAY * self._seconds:
-            self._more_times -= 1
-            self._wait()
+    def _on_timeout(self) -> None:
+        if self._restarts_left and self._loop.time() - self._due > _LOOP_LAG_FRACTION * self._seconds:
+            self._restarts_left -= 1
+            self._start_timer()
         else:
-            self._act()
+            self._callback()
 
     def cancel(self) -> None:
         self._timer.cancel()
 
 
-def _end(waiter: asyncio.Future[None] | None) -> None:
+def _wake(waiter: asyncio.Future[None] | None) -> None:
     if waiter is not None and not waiter.done():
         waiter.set_result(None)

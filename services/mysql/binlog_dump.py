@@ -1,4 +1,4 @@
-"""Reads given transactions from a server's binary logs over the replication protocol."""
+"""Fetches a set of transactions from a server's binary logs over the replication protocol."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ _COM_BINLOG_DUMP, _COM_BINLOG_DUMP_GTID = 0x12, 0x1E
 _NON_BLOCK, _ANNOTATE_ROWS = 1, 2
 _FIRST_POSITION = 4
 _SERVER_ID = 0
-"""No replica has this id, so the server closes no replica's connection for ours."""
+"""No replica can have server ID 0, so the dump never makes the server disconnect a replica."""
 
 
 class DumpError(Exception):
-    """The binary logs do not contain all the transactions."""
+    """The requested transactions could not be fetched from the binary logs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,12 +39,12 @@ class DumpRequest:
 class Dumped:
     count: int
     last_written_at: float
-    """Unix time, converted to the clock of this host."""
+    """The Unix time of the newest event, converted to this host's clock."""
     share_a_connection: bool
 
 
 async def prepare_dump(connection: Connection, wanted: TransactionSet) -> DumpRequest:
-    """Build a request that makes the server skip most other transactions. Raises MySQLError, DumpError."""
+    """Build a dump request that skips most of the unwanted transactions. Raises MySQLError or DumpError."""
     if isinstance(wanted, MariadbGtidSet):
         return await _mariadb_request(connection, wanted)
     assert isinstance(wanted, GtidSet)
@@ -52,7 +52,7 @@ async def prepare_dump(connection: Connection, wanted: TransactionSet) -> DumpRe
         "SELECT @@global.gtid_executed AS executed, @@global.gtid_purged AS purged",
         timeout=_STATEMENT_SECONDS,
     )
-    _refuse_purged(wanted & GtidSet.parse(row["purged"]))
+    _check_not_purged(wanted & GtidSet.parse(row["purged"]))
     skipped = encode_gtids(GtidSet.parse(row["executed"]) - wanted)
     payload = struct.pack("<HIIQI", _NON_BLOCK, _SERVER_ID, 0, _FIRST_POSITION, len(skipped)) + skipped
     setup = "SET @master_binlog_checksum = 'NONE', @source_binlog_checksum = 'NONE'"
@@ -61,10 +61,10 @@ async def prepare_dump(connection: Connection, wanted: TransactionSet) -> DumpRe
 
 async def _mariadb_request(connection: Connection, wanted: MariadbGtidSet) -> DumpRequest:
     starts = await log_starts(connection, mariadb=True)
-    _refuse_purged(starts[0][1] & wanted)
+    _check_not_purged(starts[0][1] & wanted)
     file, before = [(name, start) for name, start in starts if not start & wanted][-1]
     setup = "SET @master_binlog_checksum = 'NONE', @mariadb_slave_capability = 4"
-    # If the transaction before the first wanted one is known, the server can skip to it within the file.
+    # Given the GTID that precedes the first wanted transaction, the server can skip ahead within the file.
     (source, intervals), *others = wanted.intervals().items()
     previous = f"{source.domain}-{source.server}-{intervals[0][0] - 1}"
     if not others and not before.contains(MariadbGtidSet.parse(previous)):
@@ -76,9 +76,9 @@ async def _mariadb_request(connection: Connection, wanted: MariadbGtidSet) -> Du
     return DumpRequest(_COM_BINLOG_DUMP, payload, setup)
 
 
-def _refuse_purged(purged: TransactionSet) -> None:
+def _check_not_purged(purged: TransactionSet) -> None:
     if purged:
-        raise DumpError(f"its binary logs no longer contain {purged}")
+        raise DumpError(f"the server's binary logs no longer contain {purged}")
 
 
 async def dump_transactions(
@@ -90,7 +90,7 @@ async def dump_transactions(
     max_bytes: int,
     timeout: float,
 ) -> Dumped:
-    """Pass a binary log file with the transactions to ``write``. Raises MySQLError, DumpError.
+    """Stream the wanted transactions to ``write`` as a binary log file. Raises MySQLError or DumpError.
 
     The account needs REPLICATION SLAVE. The connection cannot be used afterwards.
     """
@@ -104,14 +104,14 @@ async def dump_transactions(
         try:
             copier.feed(packet[1:])
         except TooLargeError:
-            failures.append(f"they are larger than {max_bytes >> 20} MiB")
+            failures.append(f"the transactions are larger than {max_bytes >> 20} MiB")
         except OSError as error:
             failures.append(f"the file cannot be written: {error.strerror}")
         return not failures
 
     await connection.stream(request.command, request.payload, consume, timeout=timeout)
     if failures or not copier.is_complete:
-        raise DumpError(failures[0] if failures else "its binary logs do not contain all of them")
+        raise DumpError(failures[0] if failures else "some of the transactions are not in the binary logs")
     return Dumped(
         count=copier.count,
         last_written_at=copier.last_timestamp + clock_offset,

@@ -1,4 +1,4 @@
-"""Picks transactions out of a stream of binary log events, and writes them as a binary log file."""
+"""Extracts selected transactions from a stream of binary log events and writes them as a binary log file."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ _HEADER = struct.Struct("<IBI")  # timestamp, type, server id
 _BODY = 19
 _QUERY, _FORMAT, _GTID, _ANONYMOUS_GTID, _TAGGED_GTID, _MARIADB_GTID = 2, 15, 33, 34, 42, 162
 _OUTSIDE_TRANSACTIONS = frozenset({3, 4, 27, 35, 41, 161, 163, 164})
-"""Stop, rotate, heartbeats, the GTID state at the start of a file, checkpoints and start of encryption."""
-_CONNECTIONS_KEPT = 100_001
-"""One more than the largest ``max_connections``."""
+"""Event types: stop, rotate, heartbeats, a file's initial GTID state, checkpoints and start of encryption."""
+_MAX_TRACKED_CONNECTIONS = 100_001
+"""One more than the maximum value of ``max_connections``."""
 
 
 class TooLargeError(Exception):
@@ -27,7 +27,7 @@ class TooLargeError(Exception):
 
 
 class TransactionCopier:
-    """Passes the events of the ``wanted`` transactions to ``write``, with the headers that a file needs."""
+    """Passes the events of the ``wanted`` transactions to ``write``, adding the binary log file headers."""
 
     def __init__(self, wanted: TransactionSet, write: Callable[[bytes], object], max_bytes: int) -> None:
         self.count = self.last_timestamp = 0
@@ -40,7 +40,7 @@ class TransactionCopier:
 
     @property
     def is_complete(self) -> bool:
-        """MariaDB's sequence numbers have gaps, so there only the last GTID of each origin is expected."""
+        """Return whether the copy is complete. MariaDB GTIDs have gaps, so check only each origin's last."""
         if isinstance(self._wanted, GtidSet):
             return self.count >= self._wanted.count
         last = ",".join(
@@ -49,7 +49,7 @@ class TransactionCopier:
         return MariadbGtidSet.parse(last).contains(self._wanted)  # type: ignore[arg-type]
 
     def feed(self, event: bytes) -> None:
-        """Raises TooLargeError."""
+        """Copy the event if it belongs to a wanted transaction. Raises TooLargeError."""
         timestamp, kind, server_id = _HEADER.unpack_from(event)
         if kind == _FORMAT:
             self._format, self._is_copying = event, False
@@ -58,9 +58,9 @@ class TransactionCopier:
             self.count += self._is_copying
         if not self._is_copying or kind in _OUTSIDE_TRANSACTIONS:
             return
-        # MariaDB logs no BEGIN, so it names the connection only for some transactions.
+        # MariaDB does not log BEGIN, so only some of its transactions carry a connection ID.
         if kind == _QUERY and self._awaits_query:
-            self._note_connection(event[5:9] + event[_BODY : _BODY + 4])
+            self._record_connection(event[5:9] + event[_BODY : _BODY + 4])
         self.last_timestamp = max(self.last_timestamp, timestamp)
         data, self._pending, self._format = self._pending + self._format + event, b"", b""
         self._bytes_left -= len(data)
@@ -68,10 +68,10 @@ class TransactionCopier:
             raise TooLargeError
         self._write(data)
 
-    def _note_connection(self, connection: bytes) -> None:
+    def _record_connection(self, connection: bytes) -> None:
         self._awaits_query = False
         self.share_a_connection |= connection in self._connections
-        if len(self._connections) < _CONNECTIONS_KEPT:
+        if len(self._connections) < _MAX_TRACKED_CONNECTIONS:
             self._connections.add(connection)
 
     def _is_wanted(self, event: bytes, kind: int, server_id: int) -> bool:
@@ -88,32 +88,32 @@ class TransactionCopier:
                 )
             return is_wanted
         if kind == _TAGGED_GTID:
-            return self._wanted.contains(GtidSet.parse(_tagged_gtid(event)))
+            return self._wanted.contains(GtidSet.parse(_parse_tagged_gtid(event)))
         origin, number = struct.unpack_from("<16sQ", event, _BODY + 1)
         return self._wanted.contains(GtidSet.parse(f"{origin.hex()}:{number}"))
 
 
-def _tagged_gtid(event: bytes) -> str:
-    """Read the GTID from an event in the serialization format of MySQL 8.3, where each field has an id."""
+def _parse_tagged_gtid(event: bytes) -> str:
+    """Parse the GTID of an event in the MySQL 8.3 serialization format, in which each field has an ID."""
     position = _BODY
 
-    def integer() -> int:
+    def read_integer() -> int:
         nonlocal position
         first = event[position]
-        size = (~first & (first + 1)).bit_length()  # the trailing one bits count the further bytes
+        size = (~first & (first + 1)).bit_length()  # trailing 1 bits give the number of extra bytes
         value = int.from_bytes(event[position : position + size], "little") >> min(size, 8)
         position += size
         return value
 
     for _ in ("version", "size", "last required field", "id", "flags", "id"):
-        integer()
-    origin = bytes(integer() for _ in range(16))
-    _, number, _, length = integer(), integer() >> 1, integer(), integer()
+        read_integer()
+    origin = bytes(read_integer() for _ in range(16))
+    _, number, _, length = read_integer(), read_integer() >> 1, read_integer(), read_integer()
     return f"{origin.hex()}:{event[position : position + length].decode()}:{number}"
 
 
 def encode_gtids(gtids: GtidSet) -> bytes:
-    """Encode a set for COM_BINLOG_DUMP_GTID. The format with tags is used only if the set has any."""
+    """Encode a GTID set for COM_BINLOG_DUMP_GTID. The tagged format is used only if the set contains tags."""
     runs = gtids.intervals()
     has_tags = any(source.tag for source in runs)
     parts = [struct.pack("<Q", 1 << 56 | len(runs) << 8 | 1 if has_tags else len(runs))]

@@ -1,4 +1,4 @@
-"""Finds the binary logs of a server that contain given transactions. The server has no index of them."""
+"""Finds the binary logs that contain given transactions. The server keeps no index of GTIDs by file."""
 
 from __future__ import annotations
 
@@ -20,29 +20,29 @@ from services.mysql.poll import PolledServer
 __all__ = ["LocateError", "files_with", "locate_in_binary_logs", "log_starts", "read_log_starts"]
 
 _STATEMENT_SECONDS = 10.0
-_WHOLE_SECONDS = 60.0
+_TOTAL_SECONDS = 60.0
 _EVENTS_READ = 4
-"""Format description, a start-of-encryption event perhaps, then Previous_gtids."""
+"""Enough for the format description, an optional start-of-encryption event, and Previous_gtids."""
 
 
 class LocateError(Exception):
-    """The transactions cannot be located; the text says why."""
+    """The transactions could not be located in the binary logs. The message gives the reason."""
 
 
 async def locate_in_binary_logs(
     key: InstanceKey, login: Login, wanted: TransactionSet, *, connect_seconds: float
 ) -> tuple[str, ...]:
-    """Names of the binary logs that contain any of ``wanted``, oldest first. Raises LocateError."""
+    """List the binary logs that contain any ``wanted`` transaction, oldest first. Raises LocateError."""
     try:
         server = await PolledServer.connect(key, login, timeout=connect_seconds)
         try:
-            return await wait_for(_located(server, wanted), _WHOLE_SECONDS)
+            return await wait_for(_locate(server, wanted), _TOTAL_SECONDS)
         finally:
             server.connection.abort()
     except asyncio.TimeoutError:
-        raise LocateError(f"{key}: its binary logs were not read within {_WHOLE_SECONDS:g} s") from None
+        raise LocateError(f"{key}: reading the binary logs timed out after {_TOTAL_SECONDS:g} s") from None
     except StatementError as error:
-        advice = "; orchestray's account needs REPLICATION SLAVE and REPLICATION CLIENT there"
+        advice = "; orchestray's account needs REPLICATION SLAVE and REPLICATION CLIENT on this server"
         raise LocateError(f"{key}: {error.reason}{advice}") from None
     except MySQLError as error:
         raise LocateError(f"{key}: {error.reason}") from None
@@ -50,7 +50,7 @@ async def locate_in_binary_logs(
         raise LocateError(f"{key}: {error}") from None
 
 
-async def _located(server: PolledServer, wanted: TransactionSet) -> tuple[str, ...]:
+async def _locate(server: PolledServer, wanted: TransactionSet) -> tuple[str, ...]:
     connection, mariadb = server.connection, isinstance(wanted, MariadbGtidSet)
     starts = await log_starts(connection, mariadb=mariadb)
     purged, executed = (
@@ -60,7 +60,7 @@ async def _located(server: PolledServer, wanted: TransactionSet) -> tuple[str, .
         f"SELECT {purged} AS purged, {executed} AS executed", timeout=_STATEMENT_SECONDS
     )
     if gone := (starts[0][1] if mariadb else GtidSet.parse(row["purged"])) & wanted:
-        raise LocateError(f"{connection.key}: {gone} of it is already purged")
+        raise LocateError(f"{connection.key}: transactions {gone} are already purged from the binary logs")
     return files_with(wanted, starts, parse_gtids(row["executed"], mariadb=mariadb))
 
 
@@ -88,10 +88,10 @@ async def log_starts(connection: Connection, *, mariadb: bool) -> list[tuple[str
 def files_with(
     wanted: TransactionSet, previous: Sequence[tuple[str, TransactionSet]], executed: TransactionSet
 ) -> tuple[str, ...]:
-    """Names of the files that hold a part of ``wanted``, in order.
+    """Return the names of the binary logs that contain any ``wanted`` transaction, oldest first.
 
-    ``previous`` has each file with its ``Previous_gtids``, oldest first. The last file ends with what is
-    ``executed`` now.
+    ``previous`` lists each file with its ``Previous_gtids``, oldest first. ``executed``, the server's current
+    GTID set, marks the end of the last file.
     """
     ends = [*(before for _, before in previous), executed][1:]
     return tuple(

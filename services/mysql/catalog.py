@@ -1,7 +1,7 @@
-"""Reads what a server contains, for the checks before a rebuild.
+"""Reads a server's tables, plugins and storage settings for the checks that precede a rebuild.
 
-An account without a privilege on tables does not see them in information_schema.TABLES. PROCESS still shows
-all InnoDB tables, and the Performance Schema shows the files of other tables that mysqld has used.
+information_schema.TABLES hides tables on which the account has no privilege. PROCESS is enough to list all
+InnoDB tables, however, and the Performance Schema lists the files of other tables that mysqld has accessed.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ _LOG_WRITES = (
 _UP_SINCE_CLONE = (
     "SELECT END_TIME FROM performance_schema.clone_status WHERE STATE = 'Completed' AND "
     "@@log_error_verbosity > 1 AND END_TIME >= (SELECT MAX(LOGGED) FROM performance_schema.error_log WHERE "
-    "ERROR_CODE = 'MY-010116')"  # the start of this mysqld
+    "ERROR_CODE = 'MY-010116')"  # logged when mysqld starts
 )
 _NOT_CLONED = (
     "SELECT DATA AS message FROM performance_schema.error_log WHERE ERROR_CODE = 'MY-013461' AND LOGGED >= "
@@ -77,7 +77,7 @@ _ENABLED_EVENTS = "SELECT 1 FROM information_schema.EVENTS WHERE STATUS = 'ENABL
 
 
 async def read_catalog(key: InstanceKey, login: Login, *, for_clone: bool) -> Catalog:
-    """Raises MySQLError."""
+    """Read a server's catalog over a new connection. Raises MySQLError."""
     connection = await Connection.open(key, login, timeout=_CONNECT_SECONDS)
     try:
         (settings,), grants, plugins = await connection.query(
@@ -95,13 +95,13 @@ async def read_catalog(key: InstanceKey, login: Login, *, for_clone: bool) -> Ca
             catalog = await _with_all_tables(connection, catalog)
         else:
             catalog = await _with_visible_tables(connection, catalog, settings, for_clone=for_clone)
-        return await _with_clone_facts(connection, catalog, settings, grants) if for_clone else catalog
+        return await _with_clone_details(connection, catalog, settings, grants) if for_clone else catalog
     finally:
         await connection.close()
 
 
 async def read_emptied_tables(key: InstanceKey, login: Login) -> tuple[str, ...] | None:
-    """Return the tables that a server reports as empty after its clone, or None if that is unknown."""
+    """Return the tables that the server's last clone left empty, or None if they cannot be determined."""
     connection = await Connection.open(key, login, timeout=_CONNECT_SECONDS)
     try:
         return await _emptied_tables(connection)
@@ -109,20 +109,20 @@ async def read_emptied_tables(key: InstanceKey, login: Login) -> tuple[str, ...]
         await connection.close()
 
 
-async def _rows(connection: Connection, query: str) -> list[Row]:
+async def _fetch(connection: Connection, query: str) -> list[Row]:
     return (await connection.query(query, timeout=_READ_SECONDS))[0]
 
 
-async def _optional_rows(connection: Connection, query: str) -> list[Row]:
-    """Return no rows if the version lacks the table, or the account may not read it."""
+async def _fetch_optional(connection: Connection, query: str) -> list[Row]:
+    """Run a query. Return no rows if this version lacks the table or the account cannot read it."""
     try:
-        return await _rows(connection, query)
+        return await _fetch(connection, query)
     except StatementError:
         return []
 
 
 async def _with_all_tables(connection: Connection, catalog: Catalog) -> Catalog:
-    engines = {row["name"]: (row["engine"] or "").upper() for row in await _rows(connection, _TABLES)}
+    engines = {row["name"]: (row["engine"] or "").upper() for row in await _fetch(connection, _TABLES)}
     innodb = frozenset(name for name, engine in engines.items() if engine == "INNODB")
     others = {name for name, engine in engines.items() if engine not in _WITHOUT_OWN_ROWS}
     return replace(
@@ -138,14 +138,14 @@ async def _with_visible_tables(
 ) -> Catalog:
     is_old = "mariadb" in settings["version"].lower() or settings["version"].startswith("5.")
     view = "INNODB_SYS_TABLES" if is_old else "INNODB_TABLES"
-    innodb = [row["NAME"] for row in await _rows(connection, f"SELECT NAME FROM information_schema.{view}")]
+    innodb = [row["NAME"] for row in await _fetch(connection, f"SELECT NAME FROM information_schema.{view}")]
     files = [
         re.sub(r"(_\d+\.sdi|\.\w+)$", "", "/".join(PurePosixPath(row["file"]).parts[-2:]))
-        for row in await _optional_rows(connection, _TABLE_FILES)
+        for row in await _fetch_optional(connection, _TABLE_FILES)
         if "/performance_schema/" not in row["file"]
     ]
     others, is_known = _table_names(files) - _LOG_TABLES, False
-    if for_clone and [row["lost"] for row in await _optional_rows(connection, _TRACKS_FILES)] == ["0"]:
+    if for_clone and [row["lost"] for row in await _fetch_optional(connection, _TRACKS_FILES)] == ["0"]:
         emptied = await _emptied_tables(connection)
         others |= frozenset(emptied or ())
         is_known = emptied is not None or await _has_run_since_first_transaction(connection)
@@ -155,7 +155,7 @@ async def _with_visible_tables(
 
 
 def _table_names(paths: list[str]) -> frozenset[str]:
-    """Turn ``schema/table#p#partition`` into ``schema.table``, and drop InnoDB's own tables."""
+    """Convert ``schema/table#p#partition`` paths to ``schema.table``, omitting internal InnoDB tables."""
     names = (
         path.split("#")[0].replace("/", ".") for path in paths if "/" in path and not _INTERNAL.search(path)
     )
@@ -163,34 +163,34 @@ def _table_names(paths: list[str]) -> frozenset[str]:
 
 
 async def _emptied_tables(connection: Connection) -> tuple[str, ...] | None:
-    if not await _optional_rows(connection, _UP_SINCE_CLONE):
+    if not await _fetch_optional(connection, _UP_SINCE_CLONE):
         return None
-    messages = [row["message"] for row in await _rows(connection, _NOT_CLONED)]
+    messages = [row["message"] for row in await _fetch(connection, _NOT_CLONED)]
     return tuple(re.sub(r"^.*?: | is not cloned.*", "", message) for message in messages)
 
 
 async def _has_run_since_first_transaction(connection: Connection) -> bool:
-    """Return whether this mysqld process wrote a whole binary log that no transaction precedes.
+    """Return whether this mysqld process wrote an entire binary log whose ``Previous_gtids`` is empty.
 
-    It has then created the files of every replicated table.
+    If so, the process created the files of every replicated table.
     """
-    logs = await _optional_rows(connection, "SHOW BINARY LOGS")
+    logs = await _fetch_optional(connection, "SHOW BINARY LOGS")
     written = {
         PurePosixPath(row["file"]).name: int(row["written"])
-        for row in await _optional_rows(connection, _LOG_WRITES)
+        for row in await _fetch_optional(connection, _LOG_WRITES)
     }
     first = next((log["Log_name"] for log in logs if written.get(log["Log_name"], 0) >= log["File_size"]), "")
     if not first:
         return False
-    events = await _optional_rows(connection, f"SHOW BINLOG EVENTS IN {quoted_file(first)} LIMIT 3")
+    events = await _fetch_optional(connection, f"SHOW BINLOG EVENTS IN {quoted_file(first)} LIMIT 3")
     return any(event["Event_type"] == "Previous_gtids" and not event["Info"] for event in events)
 
 
-async def _with_clone_facts(
+async def _with_clone_details(
     connection: Connection, catalog: Catalog, settings: Row, grants: list[Row]
 ) -> Catalog:
     (innodb,), files, tls = await connection.query(f"{_ENCRYPTED}; {_FILES}; {_TLS}", timeout=_READ_SECONDS)
-    keyring = {row["name"]: row["value"] for row in await _optional_rows(connection, _KEYRING)}
+    keyring = {row["name"]: row["value"] for row in await _fetch_optional(connection, _KEYRING)}
     has_component = keyring.get("Component_status") == "Active" and keyring.get("Read_only") != "Yes"
     directories = (settings["datadir"], innodb["home"], innodb["undo_directory"], innodb["directories"])
     sees_events = is_granted("EVENT", grants)
@@ -207,7 +207,7 @@ async def _with_clone_facts(
         directories=tuple(path for paths in directories for path in (paths or "").split(";") if path),
         undo_files=tuple(row["file"] for row in files if row["type"] == "UNDO LOG"),
         has_enabled_events=bool(
-            await _optional_rows(connection, _ENABLED_EVENTS if sees_events else _LOADED_EVENTS)
+            await _fetch_optional(connection, _ENABLED_EVENTS if sees_events else _LOADED_EVENTS)
         ),
         may_alter_events=sees_events
         and any(is_granted(name, grants) for name in ("SET_ANY_DEFINER", "SET_USER_ID", "SUPER")),

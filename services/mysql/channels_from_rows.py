@@ -1,4 +1,4 @@
-"""Reads the replication channels from the rows of SHOW REPLICA STATUS. Pure."""
+"""Builds replication channels from the rows of SHOW REPLICA STATUS. Performs no I/O."""
 
 from __future__ import annotations
 
@@ -34,57 +34,57 @@ _FILTERS = (
     "Replicate_Wild_Ignore_Table",
     "Replicate_Do_Domain_Ids",  # MariaDB: the position also advances over filtered events
     "Replicate_Ignore_Domain_Ids",
-    "Replicate_Rewrite_DB",  # MariaDB shows it since 10.11
+    "Replicate_Rewrite_DB",  # reported by MariaDB 10.11 and later
 )
 _BLANK = Instance(key=NO_KEY)
 _NO_CHANNEL: dict[str, Any] = {name: getattr(_BLANK, name) for name in channel_fields(Channel())}
-"""The values of these fields for a server that has no channel any more."""
+"""The values to which the replication fields are reset when a server has no channel."""
 
 
 def apply_replica_status(instance: Instance, rows: Sequence[Row]) -> Instance:
-    """``instance`` with all channels. Its own fields on replication are those of `default_channel`."""
+    """Return the instance with its channels, and with the replication fields of its `default_channel`."""
     modern = [modern_columns(row) for row in rows]
-    row = _shown(modern)
+    row = _default_row(modern)
     own_id = instance.server_id if len(rows) == 1 else None
-    channels = tuple(channel_of(each, own_id) for each in modern)
+    channels = tuple(channel_of(status, own_id) for status in modern)
     if row is None:
         return with_fields(instance, {**_NO_CHANNEL, "channels": channels})
-    channel = next(one for one, its_row in zip(channels, modern, strict=True) if its_row is row)
+    channel = next(channel for channel, status in zip(channels, modern, strict=True) if status is row)
     return with_fields(instance, {"channels": channels, **channel_fields(channel)})
 
 
 def default_channel(rows: Sequence[Row], name: str | None = None) -> Row | None:
-    """The row of the channel that the API shows, or of the one called ``name``, with modern column names.
+    """Return the status row of the named channel or else the default channel, with MySQL 8.4 column names.
 
-    The API shows the last of several channels, as orchestrator does. On MariaDB it shows the one without a
-    name, which is the only one in its SHOW REPLICA STATUS.
+    The default channel is the one that the API reports: the last channel, as in orchestrator. On MariaDB it
+    is the unnamed connection, which is the only one that SHOW REPLICA STATUS lists.
     """
     channels = [modern_columns(row) for row in rows]
     if name is not None:
-        return next((row for row in channels if _name(row) == name), None)
-    return _shown(channels)
+        return next((row for row in channels if _channel_name(row) == name), None)
+    return _default_row(channels)
 
 
-def _shown(channels: list[Row]) -> Row | None:
+def _default_row(channels: list[Row]) -> Row | None:
     unnamed = [row for row in channels if row.get("Connection_name") == ""]
-    ours = [row for row in channels if not _name(row).startswith(GROUP_CHANNELS)]
+    ours = [row for row in channels if not _channel_name(row).startswith(GROUP_CHANNELS)]
     return unnamed[0] if unnamed else ours[-1] if ours else None
 
 
 def channel_of(row: Row, own_id: int | None = None) -> Channel:
-    """From one row with modern column names. ``own_id`` is the server's id if it has no other channel."""
+    """Build a channel from a row with MySQL 8.4 column names. Pass ``own_id`` only for a sole channel."""
     behind = row.get("Seconds_Behind_Source")
     by_server = ("Replicate_Ignore_Server_Ids",) if _ignores_servers(row, own_id) else ()
     filters = filters_in(row, (*_FILTERS, *by_server))
     return Channel(
-        name=_name(row),
+        name=_channel_name(row),
         master_key=InstanceKey(str(row["Source_Host"]), int(row["Source_Port"])),
         source_host=str(row["Source_Host"]),
         master_uuid=str(row.get("Source_UUID", "No")),
         master_server_id=int(row.get("Source_Server_Id") or 0),
         user=text(row.get("Source_User")),
-        receiver_state=_thread(row["Replica_IO_Running"]),
-        applier_state=_thread(row["Replica_SQL_Running"]),
+        receiver_state=_thread_state(row["Replica_IO_Running"]),
+        applier_state=_thread_state(row["Replica_SQL_Running"]),
         last_io_error=text(row["Last_IO_Error"]),
         last_io_errno=int(row["Last_IO_Errno"]),
         last_sql_error=text(row["Last_SQL_Error"]),
@@ -101,7 +101,7 @@ def channel_of(row: Row, own_id: int | None = None) -> Channel:
         seconds_behind_master=None if behind is None else max(0, int(behind)),
         sql_delay_seconds=int(row.get("SQL_Delay") or 0),
         allow_tls=row.get("Source_SSL_Allowed") == "Yes",
-        get_source_public_key=_known_flag(row, "Get_Source_public_key"),
+        get_source_public_key=_optional_flag(row, "Get_Source_public_key"),
         tls=ChannelTls(
             ca_file=text(row.get("Source_SSL_CA_File")),
             ca_path=text(row.get("Source_SSL_CA_Path")),
@@ -110,7 +110,7 @@ def channel_of(row: Row, own_id: int | None = None) -> Channel:
             crl_file=text(row.get("Source_SSL_Crl")),
             crl_path=text(row.get("Source_SSL_Crlpath")),
             private_key=text(row.get("Source_SSL_Key")),
-            verify_server_certificate=_known_flag(row, "Source_SSL_Verify_Server_Cert"),
+            verify_server_certificate=_optional_flag(row, "Source_SSL_Verify_Server_Cert"),
             tls_version=text(row.get("Source_TLS_Version")),
             source_public_key_path=text(row.get("Source_public_key_path")),
         ),
@@ -118,7 +118,7 @@ def channel_of(row: Row, own_id: int | None = None) -> Channel:
 
 
 def apply_ciphersuites(instance: Instance, rows: Sequence[Row]) -> Instance:
-    """``instance`` with the ciphersuites of TLS 1.3, which MySQL does not show in the replica status."""
+    """Return the instance with its TLS 1.3 ciphersuites, which MySQL omits from the replica status."""
     suites = {text(row["Channel_Name"]): text(row["Source_TLS_Ciphersuites"]) for row in rows}
     if not any(suites.values()):
         return instance
@@ -137,35 +137,34 @@ def apply_ciphersuites(instance: Instance, rows: Sequence[Row]) -> Instance:
 
 
 def apply_gtid_assignment(instance: Instance, names: Collection[str]) -> Instance:
-    """``instance`` with the flag of the channels ``names``, which assign GTIDs to anonymous transactions."""
+    """Return the instance with the named channels marked as assigning GTIDs to anonymous transactions."""
     if not names:
         return instance
-    channels = tuple(replace(one, numbers_anonymous=one.name in names) for one in instance.channels)
+    channels = tuple(replace(old, numbers_anonymous=old.name in names) for old in instance.channels)
     return with_fields(instance, {"channels": channels})
 
 
-def _name(row: Row) -> str:
+def _channel_name(row: Row) -> str:
     return text(row.get("Channel_Name", row.get("Connection_name")))
 
 
 def filters_in(row: Row, columns: Sequence[str]) -> str:
-    """The rules in these columns, as a text that does not depend on their order."""
+    """Format the filter rules in the given columns as a string that is independent of the rules' order."""
     rules = ((name, re.findall(r"\([^)]*\)|[^,]+", text(row[name]))) for name in columns if row.get(name))
     return "; ".join(f"{name}={','.join(sorted(map(str.strip, values)))}" for name, values in rules)
 
 
 def _ignores_servers(row: Row, own_id: int | None) -> bool:
-    """Whether the channel skips transactions of other servers. Skipping the server's own is normal in a
-    ring."""
+    """Return whether the channel ignores other servers' IDs. Ignoring its own ID is normal in a ring."""
     ignored = set(re.findall(r"\d+", text(row.get("Replicate_Ignore_Server_Ids"))))
     return own_id is not None and bool(ignored - {str(own_id)})
 
 
-def _known_flag(row: Row, column: str) -> bool | None:
+def _optional_flag(row: Row, column: str) -> bool | None:
     return flag(row[column]) if column in row else None
 
 
-def _thread(value: Any) -> ThreadState:
+def _thread_state(value: Any) -> ThreadState:
     return {"Yes": ThreadState.RUNNING, "No": ThreadState.STOPPED}.get(str(value), ThreadState.OTHER)
 
 

@@ -1,9 +1,8 @@
-"""Runs the queries of the configuration that classify a server: data center, region, alias, promotion rule,
-lag.
+"""Runs the configured queries that detect a server's data center, region, alias, promotion rule and lag.
 
-They are the operator's own SQL and may fail or hang. So they run in a task and on a connection of their own,
-and only while the server answers its polls: whether it is alive is judged by the polls alone. While a query
-fails, its last result stays, except for the lag, which is then that of the replication channel again.
+The queries are user-supplied SQL and may fail or hang. They therefore run in a separate task on a separate
+connection, and only while polls succeed. Only polls determine whether the server is up. A failing query keeps
+its last result, except for the lag query, which falls back to the lag reported by the replication channel.
 """
 
 from __future__ import annotations
@@ -33,15 +32,14 @@ _CLASSES_SECONDS = 10.0
 _PAUSE_MAX_SECONDS = 60.0
 _TEXT_CHARS_MAX = 128
 _PRIORITY_MAX = 2**31 - 1
-_SERVER_SHARE = 0.8
-"""Of the time-out: the server stops the query before we give up, so that the connection stays."""
+_SERVER_FRACTION = 0.8
+"""The fraction of the timeout after which the server aborts a query, so that the connection stays usable."""
 _log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClassifyingQueries:
-    """The queries, by the field of the instance that they set. Each returns one row with one column. "" for
-    none."""
+    """The SQL that sets each ``Instance`` field, or "" if unset. Each query returns a single value."""
 
     replication_lag_seconds: str = ""
     data_center: str = ""
@@ -59,47 +57,47 @@ class ClassifyingQueries:
 
     @property
     def classes(self) -> dict[str, str]:
-        """The queries that run less often than that for the lag."""
+        """Return the configured queries other than the lag query. They run less often than the lag query."""
         queries = {field.name: getattr(self, field.name) for field in fields(self) if field.name != _LAG}
         return {name: query for name, query in queries.items() if query}
 
 
-def _text(value: Any) -> str:
+def _parse_text(value: Any) -> str:
     return "" if value is None else str(value)[:_TEXT_CHARS_MAX]
 
 
-def _lag(value: Any) -> int | None:
+def _parse_lag(value: Any) -> int | None:
     return None if value is None else max(0, int(float(value)))
 
 
-def _rule(value: Any) -> str:
-    """Raises ValueError for a word that is unknown, or that only operators may register."""
-    rule = _text(value)
+def _parse_promotion_rule(value: Any) -> str:
+    """Parse a promotion rule. Raises ValueError if it is unknown or can only be registered by an operator."""
+    rule = _parse_text(value)
     if rule and rule not in RULES_BY_QUERY:
-        raise ValueError(f"{rule!r} is none of {', '.join(sorted(RULES_BY_QUERY))}")
+        raise ValueError(f"{rule!r} is not one of {', '.join(sorted(RULES_BY_QUERY))}")
     return rule
 
 
-def _priority(value: Any) -> int:
+def _parse_priority(value: Any) -> int:
     number = 0 if value is None else int(value)
     if not 0 <= number <= _PRIORITY_MAX:
-        raise ValueError(f"{number} is not a semi-sync priority: 0 (asynchronous) or greater")
+        raise ValueError(f"{number} is not a valid semi-sync priority: use 0 (asynchronous) or greater")
     return number
 
 
-def _is_one(value: Any) -> bool:
+def _parse_flag(value: Any) -> bool:
     return str(value) == "1"
 
 
-_READ: dict[str, Callable[[Any], Any]] = {
-    _LAG: _lag,
-    "detected_promotion_rule": _rule,
-    "semi_sync_priority": _priority,
-    "using_pseudo_gtid": _is_one,
+_PARSERS: dict[str, Callable[[Any], Any]] = {
+    _LAG: _parse_lag,
+    "detected_promotion_rule": _parse_promotion_rule,
+    "semi_sync_priority": _parse_priority,
+    "using_pseudo_gtid": _parse_flag,
 }
-"""How the values are converted that are not just texts."""
+"""The parsers for results that are not plain strings."""
 _NOT_GRANTED = frozenset({1044, 1142, 1143})
-"""Access denied to a database, a table, a column."""
+"""The error numbers for denied access to a database, a table and a column."""
 _KEYS = {
     "replication_lag_seconds": "ReplicationLagQuery",
     "data_center": "DetectDataCenterQuery",
@@ -112,22 +110,27 @@ _KEYS = {
     "semi_sync_priority": "DetectSemiSyncEnforcedQuery",
     "using_pseudo_gtid": "DetectPseudoGTIDQuery",
 }
-"""The queries by their keys in the configuration."""
+"""The configuration key of each query."""
 
 
-def _reason(error: Exception) -> str:
-    """The same text on all servers, so that it is reported once. The general advice for an error does not fit
-    the operator's own queries."""
+def _describe_error(error: Exception) -> str:
+    """Describe a query error in the same words for every server, so that it is reported only once.
+
+    The generic advice for the error number is omitted, because it does not apply to user-supplied queries.
+    """
     if not isinstance(error, MySQLError):
         return str(error)
     if error.errno in _NOT_GRANTED:
-        return f"{error.text} (grant the account of MySQLTopologyUser SELECT on what the query reads)"
+        return f"{error.text} (grant the MySQLTopologyUser account SELECT on the tables that the query reads)"
     return error.text
 
 
 class Classifier:
-    """Queries one server: its lag every ``pause`` seconds, the rest less often. ``on_change`` is called when
-    a value of the rest has changed."""
+    """Runs the lag query on one server every ``pause`` seconds, and the other queries less often.
+
+    ``on_change`` is called when a result other than the lag changes. ``lifetime`` is the maximum age of the
+    connection in seconds; 0 means unlimited.
+    """
 
     def __init__(
         self,
@@ -140,7 +143,6 @@ class Classifier:
         on_change: Callable[[], None],
         lifetime: float = 0.0,
     ) -> None:
-        """``lifetime`` of the connection in seconds; 0: unlimited."""
         self.has_run = False
         self._key = key
         self._login = login
@@ -155,111 +157,108 @@ class Classifier:
         self._detected_at = float("-inf")
         self._lag: int | None = None
         self._has_lag = False
-        self._complaints: dict[str, str] = {}
+        self._errors: dict[str, str] = {}
 
     def poll_succeeded(self) -> None:
-        """The server has just answered a poll."""
+        """Allow the next round of queries, because the server has just responded to a poll."""
         self._polled.set()
 
     @property
     def detected_fields(self) -> frozenset[str]:
-        """The fields that the queries have set so far."""
         return frozenset(self._detected)
 
     @property
     def complaint(self) -> str:
-        """The queries that fail, with reasons, or "" if none does."""
+        """Return a description of the failing queries and their errors, or "" if there are none."""
         return "; ".join(
-            f"{_KEYS[name]} fails: {reason}" for name, reason in self._complaints.items() if name in _KEYS
+            f"{_KEYS[name]} failed: {reason}" for name, reason in self._errors.items() if name in _KEYS
         )
 
     def applied(self, instance: Instance) -> Instance:
-        """``instance``, as a poll read it, with the results of the queries."""
+        """Return the polled instance with the query results applied."""
         results = dict(self._detected)
         if self._has_lag:
             results[_LAG] = self._lag
         return with_fields(instance, results) if results else instance
 
     async def run(self) -> None:
-        """Query until cancelled."""
+        """Run the queries repeatedly until the task is cancelled."""
         backoff = Backoff(min(2 * self._pause, _PAUSE_MAX_SECONDS), _PAUSE_MAX_SECONDS)
         try:
             while True:
                 await self._polled.wait()
                 self._polled.clear()
                 try:
-                    await self._query()
+                    await self._run_queries()
                     backoff.reset()
                     pause = self._pause
                 except MySQLError as error:
                     self._has_lag = False
                     self._complain("connection", error)
-                    self._drop()
+                    self._disconnect()
                     pause = backoff.next()
                 self.has_run = True
                 await asyncio.sleep(pause)
         finally:
-            self._drop()
+            self._disconnect()
 
     async def query_once(self) -> None:
-        """For a first result that a caller waits for. Results before a failure are used."""
+        """Run the queries once for a waiting caller. Results obtained before an error are kept."""
         try:
-            await wait_for(self._query(), self._timeout)
+            await wait_for(self._run_queries(), self._timeout)
         except MySQLError as error:
             self._complain("connection", error)
         except asyncio.TimeoutError:
-            self._complain("connection", TimeoutError(f"not all finished within {self._timeout:g} s"))
+            self._complain("connection", TimeoutError(f"the queries timed out after {self._timeout:g} s"))
         finally:
-            self._drop()
+            self._disconnect()
 
-    async def _query(self) -> None:
+    async def _run_queries(self) -> None:
         if self._connection is not None and self._connection.is_older(self._lifetime):
-            self._drop()
+            self._disconnect()
         if self._connection is None or self._connection.closed:
             self._connection = await Connection.open(self._key, self._login, timeout=self._timeout)
-            with contextlib.suppress(
-                StatementError
-            ):  # MySQL only: a query that we no longer wait for ends there too
-                limit = f"SET SESSION max_execution_time={int(self._timeout * _SERVER_SHARE * 1000)}"
+            # MySQL only: have the server abort a query too, once the client stops waiting for it.
+            with contextlib.suppress(StatementError):
+                limit = f"SET SESSION max_execution_time={int(self._timeout * _SERVER_FRACTION * 1000)}"
                 await self._connection.query(limit, timeout=self._timeout)
         if self._queries.replication_lag_seconds:
-            self._has_lag, self._lag = await self._value(_LAG, self._queries.replication_lag_seconds)
+            self._has_lag, self._lag = await self._fetch_value(_LAG, self._queries.replication_lag_seconds)
         if time.monotonic() - self._detected_at < _CLASSES_SECONDS:
             return
         before = dict(self._detected)
         for name, query in self._queries.classes.items():
-            has_value, value = await self._value(name, query)
+            has_value, value = await self._fetch_value(name, query)
             if has_value:
                 self._detected[name] = value
         self._detected_at = time.monotonic()
         if self._detected != before:
             self._on_change()
 
-    async def _value(self, name: str, query: str) -> tuple[bool, Any]:
-        """Whether the query has a result, and which. No row is an empty result, but for the lag it is
-        none."""
+    async def _fetch_value(self, name: str, query: str) -> tuple[bool, Any]:
+        """Run a query and return ``(has_value, value)``. No rows count as an empty value, except for lag."""
         assert self._connection is not None
         try:
             rows = (await self._connection.query(query, timeout=self._timeout))[-1]
             value = next(iter(rows[0].values())) if rows else None
-            reader: Callable[[Any], Any] = _READ.get(name, _text)
+            reader: Callable[[Any], Any] = _PARSERS.get(name, _parse_text)
             read = reader(value)
         except (StatementError, ValueError, OverflowError, TypeError, IndexError) as error:
             self._complain(name, error)
             return False, None
-        self._complaints.pop(name, None)
+        self._errors.pop(name, None)
         return bool(rows) or name != _LAG, read
 
     def _complain(self, name: str, error: Exception) -> None:
-        """Log each reason once, although the query runs repeatedly."""
-        reason = _reason(error)
-        if self._complaints.get(name) != reason:
-            self._complaints[name] = reason
+        """Record a query error, and log it only if it differs from the query's previous error."""
+        reason = _describe_error(error)
+        if self._errors.get(name) != reason:
+            self._errors[name] = reason
             _log.warning(
-                "a query of the configuration fails", instance=str(self._key), of=name, reason=reason
+                "a configured detection query failed", instance=str(self._key), of=name, reason=reason
             )
 
-    def _drop(self) -> None:
+    def _disconnect(self) -> None:
         if self._connection is not None:
             self._connection.abort()
             self._connection = None

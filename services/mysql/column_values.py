@@ -1,4 +1,4 @@
-"""Converts values of result columns, which differ between flavours and versions."""
+"""Normalizes result column values, whose format varies between flavours and versions."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def text(value: Any) -> str:
 
 
 def in_one_line(value: Any) -> str:
-    """A GTID set without the line breaks that MySQL puts into it."""
+    """Remove the line breaks that MySQL inserts into a GTID set."""
     return text(value).replace("\n", "")
 
 
@@ -24,5 +24,5 @@ def flag(value: Any) -> bool:
 
 
 def named_values(rows: Iterable[Row]) -> dict[str, str]:
-    """From the rows of SHOW VARIABLES or SHOW STATUS; names in lower case."""
+    """Convert the rows of SHOW VARIABLES or SHOW STATUS to a dictionary with lowercase names."""
     return {str(row["Variable_name"]).lower(): str(row["Value"]) for row in rows}

@@ -1,8 +1,8 @@
-"""Looks for commits that do not end, on a master that seems to write nothing.
+"""Checks for stuck commits on a master that appears to have stopped writing.
 
-A poll shows that a master writes: its binary log grows. Only while it stands still, or while a poll gets no
-answer, the sessions of its clients are read too. A master that is merely idle has none that commit, and is
-looked at less and less often.
+A growing binary log shows that a master is writing. The process list is sampled only while the log position
+stays the same or a poll is overdue. A master that is merely idle has no committing sessions, and is sampled
+at increasing intervals.
 """
 
 from __future__ import annotations
@@ -23,15 +23,14 @@ _PAUSE_SECONDS = (4.0, 60.0)
 
 
 class CommitLook:
-    """Belongs to one watcher. Times are of the monotonic clock."""
+    """Samples the process list for one watcher. All timestamps are from the monotonic clock."""
 
     def __init__(self) -> None:
         self.found: CommitWait | None = None
-        """By the last look, as long as nothing was written since."""
-        self.looked_at = 0.0
-        """When it was answered last."""
+        """The wait that the last sample detected. It is cleared when the server writes again."""
+        self.looked_at = 0.0  # time of the last successful sample
         self._watch = CommitWatch()
-        self._place: object = None
+        self._last_position: object = None
         self._not_before = 0.0
         self._backoff = Backoff(*_PAUSE_SECONDS)
 
@@ -41,10 +40,10 @@ class CommitLook:
     async def after_poll(
         self, connection: Connection, dialect: Dialect, polled: Instance, *, timeout: float
     ) -> None:
-        """Look if that is due: the server takes writes, and wrote nothing since the last poll."""
+        """Take a sample if one is due and the master has written nothing since the previous poll."""
         now = time.monotonic()
-        if polled.self_coordinates != self._place or not takes_writes(polled):
-            self._place, self.found = polled.self_coordinates, None
+        if polled.self_coordinates != self._last_position or not takes_writes(polled):
+            self._last_position, self.found = polled.self_coordinates, None
             self._not_before = now
             self._backoff.reset()
         elif now >= self._not_before:
@@ -53,7 +52,7 @@ class CommitLook:
                 self._not_before = now + self._backoff.next()
 
     async def look(self, connection: Connection, dialect: Dialect, *, timeout: float) -> None:
-        """Without an answer ``found`` stays. What fails here fails in the next poll too, or is minor."""
+        """Sample the process list. Errors leave ``found`` unchanged: they are minor or fail the next poll."""
         sql = f"SELECT {dialect.executed} AS executed; {dialect.sessions_in(WAITING_STATES)}"
         with contextlib.suppress(MySQLError):
             executed, sessions = await connection.query(sql, timeout=timeout)
@@ -67,5 +66,5 @@ class CommitLook:
 
 
 def takes_writes(instance: Instance) -> bool:
-    """It is the master of others, and open."""
+    """Return whether the server is writable and has replicas or source-side semi-sync enabled."""
     return (bool(instance.replicas) or instance.semi_sync_master_enabled) and not instance.read_only

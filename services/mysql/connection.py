@@ -1,11 +1,11 @@
-"""One connection to one server. Every operation on it has a time limit.
+"""An asynchronous connection to one server, with a timeout on every operation.
 
-PyMySQL blocks, and its time-outs apply to each ``recv``: a server that sends a byte now and then would block
-it forever. So sockets are connected on the event loop (``server_socket``), and PyMySQL runs in the threads of
-a pool. When the time is up, the socket is shut down, which makes the thread return at once, and the
-connection is closed. What is sent all the time, polls and pings, needs no thread (``exchange``).
+PyMySQL is blocking, and its timeouts apply to each ``recv``, so a server that trickles bytes could block it
+forever. Sockets are therefore connected in the event loop (``server_socket``), and PyMySQL runs in a thread
+pool. On timeout, the socket is shut down, which unblocks the thread immediately, and the connection is
+closed. The most frequent commands, polls and pings, do not need a thread (see ``exchange``).
 
-A ``timeout`` is the time allowed to the server: the measured network round trips are added to it.
+Each ``timeout`` covers the server's processing time. The measured network round-trip time is added to it.
 """
 
 from __future__ import annotations
@@ -47,21 +47,21 @@ Row = dict[str, Any]
 T = TypeVar("T")
 
 _GREETING_ROUND_TRIPS = 2
-_AUTHENTICATION_ROUND_TRIPS = 6  # TLS, a change of the plugin, a key exchange, session settings
+_AUTHENTICATION_ROUND_TRIPS = 6  # TLS, authentication plugin switch, key exchange, session settings
 _REFUSED_LOGIN_ROUND_TRIPS = 6
-_STATEMENT_ROUND_TRIPS = 2  # a long reply takes a second one
+_STATEMENT_ROUND_TRIPS = 2  # a long reply needs a second round trip
 _requires_tls: set[InstanceKey] = set()
-"""Distant servers that refused a login without TLS: skipping that attempt saves its round trips."""
+"""High-latency servers that rejected a login without TLS. Skipping that attempt saves round trips."""
 _SECURE_TRANSPORT_REQUIRED = 3159
 _ACCESS_DENIED = 1045
-"""Also returned for an account with REQUIRE SSL, whatever the password."""
+"""This error is also returned for a non-TLS login to a REQUIRE SSL account, regardless of the password."""
 _NETWORK_ERRORS = frozenset({0, 1053, 1927, 2002, 2003, 2006, 2013, 2014, 2055, 3169, 4031})
-"""The driver's own errors, and those with which a server ends a session (shutdown, kill, time-out)."""
+"""Client-side errors, and the errors sent when a server terminates a session (shutdown, kill, timeout)."""
 
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """The files for TLS to servers, as paths; empty if there is none."""
+    """The paths of the TLS files for connections to servers. An unused path is empty."""
 
     ca: str = ""
     certificate: str = ""
@@ -71,19 +71,19 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """How to log in to topology servers. It is sent between processes, so it has no SSL context."""
+    """The login settings for topology servers. They are sent between processes, so hold no SSL context."""
 
     user: str
     password: str = field(repr=False)
     tls: TlsFiles | None = None
     tls_always: bool = False
-    """False: use TLS only if the server requires it, for all accounts (3159) or for this one (1045)."""
+    """If False, TLS is used only if the server (error 3159) or the account (error 1045) requires it."""
     observes_only: bool = False
-    """No acting session can be opened with it."""
+    """If True, this login cannot open a session that changes a server."""
 
 
 def tls_context(files: TlsFiles) -> ssl.SSLContext:
-    """A context for connections to servers. Raises OSError or ssl.SSLError for unusable files."""
+    """Return the SSL context for server connections. Raises OSError or ssl.SSLError for unusable files."""
     return current_context(
         files, (files.ca, files.certificate, files.private_key), lambda: _new_context(files)
     )
@@ -91,7 +91,7 @@ def tls_context(files: TlsFiles) -> ssl.SSLContext:
 
 def _new_context(files: TlsFiles) -> ssl.SSLContext:
     context = ssl.create_default_context(cafile=files.ca or None)
-    # A server's automatically generated certificate names no host and fails the strict check.
+    # An auto-generated server certificate contains no host name and fails strict verification.
     context.verify_flags &= ~getattr(ssl, "VERIFY_X509_STRICT", ssl.VerifyFlags(0))
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED if files.verify and files.ca else ssl.CERT_NONE
@@ -101,7 +101,7 @@ def _new_context(files: TlsFiles) -> ssl.SSLContext:
 
 
 class Connection:
-    """A logged-in connection. Not for concurrent use: one operation at a time."""
+    """An authenticated connection. It supports only one operation at a time."""
 
     threads: ClassVar[Threads] = SERVER_THREADS
 
@@ -109,19 +109,19 @@ class Connection:
         self.key = key
         self._raw = raw
         self._driver = driver
-        self._exchange: Exchange | None = None  # while the socket is the event loop's, not a thread's
+        self._exchange: Exchange | None = None  # set while the event loop, not a thread, owns the socket
         self._closed = False
         self._busy = False
         self._opened_at = time.monotonic()
-        self._released = threading.Lock()  # taken once, by the thread that closes the descriptor
+        self._released = threading.Lock()  # acquired once, by the thread that closes the descriptor
 
     @classmethod
     async def open(
         cls, key: InstanceKey, login: Login, *, timeout: float, greeted: Callable[[], None] = lambda: None
     ) -> Connection:
-        """Resolve the name, connect and log in within ``timeout`` seconds in total.
+        """Resolve the host name, connect and log in, all within ``timeout`` seconds. Raises ConnectError.
 
-        ``greeted`` is called at the server's greeting, several round trips earlier. Raises ConnectError.
+        ``greeted`` is called when the server's greeting arrives, several round trips before the login ends.
         """
         deadline = asyncio.get_running_loop().time() + timeout
 
@@ -149,7 +149,7 @@ class Connection:
             try:
                 connection = await attempt(login.tls)
             except (ConnectError, OSError):
-                if error.errno == _ACCESS_DENIED:  # the server did answer, so the first error counts
+                if error.errno == _ACCESS_DENIED:  # the server did respond, so report the first error
                     raise error from None
                 raise
         if round_trips.allowance(1, key.hostname):
@@ -190,8 +190,8 @@ class Connection:
             )
             connection = cls(key, raw, driver)
             remaining = max(0.001, deadline - loop.time())
-            # PyMySQL sets the socket's mode; connect() takes a socket that is connected already.
-            await connection._run(partial(driver.connect, raw), remaining)
+            # PyMySQL sets the blocking mode itself, and its connect() accepts an already connected socket.
+            await connection._run_in_thread(partial(driver.connect, raw), remaining)
             round_trips.measure(key.hostname, connection._socket())
         except StatementError as error:
             raw.close()
@@ -206,25 +206,25 @@ class Connection:
         return connection
 
     async def query(self, sql: str, *, timeout: float) -> list[list[Row]]:
-        """Run one text of one or more statements; a list of rows per statement.
+        """Run one or more statements, and return a list of rows for each statement.
 
-        Raises StatementError (the remaining statements of the text were not run) or LostError.
+        Raises LostError, or StatementError, in which case the remaining statements were not run.
         """
-        return await self._run(partial(_fetch_all, self._driver, sql), timeout)
+        return await self._run_in_thread(partial(_fetch_all, self._driver, sql), timeout)
 
     async def query_texts(
         self, sql: str, *, timeout: float, known: Sequence[Result | None] = ()
     ) -> list[Result]:
-        """As ``query``, at less cost, and every value is a text. For what is queried again and again.
+        """Run statements like ``query``, but faster and with all values as strings. Use for repeated queries.
 
-        ``known`` are earlier results of the statements: those that are the same are returned as they are.
+        ``known`` holds earlier results of the same statements. An unchanged result reuses the earlier object.
         """
-        return await self._exchanged(query_packet(sql), timeout, known)
+        return await self._run_in_loop(query_packet(sql), timeout, known)
 
     async def stream(
         self, command: int, payload: bytes, consume: Callable[[bytes], bool], *, timeout: float
     ) -> None:
-        """Send a command, and pass each packet to ``consume`` in a thread, until EOF or it returns False."""
+        """Send a command, and pass each packet to ``consume`` in a thread until EOF or a False result."""
 
         def work() -> None:
             self._driver._execute_command(command, payload)
@@ -233,21 +233,21 @@ class Connection:
             ):
                 pass
 
-        await self._run(work, timeout)
+        await self._run_in_thread(work, timeout)
 
     async def ping(self, *, timeout: float) -> None:
-        """COM_PING. Raises LostError."""
-        await self._exchanged(PING, timeout)
+        """Send COM_PING. Raises LostError."""
+        await self._run_in_loop(PING, timeout)
 
-    async def _exchanged(
+    async def _run_in_loop(
         self, packet: bytes, timeout: float, known: Sequence[Result | None] = ()
     ) -> list[Result]:
         if self._closed:
             raise LostError(self.key, "the connection is closed", timed_out=False)
         try:
-            return await self._in_loop().run(packet, timeout=self._limit(timeout), known=known)
+            return await self._get_exchange().run(packet, timeout=self._total_timeout(timeout), known=known)
         except ErrorReply as refusal:
-            raise self._refused(refusal.errno, refusal.text) from None
+            raise self._error_for(refusal.errno, refusal.text) from None
         except NoReplyError:
             self.abort()
             raise LostError(self.key, f"no response within {timeout:g} s", timed_out=True) from None
@@ -262,31 +262,31 @@ class Connection:
             self.abort()
             raise
 
-    def _limit(self, timeout: float) -> float:
+    def _total_timeout(self, timeout: float) -> float:
         return timeout + round_trips.allowance(_STATEMENT_ROUND_TRIPS, self.key.hostname)
 
-    def _in_loop(self) -> Exchange:
+    def _get_exchange(self) -> Exchange:
         if self._exchange is None:
             used = self._socket()
             used.setblocking(False)
             self._exchange = Exchange(used)
         return self._exchange
 
-    def _leave_loop(self) -> None:
+    def _release_exchange(self) -> None:
         if self._exchange is not None:
             self._exchange.release()
             self._exchange = None
 
-    async def _run(self, work: Callable[[], T], timeout: float) -> T:
+    async def _run_in_thread(self, work: Callable[[], T], timeout: float) -> T:
         if self._exchange is not None:
-            self._leave_loop()
-            with contextlib.suppress(OSError):  # it was closed: the driver will notice
+            self._release_exchange()
+            with contextlib.suppress(OSError):  # the driver will report a closed socket
                 self._socket().setblocking(True)
         self._busy = True
-        future = asyncio.get_running_loop().run_in_executor(self.threads.driver, self._in_thread, work)
+        future = asyncio.get_running_loop().run_in_executor(self.threads.driver, self._thread_main, work)
         future.add_done_callback(ignore_outcome)
         try:
-            done, _ = await asyncio.wait({future}, timeout=self._limit(timeout))
+            done, _ = await asyncio.wait({future}, timeout=self._total_timeout(timeout))
         except asyncio.CancelledError:
             self.abort()
             raise
@@ -296,49 +296,48 @@ class Connection:
         try:
             return future.result()
         except pymysql.err.MySQLError as error:
-            raise self._translated(error) from None
+            raise self._translate_error(error) from None
         except (OSError, ssl.SSLError) as error:
             self.abort()
             raise LostError(self.key, os_error_text(error), timed_out=False) from None
         except Exception as error:
-            # The driver asserts and unpacks what a server sends: malformed packets can raise any exception.
+            # The driver parses replies with assertions and unpacking, so bad packets can raise any exception.
             self.abort()
-            if "package is required" in str(
-                error
-            ):  # by the plugin of the account; the driver has no class for it
+            # The account's authentication plugin needs a missing package. PyMySQL has no exception for this.
+            if "package is required" in str(error):
                 text = f"{error}: reinstall orchestray's dependencies"
                 raise ConnectError(self.key, CheckOutcome.DENIED, text) from None
             text = f"the server's packets are malformed ({type(error).__name__})"
             raise ConnectError(self.key, CheckOutcome.NOT_MYSQL, text) from None
 
-    def _in_thread(self, work: Callable[[], T]) -> T:
+    def _thread_main(self, work: Callable[[], T]) -> T:
         try:
             return work()
         finally:
             self._busy = False
             if self._closed:
-                self._release()
+                self._close_descriptor()
 
-    def _translated(self, error: pymysql.err.MySQLError) -> LostError | StatementError:
+    def _translate_error(self, error: pymysql.err.MySQLError) -> LostError | StatementError:
         errno = error.args[0] if error.args and isinstance(error.args[0], int) else 0
-        return self._refused(errno, str(error.args[1]) if len(error.args) > 1 else str(error))
+        return self._error_for(errno, str(error.args[1]) if len(error.args) > 1 else str(error))
 
-    def _refused(self, errno: int, text: str) -> LostError | StatementError:
+    def _error_for(self, errno: int, text: str) -> LostError | StatementError:
         if errno in _NETWORK_ERRORS:
             self.abort()
             return LostError(self.key, text or "the connection is closed", timed_out=False)
         return StatementError(self.key, f"{text} [error {errno}]", errno)
 
     def watch(self, on_event: Callable[[], None]) -> None:
-        """Call ``on_event`` once when the idle connection turns readable: it was reset or closed.
+        """Call ``on_event`` once if the idle connection becomes readable, meaning it was reset or closed.
 
-        The watch ends with the event, and with the next operation.
+        The next operation on the connection cancels the watch.
         """
         if not self._closed:
-            self._in_loop().watch(on_event)
+            self._get_exchange().watch(on_event)
 
     def is_older(self, seconds: float) -> bool:
-        """Whether the connection is older than a lifetime in seconds; 0 means no lifetime."""
+        """Return whether the connection is older than ``seconds``. A value of 0 means no limit."""
         return 0 < seconds < time.monotonic() - self._opened_at
 
     @property
@@ -347,36 +346,36 @@ class Connection:
 
     @property
     def thread_id(self) -> int:
-        """The server's number of this session, as KILL takes it."""
+        """Return the server's connection ID, as used by KILL."""
         return int(self._driver.thread_id())
 
     def abort(self) -> None:
-        """Close at once, even while an operation is running in a thread."""
+        """Close the connection immediately, even if an operation is running in a thread."""
         if self._closed:
             return
         self._closed = True
-        self._leave_loop()
+        self._release_exchange()
         with contextlib.suppress(OSError):
             self._socket().shutdown(socket.SHUT_RDWR)
         if not self._busy:
-            self._release()
+            self._close_descriptor()
 
-    def _release(self) -> None:
-        """Close the descriptor. Not while a thread reads from it, because its number could be reused."""
+    def _close_descriptor(self) -> None:
+        """Close the file descriptor. No thread may be reading from it, because its number could be reused."""
         if self._released.acquire(blocking=False):
             self._driver._force_close()
             self._raw.close()
 
     def _socket(self) -> socket.socket:
-        # Under TLS the driver wraps our socket, which detaches it; ``_sock`` is the one in use then.
+        # With TLS, the driver wraps and thereby detaches the raw socket, and uses ``_sock`` instead.
         wrapped = self._driver._sock
         return wrapped if isinstance(wrapped, socket.socket) else self._raw
 
     async def close(self) -> None:
-        """Send COM_QUIT if the server accepts it quickly, then close."""
+        """Close the connection, after a brief attempt to send COM_QUIT."""
         if not self._closed:
             with contextlib.suppress(LostError, StatementError, ConnectError):
-                await self._run(self._driver.close, 0.2)
+                await self._run_in_thread(self._driver.close, 0.2)
             self.abort()
 
 

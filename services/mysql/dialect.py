@@ -1,7 +1,8 @@
-"""The statements of each flavour and version. They are written nowhere else.
+"""The SQL syntax that differs between server flavours and versions.
 
-A dialect is chosen once per connection from the server's version. Result columns get the names of MySQL 8.4+
-(``Source_…``, ``Replica_…``), whatever the server calls them: see ``modern_columns``.
+A dialect is selected once per connection, based on the server version. Some flavour-specific statements are
+built elsewhere, for example in ``services.changes.steps``. ``modern_columns`` renames result columns to their
+MySQL 8.4 names (``Source_…``, ``Replica_…``).
 """
 
 from __future__ import annotations
@@ -20,44 +21,43 @@ __all__ = ["DIALECTS", "Dialect", "dialect_for", "modern_columns"]
 
 @dataclass(frozen=True, slots=True)
 class Dialect:
-    """The statements for one range of versions of one flavour."""
+    """The SQL statements for a range of versions of one flavour."""
 
     name: str
     mariadb: bool
     since: tuple[int, ...]
     replica: str  # REPLICA or SLAVE
     change_source: str
-    source_option: str  # prefix of the options of CHANGE: SOURCE_ or MASTER_
+    source_option: str  # prefix of the CHANGE statement's options: SOURCE_ or MASTER_
     binary_log_status: str
     registered_replicas: str
-    variables: Mapping[str, str]  # our name -> expression; what may change while a server runs
-    settings: Mapping[str, str]  # the same; what changes rarely, or only with a restart
+    variables: Mapping[str, str]  # column alias -> expression, for values that can change at any time
+    settings: Mapping[str, str]  # likewise, for values that change rarely or only on restart
     oracle_gtid: bool
-    super_read_only: bool  # there is a variable of this name
+    super_read_only: bool  # whether the server has this variable
     read_only_levels: bool = False
-    """``read_only`` is OFF, ON, NO_LOCK, or NO_LOCK_NO_ADMIN, which also applies to privileged accounts."""
+    """Whether ``read_only`` is an enum: OFF, ON, NO_LOCK, or NO_LOCK_NO_ADMIN (blocks privileged users)."""
     executed: str = "@@global.gtid_executed"
-    """The transactions that the server has executed, as an expression with one text."""
+    """An SQL expression that returns the server's executed GTIDs as a single string."""
     accounts_ignoring_read_only: str = ""
-    """A query for the accounts that may write on a read-only server; empty if the server can stop all."""
+    """A query for the accounts that can write despite ``read_only``, or "" if the server can block all."""
     guard: str = "DO"
-    """What to write before an expression whose error stops the following statements. MariaDB's DO ignores
-    errors."""
+    """The prefix for an expression whose error must abort later statements. MariaDB's DO ignores errors."""
     channel: str | None = None
-    """The channel in statements about replication; None for statements without one. See ``of_channel``."""
+    """The channel that replication statements refer to, or None to name no channel. See ``of_channel``."""
 
     def of_channel(self, name: str) -> Dialect:
-        """The same dialect, with the channel ``name`` in all statements about replication.
+        """Return a copy of the dialect whose replication statements refer to the given channel.
 
-        Without a name, MySQL starts and stops all channels, and CHANGE is refused or creates another one;
-        MariaDB uses the one that has no name. Raises ValueError for a name that could end its literal.
+        Without a channel name, MySQL starts and stops all channels, and CHANGE fails or creates a new
+        channel. MariaDB uses the unnamed connection. Raises ValueError if the name cannot be quoted safely.
         """
         if not is_quotable(name):
             raise ValueError(f"the replication channel {name!r} has a name that cannot be quoted")
         return replace(self, channel=name)
 
-    def _about(self, verb: str, what: str = "") -> str:
-        """A statement for the channel. MySQL has the name at the end, MariaDB after the verb."""
+    def _for_channel(self, verb: str, what: str = "") -> str:
+        """Add the channel name to a statement: at the end for MySQL, after the verb for MariaDB."""
         if self.channel is None:
             return f"{verb}{what}"
         name = f"'{self.channel}'"
@@ -65,62 +65,60 @@ class Dialect:
 
     @property
     def replica_status(self) -> str:
-        """The status of the channel. Without a name, MariaDB shows only the connection that has none. With a
-        name, the statement shows all channels, because MariaDB returns an error for one that no longer
-        exists.
+        """Return the replica status statement. If no channel is set, MariaDB lists only the unnamed one.
+
+        If a channel is set, all channels are listed, because MariaDB fails on a name that no longer exists.
         """
         return f"SHOW {self.replica} STATUS" if self.channel is None else self.channels
 
     @property
     def channels(self) -> str:
-        """The status of all channels; MariaDB calls them connections."""
+        """Return the statement that shows the status of all channels, which MariaDB calls connections."""
         many = "REPLICAS" if self.replica == "REPLICA" else "SLAVES"
         return f"SHOW ALL {many} STATUS" if self.mariadb else f"SHOW {self.replica} STATUS"
 
     @property
     def channels_on_rds(self) -> str:
-        """The same on Amazon RDS for MariaDB, where no account gets the privilege for ``channels``."""
+        """Return the substitute for ``channels`` on Amazon RDS for MariaDB, where no account may run it."""
         return "CALL mysql.rds_replica_status" if self.mariadb and self.since >= (10, 5) else ""
 
     @property
     def is_read_only(self) -> str:
-        """An expression with the value 0 or 1."""
+        """Return an SQL expression that is 1 if the server is read-only, and 0 otherwise."""
         return self.variables["read_only"]
 
     @property
     def stops_privileged(self) -> bool:
-        """Whether ``set_read_only`` also stops writes of privileged accounts."""
+        """Return whether ``set_read_only`` also blocks writes by privileged accounts."""
         return self.super_read_only or self.read_only_levels
 
     @property
     def set_read_only(self) -> str:
-        """Make the server read-only, for privileged accounts too if it can."""
+        """Return the statement that sets the server read-only, for privileged accounts too if supported."""
         if self.read_only_levels:
             return "SET GLOBAL read_only = NO_LOCK_NO_ADMIN"
         return f"SET GLOBAL {'super_read_only' if self.super_read_only else 'read_only'} = 1"
 
     @property
     def allow_privileged_writes(self) -> str:
-        """After ``set_read_only``, let privileged accounts write again; "" if they never stopped."""
+        """Return the statement that exempts privileged accounts from read-only, or "" if they always are."""
         if self.read_only_levels:
             return "SET GLOBAL read_only = ON"
         return "SET GLOBAL super_read_only = 0" if self.super_read_only else ""
 
     def set_writable_if(self, condition: str) -> str:
-        """Make the server writable if ``condition`` is true when the statement is executed.
+        """Return a statement that makes the server writable if ``condition`` is true at execution time.
 
-        One statement is enough: switching ``read_only`` off switches ``super_read_only`` off, too. Where
-        ``read_only`` is an enum, the value has to be a name: the number 0 would become the text '0', which is
-        refused.
+        Disabling ``read_only`` also disables ``super_read_only``, so one statement is enough. If
+        ``read_only`` is an enum, the value must be a name: 0 would become the string '0', which is rejected.
         """
         off = "'OFF'" if self.read_only_levels else "0"
         return f"SET GLOBAL read_only = IF({condition}, {off}, @@global.read_only)"
 
     @property
     def group_members(self) -> str:
-        """The members of the server's replication group, as it sees them; "" for versions without roles of
-        members."""
-        if self.mariadb or self.since < _ROLES_OF_MEMBERS:
+        """Return the query for Group Replication members, or "" if this version has no member roles."""
+        if self.mariadb or self.since < _MEMBER_ROLES_SINCE:
             return ""
         return (
             "SELECT MEMBER_ID AS id, MEMBER_HOST AS host, MEMBER_PORT AS port, MEMBER_STATE AS state, "
@@ -130,8 +128,9 @@ class Dialect:
 
     @property
     def channel_details(self) -> str:
-        """From MySQL's table of channels, what the status does not show: whether there is an account, and the
-        ciphersuites of TLS 1.3. "" on MariaDB, which has no such table.
+        """Return the query for each channel's TLS 1.3 ciphersuites and whether it has a stored account.
+
+        The replica status shows neither. Returns "" on MariaDB, which has no mysql.slave_master_info.
         """
         if self.mariadb:
             return ""
@@ -143,7 +142,7 @@ class Dialect:
 
     @property
     def kept_account(self) -> str:
-        """Gives the account by which the channel reads from its source; "" where no table has it."""
+        """Return the query for the channel's replication credentials, or "" if no table stores them."""
         if self.mariadb:
             return ""
         return (
@@ -153,8 +152,8 @@ class Dialect:
 
     @property
     def gtid_assigning_channels(self) -> str:
-        """Channels that assign GTIDs to anonymous transactions; "" for versions without that."""
-        if self.mariadb or self.since < _NUMBERS_ANONYMOUS:
+        """Return the query for channels that assign GTIDs to anonymous transactions, or "" if unsupported."""
+        if self.mariadb or self.since < _ASSIGN_GTIDS_SINCE:
             return ""
         return (
             "SELECT CHANNEL_NAME AS Channel_Name FROM performance_schema.replication_applier_configuration "
@@ -163,7 +162,7 @@ class Dialect:
 
     @property
     def received_heartbeats(self) -> str:
-        """The heartbeat count of each channel; "" on MariaDB, where ``channels`` has this column."""
+        """Return the query for heartbeat counts, or "" on MariaDB, where ``channels`` includes them."""
         if self.mariadb:
             return ""
         return (
@@ -173,71 +172,72 @@ class Dialect:
 
     @property
     def binary_log_start(self) -> str:
-        """MariaDB has no ``gtid_purged``: the header of its oldest binary log has the same information."""
+        """Return the statement that reads the oldest binary log header, as MariaDB lacks ``gtid_purged``."""
         return "SHOW BINLOG EVENTS LIMIT 3" if self.mariadb else ""
 
     @property
     def net_timeout(self) -> str:
-        """The variable that limits how long a receiver connects and waits for its source. It is read at
-        connect."""
+        """Return the variable for the IO thread's connect and read timeout. Changes apply on reconnect."""
         return "replica_net_timeout" if not self.mariadb and self.since >= (8, 4) else "slave_net_timeout"
 
     @property
     def stop_receiver(self) -> str:
-        return self._about(f"STOP {self.replica}", " IO_THREAD")
+        return self._for_channel(f"STOP {self.replica}", " IO_THREAD")
 
     @property
     def start_receiver(self) -> str:
-        return self._about(f"START {self.replica}", " IO_THREAD")
+        return self._for_channel(f"START {self.replica}", " IO_THREAD")
 
     @property
     def start_applier(self) -> str:
-        return self._about(f"START {self.replica}", " SQL_THREAD")
+        return self._for_channel(f"START {self.replica}", " SQL_THREAD")
 
     @property
     def stop_applier(self) -> str:
-        return self._about(f"STOP {self.replica}", " SQL_THREAD")
+        return self._for_channel(f"STOP {self.replica}", " SQL_THREAD")
 
     @property
     def start_replica(self) -> str:
-        return self._about(f"START {self.replica}")
+        return self._for_channel(f"START {self.replica}")
 
     def start_until(self, file_literal: str, position: int) -> str:
-        """Replicate up to a place in the source's binary log, and stop."""
+        """Return a statement that replicates up to a position in the source's binary log and then stops."""
         option = self.source_option
         until = f" UNTIL {option}LOG_FILE={file_literal}, {option}LOG_POS={position:d}"
-        return self._about(f"START {self.replica}", until)
+        return self._for_channel(f"START {self.replica}", until)
 
     @property
     def stop_replica(self) -> str:
-        return self._about(f"STOP {self.replica}")
+        return self._for_channel(f"STOP {self.replica}")
 
     @property
     def reset_replica_all(self) -> str:
-        return self._about(f"RESET {self.replica}", " ALL")
+        return self._for_channel(f"RESET {self.replica}", " ALL")
 
     @property
     def by_gtid(self) -> dict[str, str]:
-        """The option that makes a channel find its position by GTID."""
+        """Return the CHANGE option that enables GTID-based positioning."""
         return {"USE_GTID": "slave_pos"} if self.mariadb else {"AUTO_POSITION": "1"}
 
     def change_options(self, options: Mapping[str, str]) -> str:
-        """CHANGE for the channel, from names without ``SOURCE_`` and their literals.
+        """Build a CHANGE statement from option names (without ``SOURCE_``) and their SQL literals.
 
-        Options that this dialect lacks are omitted. MySQL keeps the relay log if one thread is running.
-        MariaDB requires both threads to be stopped, and always deletes it.
+        Unsupported options are omitted. MySQL keeps the relay log if either replication thread is running.
+        MariaDB requires both threads to be stopped, and always deletes the relay log.
         """
         verb, _, to = self.change_source.rpartition(" ")
         stated = (
-            f"{self._option(name)}={literal}" for name, literal in options.items() if self._accepts(name)
+            f"{self._option_name(name)}={literal}"
+            for name, literal in options.items()
+            if self._supports(name)
         )
-        return self._about(verb, f" {to} {', '.join(stated)}")
+        return self._for_channel(verb, f" {to} {', '.join(stated)}")
 
-    def _accepts(self, name: str) -> bool:
+    def _supports(self, name: str) -> bool:
         option = CHANNEL_OPTIONS.get(name)
         return option is None or self.since >= (option.mariadb if self.mariadb else option.mysql)
 
-    def _option(self, name: str) -> str:
+    def _option_name(self, name: str) -> str:
         if name.startswith("RELAY_LOG_") or (name in CHANNEL_OPTIONS and CHANNEL_OPTIONS[name].is_of_applier):
             return name
         return (
@@ -246,7 +246,7 @@ class Dialect:
 
     @property
     def channel_tables(self) -> tuple[tuple[str, ...], ...]:
-        """Queries for the settings that the status omits. Alternatives, because each needs its own grant."""
+        """Return queries for settings missing from the status, as alternatives that need different grants."""
         if self.mariadb:
             return ()
         newer = ", Tls_ciphersuites, Master_compression_algorithm, Master_zstd_compression_level"
@@ -261,28 +261,26 @@ class Dialect:
 
     @property
     def workers(self) -> str:
-        """MySQL's variable with the number of threads that execute transactions side by side."""
+        """Return the name of the MySQL variable that sets the number of parallel applier threads."""
         return f"{'replica' if self.since >= (8, 4) else 'slave'}_parallel_workers"
 
     @property
     def skip_one(self) -> str:
-        """Have the applier skip one transaction when it is started next; only without GTID."""
+        """Return the statement that makes the SQL thread skip one transaction on start (non-GTID only)."""
         renamed = not self.mariadb and self.since >= (8, 4)
         return f"SET GLOBAL sql_{'replica' if renamed else 'slave'}_skip_counter = 1"
 
     @property
     def wipe_binary_logs(self) -> str:
-        """Delete all binary logs; no transaction has been executed then."""
+        """Return the statement that deletes all binary logs and clears the executed GTID set."""
         return "RESET BINARY LOGS AND GTIDS" if self.since >= (8, 4) and not self.mariadb else "RESET MASTER"
 
     def relay_log_events(self, file_literal: str, position: int, *, skip: int, limit: int) -> str:
-        """The events of a relay log from a position on."""
         place = f"EVENTS IN {file_literal} FROM {position:d} LIMIT {skip:d}, {limit:d}"
-        return self._about("SHOW RELAYLOG", f" {place}")
+        return self._for_channel("SHOW RELAYLOG", f" {place}")
 
     def sessions_in(self, states: Iterable[str]) -> str:
-        """``Id``, ``State`` and ``Time`` of the sessions in these states; on MariaDB of all, for the reason
-        below."""
+        """Return a query for the sessions in these states. MariaDB lists them all: see ``dump_threads``."""
         if self.mariadb:
             return "SHOW PROCESSLIST"
         listed = ", ".join(f"'{state}'" for state in states)
@@ -290,11 +288,11 @@ class Dialect:
         return f"SELECT {columns} FROM information_schema.processlist WHERE STATE IN ({listed})"
 
     def dump_threads(self, *, performance_schema: bool) -> str:
-        """The clients that read the binary log: ``Host``, which is ``address:port`` of the client, and
-        ``User``. On MySQL also the event scheduler, if it has no event to run.
+        """Return a query for the ``Host`` (``address:port``), ``User`` and ``Command`` of the dump threads.
 
-        On MariaDB the result has all sessions, with their ``Command``: reading
-        ``information_schema.processlist`` needs a temporary Aria table there, and has crashed a 10.11.18.
+        On MySQL, the result includes the event scheduler if its queue is empty. On MariaDB, it includes all
+        sessions, because ``information_schema.processlist`` needs a temporary Aria table, and reading it has
+        crashed MariaDB 10.11.18.
         """
         if self.mariadb:
             return "SHOW PROCESSLIST"
@@ -309,9 +307,9 @@ class Dialect:
         )
 
 
-_ROLES_OF_MEMBERS = (8, 0, 2)
-_NUMBERS_ANONYMOUS = (8, 0, 23)
-_PROCESSLIST_TABLE = (8, 0, 23)  # there since 8.0.22; reading it stops no other session
+_MEMBER_ROLES_SINCE = (8, 0, 2)
+_ASSIGN_GTIDS_SINCE = (8, 0, 23)
+_PROCESSLIST_TABLE = (8, 0, 23)  # added in 8.0.22; reading it does not block other sessions
 _COMMON = {
     "server_id": "@@global.server_id",
     "read_only": "@@global.read_only",
@@ -330,7 +328,7 @@ _MARIADB = {
     "gtid_binlog_state": "@@global.gtid_binlog_state",
     "gtid_slave_pos": "@@global.gtid_slave_pos",
 }
-_MARIADB_LEVELS = {  # as numbers: the names are no booleans
+_MARIADB_LEVELS = {  # the enum values are converted to 0 or 1
     **_MARIADB,
     "read_only": "@@global.read_only <> 'OFF'",
     "super_read_only": "@@global.read_only = 'NO_LOCK_NO_ADMIN'",
@@ -349,17 +347,17 @@ _SETTINGS = {
 }
 _ORACLE_SETTINGS = {**_SETTINGS, "server_uuid": "@@global.server_uuid"}
 _MARIADB_EXECUTED = "CONCAT_WS(',', @@global.gtid_binlog_state, @@global.gtid_slave_pos)"
-_MARIADB_UNBOUND = (
+_MARIADB_EXEMPT = (
     "SELECT DISTINCT GRANTEE AS account, CURRENT_USER() AS ours FROM information_schema.USER_PRIVILEGES "
     "WHERE PRIVILEGE_TYPE IN ('READ_ONLY ADMIN') ORDER BY GRANTEE"
 )
-_MARIADB_UNBOUND_OLD = _MARIADB_UNBOUND.replace("IN (", "IN ('SUPER', ")  # 10.11 split the other from it
+_MARIADB_EXEMPT_OLD = _MARIADB_EXEMPT.replace("IN (", "IN ('SUPER', ")  # SUPER is exempt before 10.11
 _OLD_UPDATES = {"log_replica_updates": "@@global.log_slave_updates"}
 _NEW_UPDATES = {"log_replica_updates": "@@global.log_replica_updates"}
 
 
-def _old(name: str, *, mariadb: bool, since: tuple[int, ...], replica: str = "SLAVE") -> Dialect:
-    unbound = _MARIADB_UNBOUND if since >= (10, 11) else _MARIADB_UNBOUND_OLD
+def _legacy_dialect(name: str, *, mariadb: bool, since: tuple[int, ...], replica: str = "SLAVE") -> Dialect:
+    exempt = _MARIADB_EXEMPT if since >= (10, 11) else _MARIADB_EXEMPT_OLD
     return Dialect(
         name=name,
         mariadb=mariadb,
@@ -374,7 +372,7 @@ def _old(name: str, *, mariadb: bool, since: tuple[int, ...], replica: str = "SL
         oracle_gtid=not mariadb,
         super_read_only=not mariadb,
         executed=_MARIADB_EXECUTED if mariadb else "@@global.gtid_executed",
-        accounts_ignoring_read_only=unbound if mariadb else "",
+        accounts_ignoring_read_only=exempt if mariadb else "",
         guard="SET @orchestray_guard =" if mariadb else "DO",
     )
 
@@ -395,7 +393,7 @@ DIALECTS: tuple[Dialect, ...] = (
         super_read_only=True,
     ),
     Dialect(
-        # 8.0.23 has all the new words but the two that came with 8.2.
+        # 8.0.23 has all the new syntax except for two statements that were renamed in 8.2.
         name="MySQL 8.0.23",
         mariadb=False,
         since=(8, 0, 23),
@@ -409,38 +407,38 @@ DIALECTS: tuple[Dialect, ...] = (
         oracle_gtid=True,
         super_read_only=True,
     ),
-    _old("MySQL 8.0.19", mariadb=False, since=(8, 0, 19)),
-    _old("MySQL 8.0", mariadb=False, since=_ROLES_OF_MEMBERS),
-    _old("MySQL 5.7", mariadb=False, since=(5, 7)),
+    _legacy_dialect("MySQL 8.0.19", mariadb=False, since=(8, 0, 19)),
+    _legacy_dialect("MySQL 8.0", mariadb=False, since=_MEMBER_ROLES_SINCE),
+    _legacy_dialect("MySQL 5.7", mariadb=False, since=(5, 7)),
     replace(
-        _old("MariaDB 12.0.1", mariadb=True, since=(12, 0, 1), replica="REPLICA"),
+        _legacy_dialect("MariaDB 12.0.1", mariadb=True, since=(12, 0, 1), replica="REPLICA"),
         variables=_MARIADB_LEVELS,
         read_only_levels=True,
         accounts_ignoring_read_only="",
     ),
-    _old("MariaDB 11.0", mariadb=True, since=(11,), replica="REPLICA"),
-    _old("MariaDB 10.11", mariadb=True, since=(10, 11), replica="REPLICA"),
-    _old("MariaDB 10.5", mariadb=True, since=(10, 5), replica="REPLICA"),
-    _old("MariaDB 10.4", mariadb=True, since=(10, 4)),
+    _legacy_dialect("MariaDB 11.0", mariadb=True, since=(11,), replica="REPLICA"),
+    _legacy_dialect("MariaDB 10.11", mariadb=True, since=(10, 11), replica="REPLICA"),
+    _legacy_dialect("MariaDB 10.5", mariadb=True, since=(10, 5), replica="REPLICA"),
+    _legacy_dialect("MariaDB 10.4", mariadb=True, since=(10, 4)),
 )
-"""Newest first within a flavour. A server gets the first one whose ``since`` is not above its version."""
+"""All dialects, newest first within each flavour. A server uses the first one that its version supports."""
 
 
 def dialect_for(version_text: str) -> Dialect:
-    """The dialect of a server. An older or unreadable version gets the oldest of its flavour."""
+    """Return the dialect for a version string. Old or unparsable versions get their flavour's oldest one."""
     mariadb = "mariadb" in version_text.lower()
     numbers = Version.parse(version_text).numbers
-    ours = [dialect for dialect in DIALECTS if dialect.mariadb == mariadb]
-    return next((dialect for dialect in ours if dialect.since <= numbers), ours[-1])
+    candidates = [dialect for dialect in DIALECTS if dialect.mariadb == mariadb]
+    return next((dialect for dialect in candidates if dialect.since <= numbers), candidates[-1])
 
 
 def modern_columns(row: Mapping[str, Any]) -> dict[str, Any]:
-    """A status row with the column names of MySQL 8.4+."""
-    return {_modern(name): value for name, value in row.items()}
+    """Return a status row with its columns renamed to their MySQL 8.4 names."""
+    return {_modern_column_name(name): value for name, value in row.items()}
 
 
 @cache
-def _modern(name: str) -> str:
+def _modern_column_name(name: str) -> str:
     for old, new in (
         ("Master_", "Source_"),
         ("_Master", "_Source"),

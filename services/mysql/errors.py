@@ -1,9 +1,9 @@
-"""The errors of one server.
+"""The exceptions raised by operations on a server.
 
 MySQLError
 ├── ConnectError      no usable connection; ``outcome`` is the kind of failure
 ├── LostError         the connection broke or timed out: the statement may have been executed
-└── StatementError    the server refused the statement; ``errno`` is its number
+└── StatementError    the server rejected the statement; ``errno`` is the MySQL error number
 """
 
 from __future__ import annotations
@@ -27,24 +27,24 @@ __all__ = [
 ]
 
 _DENIED = frozenset({1044, 1045, 1130, 1251, 1698, 1862, 3118, 3159, 4151})
-"""Login refused: access denied, host not allowed, plugin, expired or locked account, TLS required."""
+"""Login errors: access denied, host not allowed, unsupported plugin, expired or locked, TLS required."""
 
-_LOCKED = "the account is locked: ALTER USER ... ACCOUNT UNLOCK"
+_LOCKED = "the account is locked: run ALTER USER ... ACCOUNT UNLOCK"
 _ADVICE = {
-    1040: "all connections of the server are in use: raise max_connections or free some",
-    1044: "grant the account the privileges that docs/servers.md lists",
+    1040: "the server has too many connections: raise max_connections or close some connections",
+    1044: "grant the account the privileges listed in docs/servers.md",
     1045: "check MySQLTopologyUser and MySQLTopologyPassword, and the account's host part",
     1095: "grant the account CONNECTION_ADMIN and SYSTEM_USER (MariaDB: CONNECTION ADMIN)",
-    1129: "the server has blocked this host after failed handshakes: run `mysqladmin flush-hosts` there",
+    1129: "the server has blocked this host after failed handshakes: run `mysqladmin flush-hosts` on it",
     1130: "create the account for this host, or for '%'",
     1142: f"GRANT SELECT ON {MYSQL_READS} TO the account of MySQLTopologyUser",
-    1227: "grant the account the privileges that docs/servers.md lists",
-    1698: "the account authenticates by socket only: give it a password",
+    1227: "grant the account the privileges listed in docs/servers.md",
+    1698: "the account allows only socket authentication: set a password for it",
     3118: _LOCKED,
-    4151: _LOCKED,  # MariaDB's number
+    4151: _LOCKED,  # MariaDB
     6038: "GRANT TRANSACTION_GTID_TAG ON *.* TO the account of MySQLTopologyUser",
     1470: "a value, probably the replication password, is longer than the server allows",
-    3159: "the server demands TLS: set MySQLTopologyUseMutualTLS or MySQLTopologyUseMixedTLS",
+    3159: "the server requires TLS: set MySQLTopologyUseMutualTLS or MySQLTopologyUseMixedTLS",
 }
 
 
@@ -52,7 +52,7 @@ _NEEDS_PRIVILEGE = 1227
 
 
 def advice_for(errno: int, text: str = "") -> str:
-    """What an operator can do about a server's error; empty where nothing general is known."""
+    """Return a suggested fix for a MySQL error number, or "" if there is no general advice."""
     privilege = required_privilege(text) if errno == _NEEDS_PRIVILEGE else ""
     if privilege:
         return f"GRANT {privilege} ON *.* TO the account of MySQLTopologyUser"
@@ -60,17 +60,17 @@ def advice_for(errno: int, text: str = "") -> str:
 
 
 def connect_outcome(errno: int) -> CheckOutcome:
-    """The outcome for an error packet that comes instead of a greeting or an OK."""
+    """Return the check outcome for an error that the server sent during the handshake or login."""
     return CheckOutcome.DENIED if errno in _DENIED else CheckOutcome.REJECTED
 
 
 class MySQLError(Exception):
-    """The text names the instance, what failed and, if known, what to do; no secrets."""
+    """An error whose message names the server, the failure and any known fix. It contains no secrets."""
 
     def __init__(self, key: InstanceKey, text: str, errno: int = 0) -> None:
         advice = advice_for(errno, text)
         self.reason = text + (f" ({advice})" if advice else "")
-        """The text without the instance's name."""
+        """The message without the server name."""
         super().__init__(f"{key}: {self.reason}")
         self.key = key
         self.text = text
@@ -78,7 +78,7 @@ class MySQLError(Exception):
 
 
 class ConnectError(MySQLError):
-    """There is no usable connection."""
+    """A usable connection to the server could not be established."""
 
     def __init__(self, key: InstanceKey, outcome: CheckOutcome, text: str, errno: int = 0) -> None:
         super().__init__(key, text, errno)
@@ -86,7 +86,7 @@ class ConnectError(MySQLError):
 
 
 class LostError(MySQLError):
-    """The connection broke, or the answer did not come in time. The statement may have run."""
+    """The connection was lost or the reply timed out. The statement may have been executed."""
 
     def __init__(self, key: InstanceKey, text: str, *, timed_out: bool) -> None:
         super().__init__(key, text)
@@ -98,7 +98,7 @@ class LostError(MySQLError):
 
 
 class StatementError(MySQLError):
-    """The server answered with an error packet: nothing of this statement took effect."""
+    """The server returned an error, so the statement had no effect."""
 
 
 _QUOTE = re.compile(r"""(?<![A-Za-z])['"`]""")
@@ -107,9 +107,9 @@ _QUOTES_ONLY_NAMES = frozenset({1044, 1142, 1146})
 
 @contextmanager
 def secret_statement() -> Iterator[None]:
-    """For statements that may contain a password: errors are cut off where the server starts to quote.
+    """Truncate error messages at the first quotation mark, for statements that may contain a password.
 
-    Masking the password is not enough, because the quotation may be truncated or escaped.
+    Masking the password is not enough, because the server may truncate or escape the text that it quotes.
     """
     try:
         yield

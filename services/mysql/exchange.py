@@ -1,7 +1,7 @@
-"""Commands to a server, sent and answered in the event loop: a poll needs no thread.
+"""Sends commands and reads their replies in the event loop, so that polls do not need a thread.
 
-The socket stays registered with the loop between commands. If it turns readable then, the server has reset or
-closed the connection.
+The socket stays registered with the loop between commands. If it becomes readable while idle, the server has
+reset or closed the connection.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ _CHUNK_BYTES = 2**16
 
 
 class ClosedError(OSError):
-    """The connection has ended before the reply."""
+    """The connection was closed before the reply was complete."""
 
 
 class NoReplyError(Exception):
-    """The time is up. Not a TimeoutError: the network has these too, for connections that are lost."""
+    """The reply timed out. This is not a TimeoutError, which the OS also raises for lost connections."""
 
 
 class Exchange:
-    """Belongs to one event loop; one command at a time. The socket is logged in and does not block."""
+    """Runs one command at a time on an authenticated, non-blocking socket. It is bound to one event loop."""
 
     def __init__(self, connected: socket.socket) -> None:
         self._socket = connected
@@ -42,45 +42,45 @@ class Exchange:
     async def run(
         self, packet: bytes, *, timeout: float, known: Sequence[Result | None] = ()
     ) -> list[Result]:
-        """Send a command and return the reply, for which ``known`` are earlier results.
+        """Send a command and return its results. ``known`` holds earlier results of the same command.
 
-        Raises ErrorReply, after which the connection can be used, or NoReplyError, OSError or MalformedError,
-        after which it cannot.
+        Raises ErrorReply, which leaves the connection usable, or NoReplyError, OSError or MalformedError,
+        which do not.
         """
         self._on_event = None
         self._reader = ReplyReader(known)
         reply: asyncio.Future[list[Result]] = self._loop.create_future()
         self._reply = reply
-        timer = self._loop.call_later(timeout, _end, reply, NoReplyError())
+        timer = self._loop.call_later(timeout, _fail, reply, NoReplyError())
         try:
             self._register()
             if self._socket.send(packet) < len(packet):
-                raise ClosedError("the server does not read what is sent")
+                raise ClosedError("the server is not reading from the connection")
             return await reply
         finally:
             timer.cancel()
             self._reply = None
 
     def watch(self, on_event: Callable[[], None]) -> None:
-        """Call ``on_event`` once when the idle connection turns readable. The next command ends the watch."""
+        """Call ``on_event`` once if the idle connection becomes readable before the next command."""
         self._on_event = on_event
         self._register()
 
     def release(self) -> None:
-        """Leave the socket to somebody else. A command that waits for its reply fails."""
+        """Unregister the socket from the event loop, and fail any command that is waiting for a reply."""
         self._on_event = None
         if self._is_registered:
             self._is_registered = False
             self._loop.remove_reader(self._fd)
         if self._reply is not None:
-            _end(self._reply, ClosedError("the connection was closed"))
+            _fail(self._reply, ClosedError("the connection was closed"))
 
     def _register(self) -> None:
         if not self._is_registered:
-            self._loop.add_reader(self._fd, self._readable)
+            self._loop.add_reader(self._fd, self._on_readable)
             self._is_registered = True
 
-    def _readable(self) -> None:
+    def _on_readable(self) -> None:
         reply = self._reply
         if reply is None or reply.done():
             on_event = self._on_event
@@ -89,18 +89,18 @@ class Exchange:
                 on_event()
             return
         try:
-            data = self._received()
+            data = self._read_available()
             results = self._reader.feed(data) if data else None
-        except Exception as error:  # of the network, a refusal, or malformed
+        except Exception as error:  # network error, error packet or malformed reply
             reply.set_exception(error)
         else:
             if results is not None:
                 reply.set_result(results)
 
-    def _received(self) -> bytes:
-        """What has arrived; b"" if that is nothing yet. Raises ClosedError at the end."""
+    def _read_available(self) -> bytes:
+        """Return the bytes that are available, or b"" if there are none yet. Raises ClosedError at EOF."""
         chunks: list[bytes] = []
-        # Under TLS, bytes may have been read from the network already, of which the loop knows nothing.
+        # The TLS layer may hold buffered bytes that the event loop cannot see, so drain the socket.
         with contextlib.suppress(BlockingIOError, ssl.SSLWantReadError):
             while True:
                 chunk = self._socket.recv(_CHUNK_BYTES)
@@ -114,6 +114,6 @@ class Exchange:
         return chunks[0] if len(chunks) == 1 else b"".join(chunks)
 
 
-def _end(reply: asyncio.Future[list[Result]], error: Exception) -> None:
+def _fail(reply: asyncio.Future[list[Result]], error: Exception) -> None:
     if not reply.done():
         reply.set_exception(error)

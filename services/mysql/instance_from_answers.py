@@ -1,4 +1,4 @@
-"""Makes an `Instance` from the answers of a poll, or a new one from the last and what has changed. Pure."""
+"""Builds an `Instance` from poll results, or updates the previous one with the changes. Performs no I/O."""
 
 from __future__ import annotations
 
@@ -34,17 +34,16 @@ _SCHEDULER = "event_scheduler"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DiscoveryPolicy:
-    """How the replicas of a server are found, by the configuration. It is sent between processes."""
+    """The settings that control what a poll discovers. They are sent between processes."""
 
     ignored_users: tuple[str, ...] = ()
-    """Regular expressions. Not a function, which could not be sent to a probe without the modules that it
-    needs."""
+    """Regular expressions for user names. A function could not be sent to a probe without its modules."""
     has_credentials: bool = False
-    """A query in the configuration returns replication credentials."""
+    """Whether a query for replication credentials is configured."""
     watches_events: bool = False
-    """Read the scheduled events at every poll, and not only once a minute."""
+    """Whether to read the scheduled events at every poll instead of once a minute."""
     watches_acknowledgements: bool = False
-    """Notice within seconds that commits wait for a semi-sync replica."""
+    """Whether to detect within seconds that commits are waiting for a semi-sync acknowledgement."""
 
     def ignores_user(self, user: str) -> bool:
         return bool(user) and any(re.search(pattern, user) for pattern in self.ignored_users)
@@ -59,32 +58,32 @@ def instance_of(
     policy: DiscoveryPolicy = _DEFAULT,
     last: tuple[Answers, Instance] | None = None,
 ) -> Instance:
-    """The server from the answers of a poll. Those of vital queries must be there.
+    """Build an instance from the results of a poll, which must include those of all required queries.
 
-    ``last`` are earlier answers and what was made from them: only what depends on others is made again. An
-    answer is unchanged if it is the same object.
+    ``last`` holds the previous results and the instance built from them. Only fields that depend on changed
+    results are recomputed. A result counts as unchanged if it is the same object.
     """
     before, instance = last or ({}, Instance(key=key))
 
     new = {topic for topic, rows in answers.items() if before.get(topic) is not rows}
 
     if last is not None and new == {Topic.STATUS}:
-        uptime = _only_uptime(before.get(Topic.STATUS, []), answers[Topic.STATUS])
-        if uptime is not None:  # the usual poll
+        uptime = _uptime_if_only_change(before.get(Topic.STATUS, []), answers[Topic.STATUS])
+        if uptime is not None:  # the common case
             return with_fields(instance, {"uptime_seconds": uptime})
-    instance = _with_answers(instance, answers, set(Topic) if last is None else new, policy)
+    instance = _apply_results(instance, answers, set(Topic) if last is None else new, policy)
     if new & {Topic.EVENTS, Topic.GRANTS, Topic.DUMPS}:
-        instance = with_fields(instance, _events(instance, answers))
-    # Only once for a connection, so that rounding cannot make it waver.
+        instance = with_fields(instance, _event_fields(instance, answers))
+    # Compute the start time once per connection, so that rounding cannot make it fluctuate.
     if last is None and (now := answers[Topic.SETTINGS][0].get("server_time")):
         instance = with_fields(instance, {"started_at": int(now) - instance.uptime_seconds})
     return instance
 
 
-def _with_answers(
+def _apply_results(
     instance: Instance, answers: Answers, new: Collection[Topic], policy: DiscoveryPolicy
 ) -> Instance:
-    """``instance`` with all that depends on the ``new`` answers."""
+    """Update every field of the instance that depends on the ``new`` topics."""
 
     def changed(*topics: Topic) -> bool:
         return any(topic in new for topic in topics)
@@ -111,14 +110,14 @@ def _with_answers(
     if changed(Topic.LOG_START):
         instance = with_fields(instance, {"gtid_binlog_start": binlog_start_of(rows(Topic.LOG_START))})
     if changed(Topic.REGISTERED, Topic.REGISTERED_SINCE, Topic.DUMPS):
-        instance = with_fields(instance, _replicas(instance.key, answers, policy))
+        instance = with_fields(instance, _replica_fields(instance.key, answers, policy))
     if changed(Topic.SOURCES, Topic.GRANTS, Topic.PLUGINS, Topic.SETTINGS):
-        instance = with_fields(instance, _rights(instance.version, answers, policy))
+        instance = with_fields(instance, _privilege_fields(instance.version, answers, policy))
     return instance
 
 
-def _only_uptime(before: list[Row], after: list[Row]) -> int | None:
-    """The uptime, if nothing else differs."""
+def _uptime_if_only_change(before: list[Row], after: list[Row]) -> int | None:
+    """Return the new uptime if it is the only status value that changed, and None otherwise."""
     if len(before) != len(after):
         return None
     others = [row for row, known in zip(after, before, strict=True) if row != known]
@@ -127,19 +126,19 @@ def _only_uptime(before: list[Row], after: list[Row]) -> int | None:
 
 
 def with_log(instance: Instance, log: list[Row]) -> Instance:
-    """``instance`` with the end of its binary log."""
+    """Return the instance with its current binary log position and binary log filters."""
     end = BinlogCoordinates(str(log[0]["File"]), int(log[0]["Position"])) if log else NO_COORDINATES
     filters = filters_in(log[0], ("Binlog_Do_DB", "Binlog_Ignore_DB")) if log else ""
     return with_fields(instance, {"self_coordinates": end, "binlog_filters": filters})
 
 
 def binlog_start_of(events: list[Row]) -> str:
-    """The GTID state before MariaDB's oldest binary log, from the first events of that file."""
+    """Return the GTID state at the start of MariaDB's oldest binary log, given the file's first events."""
     return next((text(row["Info"]).strip("[]") for row in events if row["Event_type"] == "Gtid_list"), "")
 
 
-def _replicas(key: InstanceKey, answers: Answers, policy: DiscoveryPolicy) -> dict[str, Any]:
-    dumps = [row for row in answers.get(Topic.DUMPS, []) if _reads_log(row)]
+def _replica_fields(key: InstanceKey, answers: Answers, policy: DiscoveryPolicy) -> dict[str, Any]:
+    dumps = [row for row in answers.get(Topic.DUMPS, []) if _is_dump_thread(row)]
     registered = [*answers.get(Topic.REGISTERED, []), *answers.get(Topic.REGISTERED_SINCE, [])]
     return {
         "replicas": discovered_replicas(
@@ -153,8 +152,11 @@ def _replicas(key: InstanceKey, answers: Answers, policy: DiscoveryPolicy) -> di
     }
 
 
-def _events(instance: Instance, answers: Answers) -> dict[str, Any]:
-    """MariaDB's process list is not read at every poll, so an idle scheduler there proves nothing."""
+def _event_fields(instance: Instance, answers: Answers) -> dict[str, Any]:
+    """Return the scheduled event fields.
+
+    An idle scheduler proves nothing on MariaDB, because its process list is not read at every poll.
+    """
     events = (ScheduledEvent(row["db"], row["name"]) for row in answers.get(Topic.EVENTS, []))
     is_idle = not instance.is_mariadb and any(
         row.get("User") == _SCHEDULER for row in answers.get(Topic.DUMPS, [])
@@ -165,17 +167,17 @@ def _events(instance: Instance, answers: Answers) -> dict[str, Any]:
     }
 
 
-def _reads_log(row: Row) -> bool:
+def _is_dump_thread(row: Row) -> bool:
     return str(row.get("Command", _DUMP)).startswith(_DUMP)
 
 
-def _rights(version: str, answers: Answers, policy: DiscoveryPolicy) -> dict[str, Any]:
-    """What a recovery can do there."""
+def _privilege_fields(version: str, answers: Answers, policy: DiscoveryPolicy) -> dict[str, Any]:
+    """Return the fields that show whether a recovery has the privileges and credentials that it needs."""
     kept = any(int(row["has_account"] or 0) for row in answers.get(Topic.SOURCES, []))
     missing = missing_privileges(version, answers.get(Topic.GRANTS, []))
     lacking = (
         str(missing or ""),
-        _refused_lock(answers.get(Topic.PLUGINS, [])),
+        _strict_mode_problem(answers.get(Topic.PLUGINS, [])),
     )
     return {
         "replication_credentials_available": policy.has_credentials or kept,
@@ -184,8 +186,8 @@ def _rights(version: str, answers: Answers, policy: DiscoveryPolicy) -> dict[str
     }
 
 
-def _refused_lock(variables: list[Row]) -> str:
-    """A setting that prevents every recovery on the server, whatever the account's privileges."""
+def _strict_mode_problem(variables: list[Row]) -> str:
+    """Describe the setting, if any, that blocks all recoveries on the server regardless of privileges."""
     if named_values(variables).get(STRICT_MODE) != "ENFORCING":
         return ""
-    return f"GET_LOCK, which {STRICT_MODE}=ENFORCING refuses: SET GLOBAL {STRICT_MODE} = MASTER"
+    return f"GET_LOCK, which {STRICT_MODE}=ENFORCING prohibits: SET GLOBAL {STRICT_MODE} = MASTER"

@@ -1,4 +1,4 @@
-"""Makes an `Instance` from the rows of a poll. Pure."""
+"""Updates an `Instance` from the rows of individual poll queries. Performs no I/O."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _NO_GROUP: dict[str, Any] = {
 
 
 def apply_variables(instance: Instance, row: Row) -> Instance:
-    """``instance`` with the variables that may change at any time, from one row."""
+    """Return the instance updated with the system variables that can change at any time."""
     return with_fields(
         instance,
         {
@@ -45,7 +45,7 @@ def apply_variables(instance: Instance, row: Row) -> Instance:
 
 
 def apply_settings(instance: Instance, row: Row) -> Instance:
-    """``instance`` with the settings that change rarely, or only with a restart, from one row."""
+    """Return the instance updated with the settings that change rarely or only on restart."""
     version, comment = text(row["version"]), text(row["version_comment"])
     return with_fields(
         instance,
@@ -66,45 +66,45 @@ def apply_settings(instance: Instance, row: Row) -> Instance:
 
 
 def apply_semi_sync(instance: Instance, variables: Iterable[Row], status: Iterable[Row]) -> Instance:
-    """``instance`` with the settings and status of semi-synchronous replication, under either names."""
+    """Return the instance updated with its semi-sync settings and status, under the old or new names."""
     values, states = named_values(variables), named_values(status)
     source = NEW_NAMES if NEW_NAMES.source_enabled in values else OLD_NAMES
     replica = NEW_NAMES if NEW_NAMES.replica_enabled in values else OLD_NAMES
     return with_fields(
         instance,
         {
-            "uptime_seconds": _number(states, "uptime"),
-            "refused_connections": _number(states, REFUSED_CONNECTIONS.lower()),
+            "uptime_seconds": _int_value(states, "uptime"),
+            "refused_connections": _int_value(states, REFUSED_CONNECTIONS.lower()),
             "is_galera_node": states.get(GALERA_PROVIDER, "").lower() not in ("", "none"),
             "semi_sync_available": source.source_enabled in values and replica.replica_enabled in values,
             "semi_sync_master_new_names": source is NEW_NAMES,
             "semi_sync_replica_new_names": replica is NEW_NAMES,
             "semi_sync_master_enabled": values.get(source.source_enabled) == "ON",
-            "semi_sync_master_timeout_ms": _number(values, source.timeout),
-            "semi_sync_master_wait_count": _number(values, source.wait_count),
+            "semi_sync_master_timeout_ms": _int_value(values, source.timeout),
+            "semi_sync_master_wait_count": _int_value(values, source.wait_count),
             "semi_sync_master_wait_point": values.get(source.wait_point, ""),
             "semi_sync_master_wait_no_replica": values.get(source.wait_no_replica, "ON") == "ON",
             "semi_sync_master_status": states.get(source.source_status) == "ON",
-            "semi_sync_master_clients": _number(states, source.source_clients),
-            "semi_sync_master_no_tx": _number(states, source.source_no_tx),
+            "semi_sync_master_clients": _int_value(states, source.source_clients),
+            "semi_sync_master_no_tx": _int_value(states, source.source_no_tx),
             "semi_sync_replica_enabled": values.get(replica.replica_enabled) == "ON",
             "semi_sync_replica_status": states.get(replica.replica_status) == "ON",
         },
     )
 
 
-def _number(values: Mapping[str, str], name: str) -> int:
+def _int_value(values: Mapping[str, str], name: str) -> int:
     value = values.get(name, "")
     return int(value) if value.isdigit() else 0
 
 
 def apply_group(instance: Instance, variables: Iterable[Row], members: Iterable[Row]) -> Instance:
-    """``instance`` with its replication group, if that has a single primary; other groups are not shown.
+    """Return the instance updated with its replication group. Only single-primary groups are reported.
 
-    A member that was expelled sees no primary any more.
+    An expelled member does not see a primary.
     """
     values = named_values(variables)
-    mine = None
+    own_row = None
     others: list[InstanceKey] = []
     primary = NO_KEY
     for row in members:
@@ -112,24 +112,24 @@ def apply_group(instance: Instance, variables: Iterable[Row], members: Iterable[
             continue
         key = InstanceKey(text(row["host"]), int(row["port"] or 0))
         if text(row["id"]) == instance.server_uuid:
-            mine = row
+            own_row = row
             key = instance.key
         else:
             others.append(key)
         if text(row["role"]) == "PRIMARY":
             primary = key
     name = values.get("group_replication_group_name", "")
-    state = (text(mine["state"]) if mine is not None else "OFFLINE") if name else ""
+    state = (text(own_row["state"]) if own_row is not None else "OFFLINE") if name else ""
     instance = with_fields(instance, {"group_state": state})
-    if mine is None or not name or not flag(values.get("group_replication_single_primary_mode")):
+    if own_row is None or not name or not flag(values.get("group_replication_single_primary_mode")):
         return with_fields(instance, _NO_GROUP)
     return with_fields(
         instance,
         {
             "replication_group_name": name,
             "replication_group_is_single_primary": True,
-            "replication_group_member_state": text(mine["state"]),
-            "replication_group_member_role": text(mine["role"]),
+            "replication_group_member_state": text(own_row["state"]),
+            "replication_group_member_role": text(own_row["role"]),
             "replication_group_members": tuple(sorted(others)),
             "replication_group_primary_key": primary,
         },

@@ -1,4 +1,4 @@
-"""String literals for statements that take no expressions. A name that could end its literal is refused."""
+"""Builds string literals for statements that do not accept expressions. Unsafe names are rejected."""
 
 from __future__ import annotations
 
@@ -10,25 +10,25 @@ _HOST = re.compile(r"[A-Za-z0-9_.:%-]{1,255}")
 
 
 def is_quotable(text: str) -> bool:
-    """Whether the text can stand in single quotes as it is."""
+    """Return whether the text can be enclosed in single quotes without escaping."""
     return not any(character in text for character in "'\\\0\n")
 
 
 def quoted_host(host: str) -> str:
-    """A host name. Raises ValueError for one with characters that no host name has."""
+    """Quote a host name. Raises ValueError if it contains invalid characters."""
     if not _HOST.fullmatch(host):
         raise ValueError(f"{host!r} is not a host name")
     return f"'{host}'"
 
 
 def quoted_file(name: str) -> str:
-    """The name of a log file. Raises ValueError for one that cannot be quoted."""
+    """Quote a log file name. Raises ValueError if it cannot be quoted safely."""
     if not name or not is_quotable(name):
-        raise ValueError(f"{name!r} is not the name of a log file")
+        raise ValueError(f"{name!r} is not a valid log file name")
     return f"'{name}'"
 
 
 def quoted_text(text: str) -> str:
-    """Any text, for a session in which a backslash escapes (``sql_mode`` without NO_BACKSLASH_ESCAPES)."""
+    """Escape and quote any text. The session's ``sql_mode`` must not include NO_BACKSLASH_ESCAPES."""
     escaped = text.replace("\\", "\\\\").replace("'", "''").replace("\0", "\\0")
     return f"'{escaped}'"

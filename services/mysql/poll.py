@@ -1,4 +1,4 @@
-"""Polls one server: all queries in one round trip. What has not changed is not read again."""
+"""Polls one server with all queries in a single round trip. Unchanged results are not parsed again."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from services.mysql.worker_errors import WorkerErrors
 __all__ = ["HELLO", "PartialPollError", "PolledServer"]
 
 HELLO = "SELECT @@global.version AS version, @@global.performance_schema AS performance_schema"
-"""The first statement on a connection. Its result decides which statements follow."""
+"""The first statement on a connection. Its result determines which statements are used afterwards."""
 
 RARE_SECONDS = 60.0
 _REPLICATION_TOPICS = (Topic.VARIABLES, Topic.CHANNELS, Topic.LOG)
@@ -33,9 +33,9 @@ _DEFAULT = DiscoveryPolicy()
 
 
 class PartialPollError(Exception):
-    """The server answered, but refused statements that every poll needs.
+    """The server is reachable, but rejected statements that every poll requires.
 
-    ``basics_read``: it did return its variables.
+    ``basics_read`` is True if its system variables could still be read.
     """
 
     def __init__(self, errors: list[StatementError], *, basics_read: bool) -> None:
@@ -44,7 +44,7 @@ class PartialPollError(Exception):
 
 
 class PolledServer:
-    """An open connection to one server, with the queries for its version."""
+    """An open connection to one server, together with the poll queries for its version."""
 
     def __init__(
         self,
@@ -56,26 +56,26 @@ class PolledServer:
         self.connection = connection
         self.dialect = dialect
         self.complaint = ""
-        """Refusals in the last poll that did not make it fail, or empty."""
+        """The non-fatal query errors of the last poll, or "" if there were none."""
         self._policy = policy
         self._queries = queries
         self._results: dict[Topic, list[Result]] = {}
         self._answers: dict[Topic, list[Row]] = {}
         self._last: tuple[dict[Topic, list[Row]], Instance] | None = None
-        self._refusals: dict[Topic, str] = {}  # these queries are not repeated before the rare ones are due
-        self._all_at = float("-inf")
+        self._refusals: dict[Topic, str] = {}  # failed queries, retried only once a minute
+        self._last_full_poll_at = float("-inf")
         self._worker_errors = WorkerErrors()
-        self._beat: list[Result] = []
+        self._heartbeat_results: list[Result] = []
         self._acknowledgements = AcknowledgementWatch()
         self._readers: list[str] = []
-        self._readers_moved = True
-        """At this poll or the last: one that had just connected may not have read the log yet."""
+        self._readers_changed = True
+        """Whether the replica counts just changed. A new replica's dump thread may show up a poll later."""
 
     @classmethod
     async def connect(
         cls, key: InstanceKey, login: Login, *, timeout: float, policy: DiscoveryPolicy = _DEFAULT
     ) -> PolledServer:
-        """Log in, and read version and flavour. ``timeout`` in seconds, for each of the two.
+        """Log in and detect the version and flavour. Each of the two steps may take ``timeout`` seconds.
 
         Raises ConnectError, StatementError or LostError.
         """
@@ -89,47 +89,47 @@ class PolledServer:
 
     @classmethod
     def on(cls, connection: Connection, hello: Row, policy: DiscoveryPolicy = _DEFAULT) -> PolledServer:
-        """On a connection that is open already; ``hello`` is the row that ``HELLO`` returned."""
+        """Wrap an open connection. ``hello`` is the row returned by the ``HELLO`` statement."""
         dialect = dialect_for(str(hello["version"]))
         queries = poll_queries(dialect, performance_schema=str(hello["performance_schema"]) == "1")
         return cls(connection, dialect, queries, policy)
 
     async def poll(self, *, timeout: float) -> Instance:
-        """Run all queries at once, the rare ones once a minute.
+        """Poll the server in one batch of queries, including the infrequent queries once a minute.
 
         Raises PartialPollError, LostError or ConnectError.
         """
         began = time.monotonic()
-        everything = began - self._all_at >= RARE_SECONDS
-        with_readers = everything or self._readers_moved
+        everything = began - self._last_full_poll_at >= RARE_SECONDS
+        with_readers = everything or self._readers_changed
         due = [
-            each
-            for each in self._queries
+            query
+            for query in self._queries
             if everything
             or not (
-                (each.is_rare and not (each.topic is Topic.EVENTS and self._watches_events))
-                or (each.follows_readers and not with_readers)
-                or (self._refusals and each.topic in self._refusals)
+                (query.is_rare and not (query.topic is Topic.EVENTS and self._watches_events))
+                or (query.follows_readers and not with_readers)
+                or (self._refusals and query.topic in self._refusals)
             )
         ]
-        # On MariaDB this query needs a temporary table on disk, so it runs only where it matters.
+        # On MariaDB the events query needs an on-disk temporary table, so it runs only when necessary.
         is_optional = self.dialect.mariadb and not self._policy.watches_events
         await self._update(
-            [each for each in due if not (is_optional and each.topic is Topic.EVENTS)], timeout
+            [query for query in due if not (is_optional and query.topic is Topic.EVENTS)], timeout
         )
         if is_optional and self._answers[Topic.VARIABLES][0].get("event_scheduler") == "ON":
             await self._update_events(due, timeout)
         counts = self._reader_counts()
-        self._readers_moved = counts != self._readers or not counts
+        self._readers_changed = counts != self._readers or not counts
         self._readers = counts
-        if self._readers_moved and not with_readers:
-            await self._update([each for each in self._queries if each.follows_readers], timeout)
+        if self._readers_changed and not with_readers:
+            await self._update([query for query in self._queries if query.follows_readers], timeout)
         if channels := self._answers.get(Topic.CHANNELS):
             self._answers[Topic.CHANNELS] = await self._worker_errors.resolve(
                 channels, self.connection, timeout=timeout
             )
         if everything:
-            self._all_at = began
+            self._last_full_poll_at = began
         self.complaint = "; ".join(why for topic, why in self._refusals.items() if self._is_reported(topic))
         instance = instance_of(self.connection.key, self._answers, self._policy, self._last)
         self._last = self._answers.copy(), instance
@@ -137,12 +137,12 @@ class PolledServer:
 
     async def _update_events(self, due: list[PollQuery], timeout: float) -> None:
         is_known = Topic.EVENTS in self._answers or Topic.EVENTS in self._refusals
-        if events := [each for each in (due if is_known else self._queries) if each.topic is Topic.EVENTS]:
+        if events := [query for query in (due if is_known else self._queries) if query.topic is Topic.EVENTS]:
             await self._update(events, timeout)
 
     @property
     def _watches_events(self) -> bool:
-        """Where a failover has to know them: to move them, or to stop them on MariaDB."""
+        """Return whether a failover needs the current events, to move them or to stop them on MariaDB."""
         known = self._last[1] if self._last is not None else None
         if known is None or known.read_only:
             return bool(known and known.scheduled_events)
@@ -154,126 +154,126 @@ class PolledServer:
         try:
             self._answers.update(await self._run(due, timeout))
         except StatementError:
-            await self._one_by_one(due, timeout)
+            await self._run_separately(due, timeout)
         else:
             if self._refusals:
-                for each in due:
-                    self._refusals.pop(each.topic, None)
+                for query in due:
+                    self._refusals.pop(query.topic, None)
 
     def _reader_counts(self) -> list[str]:
-        """Empty if the server does not count its replicas."""
+        """Return the replica connection counters, or an empty list if the server does not provide them."""
         rows = [] if Topic.STATUS in self._refusals else self._answers.get(Topic.STATUS, [])
         return [str(row["Value"]) for row in rows if row["Variable_name"] in READER_COUNTS]
 
     async def poll_replica(
         self, known: Instance, *, timeout: float, with_status: bool = False, before: Sequence[str] = ()
     ) -> Instance:
-        """``known`` with its variables, its channels and the end of its binary log read again.
+        """Return ``known`` with its variables, channels and binary log position refreshed.
 
-        ``with_status``: also its uptime and semi-sync state. The statements ``before`` run first, in the same
-        round trip. Raises StatementError too.
+        ``with_status`` also refreshes the uptime and semi-sync state. The ``before`` statements run first, in
+        the same round trip. Unlike ``poll``, this method can raise StatementError.
         """
         if with_status and self._refusals.keys().isdisjoint(_STATUS_TOPICS):
             answers = await self._run_with_status(timeout, before)
             known = apply_semi_sync(known, answers[Topic.PLUGINS], answers[Topic.STATUS])
         else:
-            answers = await self._run(self._queries_of(*_REPLICATION_TOPICS), timeout, before)
+            answers = await self._run(self._queries_for(*_REPLICATION_TOPICS), timeout, before)
         instance = apply_variables(known, answers[Topic.VARIABLES][0])
         channels = await self._worker_errors.resolve(
             answers[Topic.CHANNELS], self.connection, timeout=timeout
         )
         instance = apply_replica_status(instance, channels)
         instance = apply_gtid_assignment(
-            instance, {one.name for one in known.channels if one.numbers_anonymous}
+            instance, {channel.name for channel in known.channels if channel.numbers_anonymous}
         )
         return with_log(instance, answers[Topic.LOG])
 
     async def _run_with_status(self, timeout: float, before: Sequence[str]) -> dict[Topic, list[Row]]:
-        """Without SHOW VARIABLES if possible, because a failover waits for this poll of each replica."""
+        """Read replication and semi-sync state. A failover waits for this, so avoid slow SHOW VARIABLES."""
         if Topic.PLUGINS in self._answers and not self.dialect.mariadb and not before:
             variables = semi_sync_query(named_values(self._answers[Topic.PLUGINS]))
             with contextlib.suppress(StatementError):  # a plugin was unloaded
-                queries = [*self._queries_of(*_REPLICATION_TOPICS, Topic.STATUS), variables]
+                queries = [*self._queries_for(*_REPLICATION_TOPICS, Topic.STATUS), variables]
                 answers = await self._run(queries, timeout)
                 (row,) = answers[Topic.SEMI_SYNC]
                 answers[Topic.PLUGINS] = [{"Variable_name": name, "Value": row[name]} for name in row]
                 return answers
-        return await self._run(self._queries_of(*_REPLICATION_TOPICS, *_STATUS_TOPICS), timeout, before)
+        return await self._run(self._queries_for(*_REPLICATION_TOPICS, *_STATUS_TOPICS), timeout, before)
 
-    def _queries_of(self, *topics: Topic) -> list[PollQuery]:
-        return [each for each in self._queries if each.topic in topics]
+    def _queries_for(self, *topics: Topic) -> list[PollQuery]:
+        return [query for query in self._queries if query.topic in topics]
 
     async def poll_restarted(self, known: Instance, *, timeout: float) -> Instance:
-        """``known`` with what a restart may have changed: uptime, settings and semi-sync."""
-        answers = await self._run(self._queries_of(Topic.SETTINGS, *_STATUS_TOPICS), timeout)
+        """Refresh the fields of ``known`` that a restart can change: uptime, settings and semi-sync state."""
+        answers = await self._run(self._queries_for(Topic.SETTINGS, *_STATUS_TOPICS), timeout)
         instance = apply_settings(known, answers[Topic.SETTINGS][0])
         return apply_semi_sync(instance, answers[Topic.PLUGINS], answers[Topic.STATUS])
 
     async def heartbeat(self, *, timeout: float) -> bool:
-        """Check that the server responds. Returns whether its semi-sync state changed since the last poll."""
+        """Check that the server responds, and return whether semi-sync has changed since the last poll."""
         known = self._last[1] if self._last is not None else None
         if known is None or not known.semi_sync_master_wait_point or Topic.STATUS in self._refusals:
             await self.connection.ping(timeout=timeout)
             return False
-        self._beat = await self.connection.query_texts(
+        self._heartbeat_results = await self.connection.query_texts(
             heartbeat_query(known, counts_commits=self._policy.watches_acknowledgements),
             timeout=timeout,
-            known=self._beat,
+            known=self._heartbeat_results,
         )
-        results = [result.rows for result in self._beat]
+        results = [result.rows for result in self._heartbeat_results]
         return self._acknowledgements.have_just_stalled(results) or shows_change(known, results)
 
     async def _run(
         self, queries: Sequence[PollQuery], timeout: float, before: Sequence[str] = ()
     ) -> dict[Topic, list[Row]]:
-        """All in one round trip."""
+        """Run the queries in one round trip, and return their rows by topic."""
         known: list[Result | None] = [None] * len(before)
-        for each in queries:
-            known += self._results.get(each.topic) or [None] * each.result_sets
-        sql = "; ".join([*before, *(each.statement for each in queries)])
+        for query in queries:
+            known += self._results.get(query.topic) or [None] * query.result_sets
+        sql = "; ".join([*before, *(query.statement for query in queries)])
         results = await self.connection.query_texts(sql, timeout=timeout, known=known)
-        answers, place = {}, len(before)
-        for each in queries:
-            self._results[each.topic] = results[place : place + each.result_sets]
-            answers[each.topic] = results[place].rows
-            place += each.result_sets
+        answers, index = {}, len(before)
+        for query in queries:
+            self._results[query.topic] = results[index : index + query.result_sets]
+            answers[query.topic] = results[index].rows
+            index += query.result_sets
         return answers
 
     def _is_reported(self, topic: Topic) -> bool:
-        """Whether a refusal is reported. Some matter on some servers only.
+        """Return whether a failure of the topic's query is reported. Some matter only on certain servers.
 
-        Without its group, a member would look like a standalone server. Only a channel without auto-position,
-        on a server with GTIDs, can assign GTIDs to anonymous transactions.
+        If the group query fails, a group member looks like a standalone server. Only a channel without
+        auto-positioning, on a server with GTIDs enabled, can assign GTIDs to anonymous transactions.
         """
         if topic is Topic.GROUP:
             values = named_values(self._answers.get(Topic.PLUGINS, []))
             return bool(values.get("group_replication_group_name"))
         if topic is Topic.APPLIERS:
             has_gtids = self._answers[Topic.VARIABLES][0].get("gtid_mode") == "ON"
-            return has_gtids and any(str(row["Auto_Position"]) == "0" for row in self._sources())
-        return not any(each.is_quiet for each in self._queries if each.topic is topic)
+            return has_gtids and any(str(row["Auto_Position"]) == "0" for row in self._async_channel_rows())
+        return not any(query.is_quiet for query in self._queries if query.topic is topic)
 
-    def _sources(self) -> list[Row]:
+    def _async_channel_rows(self) -> list[Row]:
         rows = self._answers.get(Topic.CHANNELS, [])
         return [row for row in rows if not str(row.get("Channel_Name")).startswith(GROUP_CHANNELS)]
 
-    async def _one_by_one(self, due: list[PollQuery], timeout: float) -> None:
-        """Find out which of the queries are refused. Raises PartialPollError if a vital one is."""
+    async def _run_separately(self, due: list[PollQuery], timeout: float) -> None:
+        """Run the queries separately to find the failing ones. Raises PartialPollError for required ones."""
         errors: list[StatementError] = []
         basics_read = False
-        for each in due:
+        for query in due:
             try:
-                self._answers |= await self._run_or_fallback(each, timeout)
-                basics_read = basics_read or each.topic is Topic.VARIABLES
-                self._refusals.pop(each.topic, None)
+                self._answers |= await self._run_or_fallback(query, timeout)
+                basics_read = basics_read or query.topic is Topic.VARIABLES
+                self._refusals.pop(query.topic, None)
             except StatementError as error:
-                text = f"{each.statement.split(' FROM ')[0][:60]}: {error.text}"
+                text = f"{query.statement.split(' FROM ')[0][:60]}: {error.text}"
                 refusal = StatementError(error.key, text, error.errno)
-                if each.is_vital:
+                if query.is_vital:
                     errors.append(refusal)
                 else:
-                    self._answers.setdefault(each.topic, [])
-                    self._refusals[each.topic] = refusal.reason
+                    self._answers.setdefault(query.topic, [])
+                    self._refusals[query.topic] = refusal.reason
         if errors:
             raise PartialPollError(errors, basics_read=basics_read)
 
@@ -288,5 +288,5 @@ class PolledServer:
                 answer = await self._run([fallback], timeout)
             except StatementError:
                 raise refusal from None
-        self._queries = tuple(fallback if each is query else each for each in self._queries)
+        self._queries = tuple(fallback if other is query else other for other in self._queries)
         return answer

@@ -1,4 +1,4 @@
-"""The queries of a poll, as a table: the statement, how often it runs, and whether it may be refused."""
+"""The queries that make up a poll: their statements, how often they run, and whether they may fail."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ __all__ = [
 ]
 
 STRICT_MODE = "pxc_strict_mode"
-"""Percona XtraDB Cluster's. ENFORCING refuses GET_LOCK, MASTER is the same without that."""
+"""A Percona XtraDB Cluster variable. ENFORCING prohibits GET_LOCK; MASTER is the same but allows it."""
 SEMI_SYNC_VARIABLES = r"SHOW GLOBAL VARIABLES LIKE 'rpl\_semi\_sync\_%'"
 _PLUGIN_VARIABLES = (
     r"SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'rpl\_semi\_sync\_%' OR Variable_name IN "
     f"('group_replication_group_name', 'group_replication_single_primary_mode', '{STRICT_MODE}')"
 )
 READER_COUNTS = ("Slave_connections", "Slaves_connected")
-"""MariaDB: how often replicas have connected since the start, and how many are connected now."""
+"""MariaDB status counters: replica connections since startup, and currently connected replicas."""
 REFUSED_CONNECTIONS = "Connection_errors_max_connections"
-"""How often the server has refused one because all were in use. It stands still on others."""
+"""The number of connections refused because of ``max_connections``. Other refusals are not counted."""
 GALERA_PROVIDER = "wsrep_provider_name"
 _STATUS = (
     r"SHOW GLOBAL STATUS WHERE Variable_name LIKE 'Rpl\_semi\_sync\_%' "
@@ -44,7 +44,7 @@ _WITH_READERS = "".join(f", '{name}'" for name in READER_COUNTS)
 
 
 class Topic(str, Enum):
-    """The subject of a query."""
+    """Identifies a poll query by the information that it reads."""
 
     VARIABLES = "variables"
     CHANNELS = "channels"
@@ -69,42 +69,41 @@ class PollQuery:
     topic: Topic
     statement: str
     is_rare: bool = False
-    """Runs on a new connection and then once a minute, in the same round trip as the rest."""
+    """Whether the query runs only on a new connection and then once a minute, batched with the others."""
     is_vital: bool = False
-    """If it is refused, the poll has failed. If another query is refused, its last result stays, and the
-    refusal is reported."""
+    """Whether an error fails the poll. Other queries keep their last result, and the error is reported."""
     is_quiet: bool = False
-    """A refusal is normal on some servers and is not reported; ``PolledServer`` has the exceptions."""
+    """Whether errors are expected on some servers and go unreported. See ``PolledServer`` for exceptions."""
     follows_readers: bool = False
-    """Runs only when `READER_COUNTS` show that a replica has connected or gone, and with the rare ones."""
+    """Whether the query runs only when `READER_COUNTS` change, or together with the once-a-minute queries."""
     fallback: str = ""
-    """Replaces the statement if this is refused."""
+    """The statement to use instead if the server rejects ``statement``."""
     result_sets: int = 1
 
     def as_fallback(self) -> PollQuery:
-        # A procedure returns its status after its rows.
+        # A stored procedure returns an extra status result after its rows.
         number = 2 if self.fallback.startswith("CALL ") else 1
         return replace(self, statement=self.fallback, fallback="", result_sets=number)
 
 
 def poll_queries(dialect: Dialect, *, performance_schema: bool) -> tuple[PollQuery, ...]:
-    """All queries for a server of this dialect, those that replication changes first."""
+    """Return the poll queries for a dialect, starting with those that read the replication state."""
     table = (
-        PollQuery(Topic.VARIABLES, f"SELECT {_selected(dialect.variables)}", is_vital=True),
+        PollQuery(Topic.VARIABLES, f"SELECT {_select_list(dialect.variables)}", is_vital=True),
         PollQuery(Topic.CHANNELS, dialect.channels, is_vital=True, fallback=dialect.channels_on_rds),
         PollQuery(Topic.LOG, dialect.binary_log_status, is_vital=True),
         PollQuery(Topic.LOG_START, dialect.binary_log_start, is_quiet=True),
         PollQuery(Topic.PLUGINS, SEMI_SYNC_VARIABLES if dialect.mariadb else _PLUGIN_VARIABLES),
         PollQuery(Topic.REGISTERED, dialect.registered_replicas),  # the process list shows replicas too
-        # after the former: who connects in between is counted, and so looked for
+        # Runs after REGISTERED, so a replica that connects in between is counted and triggers a search.
         PollQuery(Topic.STATUS, _STATUS.format(_WITH_READERS if dialect.mariadb else "")),
         PollQuery(
             Topic.DUMPS,
             dialect.dump_threads(performance_schema=performance_schema),
-            # There it returns all sessions, of which a server may have thousands.
+            # On MariaDB this query returns all sessions, and there may be thousands.
             follows_readers=dialect.mariadb,
         ),
-        # again: a replica that connects between these two must not look as if it had no name
+        # Repeated, so that a replica that connected just before DUMPS does not appear to have no name.
         PollQuery(
             Topic.REGISTERED_SINCE,
             dialect.registered_replicas,
@@ -112,8 +111,8 @@ def poll_queries(dialect: Dialect, *, performance_schema: bool) -> tuple[PollQue
             follows_readers=dialect.mariadb,
         ),
         PollQuery(Topic.GROUP, dialect.group_members if performance_schema else "", is_quiet=True),
-        PollQuery(Topic.SETTINGS, f"SELECT {_selected(dialect.settings)}", is_rare=True, is_vital=True),
-        PollQuery(Topic.GRANTS, SHOW_GRANTS, is_rare=True, is_quiet=True),  # refused without grant tables
+        PollQuery(Topic.SETTINGS, f"SELECT {_select_list(dialect.settings)}", is_rare=True, is_vital=True),
+        PollQuery(Topic.GRANTS, SHOW_GRANTS, is_rare=True, is_quiet=True),  # fails with skip-grant-tables
         PollQuery(Topic.SOURCES, dialect.channel_details, is_rare=True, is_quiet=True),
         PollQuery(Topic.APPLIERS, dialect.gtid_assigning_channels, is_rare=True, is_quiet=True),
         PollQuery(Topic.EVENTS, _EVENTS, is_rare=True, is_quiet=True),
@@ -122,17 +121,17 @@ def poll_queries(dialect: Dialect, *, performance_schema: bool) -> tuple[PollQue
 
 
 def semi_sync_query(shown: Mapping[str, str]) -> PollQuery:
-    """Reads the semi-sync variables among those that `Topic.PLUGINS` has ``shown``, as one row.
+    """Return a query that selects, as one row, the semi-sync variables that `Topic.PLUGINS` reported.
 
-    MySQL needs ten times as long for SHOW VARIABLES, but only that finds a plugin that was loaded since.
+    SHOW VARIABLES takes ten times as long on MySQL, but is the only way to detect a newly loaded plugin.
     """
     expressions = {
         name: f"IF(@@global.{name}, 'ON', 'OFF')" if value in ("ON", "OFF") else f"@@global.{name}"
         for name, value in shown.items()
         if name.startswith("rpl_semi_sync_") and name.isidentifier()
     }
-    return PollQuery(Topic.SEMI_SYNC, f"SELECT {_selected(expressions or {'no_plugin': '0'})}")
+    return PollQuery(Topic.SEMI_SYNC, f"SELECT {_select_list(expressions or {'no_plugin': '0'})}")
 
 
-def _selected(expressions: Mapping[str, str]) -> str:
+def _select_list(expressions: Mapping[str, str]) -> str:
     return ", ".join(f"{expression} AS {name}" for name, expression in expressions.items())

@@ -1,7 +1,7 @@
-"""The privileges that orchestray's account needs, and those that an account lacks. Pure.
+"""Lists the privileges that orchestray's account needs, and finds the missing ones. Performs no I/O.
 
-A missing privilege should be reported before the emergency in which it is needed. ``SHOW GRANTS`` for the own
-account shows the privileges of the session, including those of active roles (tested on MySQL 9.7 and MariaDB
+A missing privilege should be reported before an emergency requires it. ``SHOW GRANTS`` for the current
+account lists the session's privileges, including those of active roles (tested on MySQL 9.7 and MariaDB
 10.11).
 """
 
@@ -37,9 +37,9 @@ _ALWAYS: Final = (1000,)
 
 @dataclass(frozen=True, slots=True)
 class Privilege:
-    """Needed ``ON *.*`` on servers ``since`` a version. Before ``in_super_before``, SUPER includes it.
+    """A global privilege, required from version ``since``. SUPER implies it before ``in_super_before``.
 
-    What SUPER includes was tested on MySQL 9.7 and on MariaDB 10.5, 10.11 and 11.8.
+    The privileges that SUPER implies were tested on MySQL 9.7 and on MariaDB 10.5, 10.11 and 11.8.
     """
 
     name: str
@@ -49,11 +49,11 @@ class Privilege:
 
 
 MYSQL_PRIVILEGES: tuple[Privilege, ...] = (
-    # To see:
-    Privilege("PROCESS", "other users' sessions: those that read the binary log, and those to end"),
+    # For monitoring:
+    Privilege("PROCESS", "list other users' sessions, to find dump threads and connections to kill"),
     Privilege("REPLICATION CLIENT", "SHOW REPLICA STATUS, SHOW BINARY LOG STATUS", _ALWAYS),
-    Privilege("REPLICATION SLAVE", "SHOW REPLICAS, which gives replicas with their ports"),
-    # To act:
+    Privilege("REPLICATION SLAVE", "SHOW REPLICAS, which lists replicas and their ports"),
+    # For changes:
     Privilege(
         "REPLICATION_SLAVE_ADMIN", "STOP REPLICA, START REPLICA, CHANGE REPLICATION SOURCE TO", _ALWAYS
     ),
@@ -61,32 +61,30 @@ MYSQL_PRIVILEGES: tuple[Privilege, ...] = (
     Privilege(
         "SYSTEM_VARIABLES_ADMIN", "SET GLOBAL read_only, rpl_semi_sync_…, replica_net_timeout", _ALWAYS
     ),
-    Privilege("CONNECTION_ADMIN", "KILL sessions of others; log in when max_connections is reached", _ALWAYS),
-    Privilege(
-        "SYSTEM_USER", "KILL sessions of accounts that have it, as GRANT ALL gives it", since=(8, 0, 16)
-    ),
+    Privilege("CONNECTION_ADMIN", "KILL other users' sessions; log in beyond max_connections", _ALWAYS),
+    Privilege("SYSTEM_USER", "KILL sessions of system accounts (GRANT ALL creates one)", since=(8, 0, 16)),
 )
-"""Of MySQL 8.0 or newer."""
+"""The privileges required on MySQL 8.0 and later."""
 
 MYSQL_57_PRIVILEGES: tuple[Privilege, ...] = (
-    *(each for each in MYSQL_PRIVILEGES if each.name in ("PROCESS", "REPLICATION SLAVE", "RELOAD")),
+    *(entry for entry in MYSQL_PRIVILEGES if entry.name in ("PROCESS", "REPLICATION SLAVE", "RELOAD")),
     Privilege("SUPER", "all changes, before MySQL 8.0 and MariaDB 10.5"),
 )
 
 MYSQL_READS = "performance_schema.*"
-"""Where SELECT is needed: the members of a group, and how appliers are configured."""
+"""The tables on which SELECT is required, to read group members and the applier configuration."""
 
 _SPLIT = (11,)
-"""Since then MariaDB's SUPER includes nothing of this."""
+"""From this MariaDB version on, SUPER implies none of the privileges below."""
 
 MARIADB_PRIVILEGES: tuple[Privilege, ...] = (
-    # To see:
-    Privilege("PROCESS", "other users' sessions: those that read the binary log, and those to end"),
+    # For monitoring:
+    Privilege("PROCESS", "list other users' sessions, to find dump threads and connections to kill"),
     Privilege("BINLOG MONITOR", "SHOW MASTER STATUS", _SPLIT),
     Privilege("SLAVE MONITOR", "SHOW SLAVE STATUS", _SPLIT),
-    # To see and to act:
+    # For monitoring and changes:
     Privilege("REPLICATION MASTER ADMIN", "SHOW SLAVE HOSTS; SET GLOBAL rpl_semi_sync_master_…"),
-    # To act:
+    # For changes:
     Privilege(
         "REPLICATION SLAVE ADMIN",
         "STOP SLAVE, START SLAVE, CHANGE MASTER TO; SET GLOBAL rpl_semi_sync_slave_…, slave_net_timeout",
@@ -94,11 +92,11 @@ MARIADB_PRIVILEGES: tuple[Privilege, ...] = (
     ),
     Privilege("RELOAD", "RESET SLAVE ALL, on the server that becomes master"),
     Privilege("READ_ONLY ADMIN", "SET GLOBAL read_only", (10, 11)),
-    Privilege("CONNECTION ADMIN", "KILL sessions of others; log in when max_connections is reached", _SPLIT),
+    Privilege("CONNECTION ADMIN", "KILL other users' sessions; log in beyond max_connections", _SPLIT),
 )
-"""Of MariaDB 10.5 or newer."""
-# Both: reading and setting variables of its own session, GET_LOCK, IS_USED_LOCK and KILL of its own sessions
-# need no privilege. Nothing here is superfluous: tests/integration/sandbox/test_sandbox_grants.py takes each away.
+"""The privileges required on MariaDB 10.5 and later."""
+# On both flavours, session variables, GET_LOCK, IS_USED_LOCK and killing the account's own sessions need no
+# privilege. tests/integration/sandbox/test_sandbox_grants.py revokes each listed one to prove it is needed.
 
 _ALL = "ALL PRIVILEGES"
 _GLOBAL = re.compile(r"^GRANT (.+) ON \*\.\* TO ", re.DOTALL)
@@ -112,24 +110,26 @@ _ON_DEMAND = (
     Privilege("BINLOG ADMIN", "PURGE BINARY LOGS", _SPLIT),
     Privilege("EVENT", "ALTER EVENT"),
     Privilege("CLONE_ADMIN", "CLONE INSTANCE"),
-    Privilege("BACKUP_ADMIN", "be the donor of a clone"),
+    Privilege("BACKUP_ADMIN", "act as a clone donor"),
 )
 
 
 def is_granted(name: str, grants: Iterable[Mapping[str, Any]]) -> bool:
-    return not _granted([str(value) for row in grants for value in row.values()]).isdisjoint({name, _ALL})
+    return not _parse_grants([str(value) for row in grants for value in row.values()]).isdisjoint(
+        {name, _ALL}
+    )
 
 
 def sees_all_tables(grants: Sequence[Mapping[str, Any]]) -> bool:
-    """Return whether information_schema.TABLES shows the account every table."""
+    """Return whether the account can see every table in information_schema.TABLES."""
     has_exceptions = any(str(value).startswith("REVOKE") for row in grants for value in row.values())
     return not has_exceptions and any(
         is_granted(name, grants) for name in ("SHOW VIEW", "SELECT", "REFERENCES")
     )
 
 
-def _granted(texts: Iterable[str]) -> set[str]:
-    lists = (found[1] for text in texts if (found := _GLOBAL.match(text)))
+def _parse_grants(texts: Iterable[str]) -> set[str]:
+    lists = (match[1] for text in texts if (match := _GLOBAL.match(text)))
     return {name.strip().upper() for names in lists for name in names.split(",")}
 
 
@@ -137,37 +137,36 @@ def _granted(texts: Iterable[str]) -> set[str]:
 class MissingPrivileges:
     names: str
     statement: str
-    """The GRANT that adds them."""
+    """The GRANT statement that adds the missing privileges."""
     has_roles: bool
 
     def __str__(self) -> str:
-        hint = " (or make the role default that grants it)" if self.has_roles else ""
+        hint = " (or set a role that grants it as a default role)" if self.has_roles else ""
         return f"{self.names}: {self.statement}{hint}"
 
 
 def missing_privileges(
     version_text: str, grants: Iterable[Mapping[str, Any]], abilities: Iterable[Ability] | None = None
 ) -> MissingPrivileges | None:
-    """The missing privileges, with the statement that grants them: "RELOAD: GRANT RELOAD ON *.* TO `o`@`%`".
-    Those for ``abilities``, by default for a recovery. Empty if none is missing, or if it is not known.
+    """Return the privileges that the account lacks for ``abilities`` or, by default, for a recovery.
 
-    ``grants`` are the rows of ``SHOW GRANTS``. Nothing is known without any, nor for a server that is too old
-    for recoveries. MariaDB shows the hash of the password there, so only the account's name is taken from the
-    text.
+    ``grants`` holds the rows of ``SHOW GRANTS``. Returns None if nothing is missing, if there are no rows, or
+    if the server is too old for recoveries. MariaDB includes the password hash in these rows, so only the
+    account name is copied from them.
     """
-    needed = _needed(version_text) if abilities is None else _needed_for(version_text, abilities)
+    needed = _recovery_grants(version_text) if abilities is None else _grants_for(version_text, abilities)
     texts = [str(value) for row in grants for value in row.values()]
     account = next((match[1] for text in texts if (match := _ACCOUNT.search(text))), "")
     if not needed or not account:
         return None
-    granted = _granted(texts)
+    granted = _parse_grants(texts)
     if _ALL in granted:
         return None
     numbers = Version.parse(version_text).numbers
     missing = ", ".join(
-        each.name
-        for each in needed
-        if each.name not in granted and not ("SUPER" in granted and numbers < each.in_super_before)
+        privilege.name
+        for privilege in needed
+        if privilege.name not in granted and not ("SUPER" in granted and numbers < privilege.in_super_before)
     )
     if not missing:
         return None
@@ -176,31 +175,29 @@ def missing_privileges(
 
 
 def required_privilege(refusal: str) -> str:
-    """The privilege that the text of a server's error 1227 names, or "". Only for messages: decisions use the
-    number.
-    """
+    """Return the privilege named in an error 1227 message, or "". The result is for display only."""
     match = _REFUSAL.search(refusal)
     if match is None:
         return ""
     names = re.split(r", | or ", match[1])
-    ours = {each.name for each in (*MYSQL_PRIVILEGES, *MARIADB_PRIVILEGES)}
-    return next((name for name in names if name in ours), next(reversed(names)))
+    required = {privilege.name for privilege in (*MYSQL_PRIVILEGES, *MARIADB_PRIVILEGES)}
+    return next((name for name in names if name in required), next(reversed(names)))
 
 
-def _needed(version_text: str) -> tuple[Privilege, ...]:
+def _recovery_grants(version_text: str) -> tuple[Privilege, ...]:
     numbers = Version.parse(version_text).numbers
     if "mariadb" in version_text.lower():
         return MARIADB_PRIVILEGES if numbers >= (10, 5) else ()
     if numbers < (8,):
         return MYSQL_57_PRIVILEGES if numbers >= (5, 7) else ()
-    return tuple(each for each in MYSQL_PRIVILEGES if each.since <= numbers)
+    return tuple(privilege for privilege in MYSQL_PRIVILEGES if privilege.since <= numbers)
 
 
-def _needed_for(version_text: str, abilities: Iterable[Ability]) -> tuple[Privilege, ...]:
+def _grants_for(version_text: str, abilities: Iterable[Ability]) -> tuple[Privilege, ...]:
     every = (*MYSQL_57_PRIVILEGES, *MYSQL_PRIVILEGES, *MARIADB_PRIVILEGES, *_ON_DEMAND)
     known, is_split = (
-        {each.name: each for each in every},
-        _needed(version_text) not in ((), MYSQL_57_PRIVILEGES),
+        {privilege.name: privilege for privilege in every},
+        _recovery_grants(version_text) not in ((), MYSQL_57_PRIVILEGES),
     )
     column = int("mariadb" in version_text.lower()) if is_split else 2
-    return tuple(known[name] for name in sorted({one.value[column] for one in abilities}))
+    return tuple(known[name] for name in sorted({ability.value[column] for ability in abilities}))

@@ -1,4 +1,4 @@
-"""Finds the replicas of a server in what it reports. Pure."""
+"""Derives a server's replicas from SHOW REPLICAS and its process list. Performs no I/O."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from services.mysql.connection import Row
 __all__ = ["discovered_replicas", "registered_replicas"]
 
 
-def _ignores_none(_user: str) -> bool:
+def _never_ignore(_user: str) -> bool:
     return False
 
 
@@ -21,22 +21,22 @@ def discovered_replicas(
     own_port: int,
     *,
     is_listed: bool = True,
-    ignores_user: Callable[[str], bool] = _ignores_none,
+    ignores_user: Callable[[str], bool] = _never_ignore,
 ) -> tuple[InstanceKey, ...]:
-    """The addresses of the replicas, from SHOW REPLICAS (``registered``) and from the dump threads.
+    """Return the replica addresses, based on SHOW REPLICAS (``registered``) and the dump threads.
 
-    A replica that reports host and port has this address. One that reports only its port has the address from
-    which all other dump threads come, if that is a single one. Each remaining dump thread is assumed to be of
-    a replica with this server's own port, as orchestrator does.
+    A replica that reports a host and port gets that address. A replica that reports only a port gets the
+    client address of the unmatched dump threads, provided that they all share one. As in orchestrator, each
+    remaining dump thread is assumed to belong to a replica that listens on the same port as this server.
 
-    Names and addresses cannot be compared. So no dump thread remains if there are no more of them than named
-    replicas, or if it is unclear which belong to these. A second thread from the address of a named replica
-    does not count either: a replica that has just reconnected has two. A server found under a second name
-    would look like two servers with one uuid, and neither could be promoted.
+    Host names cannot be compared with IP addresses, and a server discovered under two names would look like
+    two servers with one UUID, neither of which could be promoted. Dump threads are therefore ignored unless
+    they outnumber the named replicas and it is clear which ones are extra. A second thread from a named
+    replica's address is ignored too, because a replica that has just reconnected has two.
 
-    ``is_listed``: SHOW REPLICAS was not refused. Every replica registers, so a dump thread without an entry
-    there is that of a binlog reader.
-    Replicas of ignored users are left out; SHOW REPLICAS shows users only if the source is configured to.
+    ``is_listed`` means that SHOW REPLICAS succeeded. Every replica registers, so an unlisted dump thread then
+    belongs to a binary log client. Replicas that connect as an ignored user are omitted, but SHOW REPLICAS
+    includes user names only if the source is configured to show them.
     """
     named: set[InstanceKey] = set()
     ports: set[int] = set()
@@ -66,12 +66,11 @@ def discovered_replicas(
 
 
 def registered_replicas(rows: Iterable[Row]) -> tuple[ReportedReplica, ...]:
-    """The identities in SHOW REPLICAS, with the host and port that they report; each once, although the
-    statement runs twice in a poll."""
-    return tuple(sorted({_registered({name.lower(): value for name, value in row.items()}) for row in rows}))
+    """Return the replicas listed by SHOW REPLICAS, without duplicates: a poll runs the statement twice."""
+    return tuple(sorted({_parse_row({name.lower(): value for name, value in row.items()}) for row in rows}))
 
 
-def _registered(row: Row) -> ReportedReplica:
+def _parse_row(row: Row) -> ReportedReplica:
     return ReportedReplica(
         hostname=str(row.get("host") or ""),
         port=int(row.get("port") or 0),

@@ -1,7 +1,7 @@
-"""The heartbeat of a server with the semi-sync source plugin.
+"""The heartbeat query for servers that have the semi-sync source plugin.
 
-A failover relies on the master's last known settings and client count, so a change must be noticed within
-one heartbeat instead of one poll interval.
+A failover relies on the master's last known semi-sync settings and client count, so a change must be detected
+within one heartbeat rather than one poll interval.
 """
 
 from __future__ import annotations
@@ -18,46 +18,47 @@ _POLLED_BEATS = range(1, 12)
 
 
 def heartbeat_query(known: Instance, *, counts_commits: bool = False) -> str:
-    sql = "SELECT " + ", ".join(f"@@global.{name} AS {name}" for name in _settings(known))
+    sql = "SELECT " + ", ".join(f"@@global.{name} AS {name}" for name in _expected_settings(known))
     if counts_commits and has_lossless_settings(known):
         names = (
             f"'Rpl_semi_sync_{known.semi_sync_source_names.source}_{end}'"
             for end in ("clients", "wait_sessions", "yes_tx")
         )
         sql += f"; SHOW GLOBAL STATUS WHERE Variable_name IN ({', '.join(names)})"
-    elif has_lossless_settings(known):  # SHOW STATUS costs the server more, and only rule 3 needs it
+    elif has_lossless_settings(known):
+        # SHOW STATUS is more expensive, and only the lossless check (rule 3 in docs/recovery.md) needs it.
         sql += f"; SHOW GLOBAL STATUS LIKE '{known.semi_sync_source_names.source_clients}'"
     return sql
 
 
 def shows_change(known: Instance, results: Sequence[Sequence[Row]]) -> bool:
-    clients = _counter(results, "clients")
-    return results[0][0] != _settings(known) or clients not in (None, known.semi_sync_master_clients)
+    clients = _get_counter(results, "clients")
+    return results[0][0] != _expected_settings(known) or clients not in (None, known.semi_sync_master_clients)
 
 
 class AcknowledgementWatch:
-    """Asks for polls during the first heartbeats in which commits wait and none is acknowledged."""
+    """Requests polls during the first few heartbeats in which commits wait and none is acknowledged."""
 
     def __init__(self) -> None:
         self._acknowledged: int | None = None
         self._beats = 0
 
     def have_just_stalled(self, results: Sequence[Sequence[Row]]) -> bool:
-        before, self._acknowledged = self._acknowledged, _counter(results, "yes_tx")
+        before, self._acknowledged = self._acknowledged, _get_counter(results, "yes_tx")
         self._beats = (
-            self._beats + 1 if _counter(results, "wait_sessions") and self._acknowledged == before else 0
+            self._beats + 1 if _get_counter(results, "wait_sessions") and self._acknowledged == before else 0
         )
         return self._beats in _POLLED_BEATS
 
 
-def _counter(results: Sequence[Sequence[Row]], suffix: str) -> int | None:
+def _get_counter(results: Sequence[Sequence[Row]], suffix: str) -> int | None:
     return next(
         (int(row["Value"]) for rows in results[1:] for row in rows if row["Variable_name"].endswith(suffix)),
         None,
     )
 
 
-def _settings(known: Instance) -> dict[str, str]:
+def _expected_settings(known: Instance) -> dict[str, str]:
     names = known.semi_sync_source_names
     settings = {
         names.source_enabled: str(int(known.semi_sync_master_enabled)),

@@ -1,4 +1,4 @@
-"""Resolves host names, and finds out whether two endpoints are one server. Every wait has a time limit."""
+"""Resolves host names and checks whether two endpoints reach the same server. All waits have a timeout."""
 
 from __future__ import annotations
 
@@ -24,70 +24,70 @@ __all__ = ["OwnName", "is_other_server", "is_same_server", "resolved_name", "why
 _log = structlog.get_logger(__name__)
 
 _LOOKUPS = Lookups("names", threads=16)
-_COMPARED_AGAIN_SECONDS = 600.0
+_RECHECK_SECONDS = 600.0
 _UPTIME_SECONDS = 2
 _IDENTITY = (
     "SELECT CONCAT_WS(' ', @@global.hostname, @@global.port, @@global.server_id, @@global.datadir, "
     "@@global.pid_file, @@global.socket) AS identity; SHOW GLOBAL STATUS LIKE 'Uptime'"
 )
-"""MariaDB has no uuid. Where a server runs, and since when, distinguishes it from its clones."""
+"""MariaDB has no server UUID, so a server is distinguished from its clones by its location and uptime."""
 
 
 async def resolved_name(host: str, method: str, *, timeout: float) -> str | None:
-    """The canonical name (``cname``) or the address (``ip``: IPv4, else IPv6) of a host.
+    """Resolve a host to its canonical name (method ``cname``) or its address (``ip``, preferring IPv4).
 
-    None if there is none, or no answer within ``timeout`` seconds.
+    Returns None if the lookup fails or takes longer than ``timeout`` seconds.
     """
-    work: Callable[[str], str | None] = {"cname": _canonical, "ip": _address}[method]
+    work: Callable[[str], str | None] = {"cname": _resolve_canonical_name, "ip": _resolve_address}[method]
     try:
         return await wait_for(_LOOKUPS.run(work, host), timeout)
     except (asyncio.TimeoutError, OSError, UnicodeError):
         return None
 
 
-def _canonical(host: str) -> str | None:
-    found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM, flags=socket.AI_CANONNAME)
-    return next((name.rstrip(".") for _, _, _, name, _ in found if name), None)
+def _resolve_canonical_name(host: str) -> str | None:
+    records = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM, flags=socket.AI_CANONNAME)
+    return next((name.rstrip(".") for _, _, _, name, _ in records if name), None)
 
 
-def _address(host: str) -> str | None:
-    found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    by_family = {family: str(address[0]) for family, _, _, _, address in reversed(found)}
+def _resolve_address(host: str) -> str | None:
+    records = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    by_family = {family: str(address[0]) for family, _, _, _, address in reversed(records)}
     return by_family.get(socket.AF_INET) or by_family.get(socket.AF_INET6)
 
 
 async def is_same_server(
-    one: InstanceKey, other: InstanceKey, login: Login, *, timeout: float
+    key: InstanceKey, other: InstanceKey, login: Login, *, timeout: float
 ) -> bool | None:
-    """Whether both endpoints lead to one running server; None if one of them did not answer.
+    """Return whether two endpoints reach the same running server, or None if either is unreachable.
 
-    The proof is a lock that is taken through one endpoint and seen through the other: clones may report the
-    same values everywhere.
+    Clones can report identical values, so the proof is a lock acquired through one endpoint and visible
+    through the other.
     """
     try:
-        async with _connected(one, login, timeout) as first, _connected(other, login, timeout) as second:
-            found = await asyncio.gather(_identity(first, timeout), _identity(second, timeout))
-            if found[0][0] != found[1][0] or abs(found[0][1] - found[1][1]) > _UPTIME_SECONDS:
+        async with _connect(key, login, timeout) as first, _connect(other, login, timeout) as second:
+            ids = await asyncio.gather(_read_identity(first, timeout), _read_identity(second, timeout))
+            if ids[0][0] != ids[1][0] or abs(ids[0][1] - ids[1][1]) > _UPTIME_SECONDS:
                 return False
-            return await _share_locks(first, second, timeout)
+            return await _see_same_lock(first, second, timeout)
     except (MySQLError, ValueError, IndexError, KeyError):
         return None
 
 
 async def why_not_same_server(server: InstanceKey, name: InstanceKey, login: Login, *, timeout: float) -> str:
-    """Why ``name`` cannot be used for the server, or "" if it leads there."""
+    """Return the reason why ``name`` cannot be used for the server, or "" if it reaches that server."""
     if await resolved_name(name.hostname, "ip", timeout=timeout) is None:
-        return f"{name.hostname} does not resolve here"
+        return f"{name.hostname} does not resolve on this node"
     is_same = await is_same_server(name, server, login, timeout=timeout)
     if is_same is None:
         return f"{name} or {server} is unreachable, so they could not be compared"
-    return "" if is_same else f"{name} leads to another server than {server}"
+    return "" if is_same else f"{name} and {server} are different servers"
 
 
 async def is_other_server(endpoint: InstanceKey, server_uuid: str, login: Login, *, timeout: float) -> bool:
-    """Whether a server with another uuid answers there. False if none answers, or if it has no uuid."""
+    """Return whether the endpoint reports a different UUID. Returns False if it is down or has no UUID."""
     try:
-        async with _connected(endpoint, login, timeout) as connection:
+        async with _connect(endpoint, login, timeout) as connection:
             ((row,),) = await connection.query("SELECT @@global.server_uuid AS uuid", timeout=timeout)
             return bool(server_uuid) and str(row["uuid"]) != server_uuid
     except (MySQLError, ValueError, KeyError):
@@ -95,7 +95,7 @@ async def is_other_server(endpoint: InstanceKey, server_uuid: str, login: Login,
 
 
 @contextlib.asynccontextmanager
-async def _connected(key: InstanceKey, login: Login, timeout: float) -> AsyncIterator[Connection]:
+async def _connect(key: InstanceKey, login: Login, timeout: float) -> AsyncIterator[Connection]:
     connection = await Connection.open(key, login, timeout=timeout)
     try:
         yield connection
@@ -104,24 +104,23 @@ async def _connected(key: InstanceKey, login: Login, timeout: float) -> AsyncIte
             await connection.close()
 
 
-async def _identity(connection: Connection, timeout: float) -> tuple[str, int]:
+async def _read_identity(connection: Connection, timeout: float) -> tuple[str, int]:
     identity, uptime = await connection.query(_IDENTITY, timeout=timeout)
     return str(identity[0]["identity"]), int(uptime[0]["Value"])
 
 
-async def _share_locks(first: Connection, second: Connection, timeout: float) -> bool:
+async def _see_same_lock(first: Connection, second: Connection, timeout: float) -> bool:
     name = f"orchestray:same:{secrets.token_hex(8)}"
     try:
         await first.query(f"SELECT GET_LOCK('{name}', 0) AS taken", timeout=timeout)
         ((seen,),) = await second.query(f"SELECT IS_USED_LOCK('{name}') AS holder", timeout=timeout)
-    except StatementError:  # Percona XtraDB Cluster may refuse locks; its nodes differ in what they report
+    except StatementError:  # Percona XtraDB Cluster may reject locks, but its nodes report distinct values
         return True
     return seen["holder"] is not None
 
 
 class OwnName:
-    """The name that a server has for itself, if this name leads to it. Connects there only if the name is
-    new, or was not confirmed."""
+    """Verifies that a server's self-reported name reaches it. Only new or unconfirmed names are checked."""
 
     def __init__(self, key: InstanceKey, login: Login, policy: NamePolicy, *, timeout: float) -> None:
         self._key = key
@@ -133,20 +132,20 @@ class OwnName:
         self._compared_at = float("-inf")
 
     async def of(self, instance: Instance) -> InstanceKey | None:
-        """``instance`` as it was just read at the key."""
+        """Return the self-reported address of a freshly polled instance if it is verified, or else None."""
         candidate = own_name(self._key, instance.reported_hostname, instance.reported_host, self._policy)
         if candidate is None:
             return None
-        is_old = time.monotonic() - self._compared_at > _COMPARED_AGAIN_SECONDS
+        is_old = time.monotonic() - self._compared_at > _RECHECK_SECONDS
         if candidate != self._candidate or (self._is_own is not True and is_old):
             self._candidate, self._compared_at = candidate, time.monotonic()
             self._is_own = await is_same_server(self._key, candidate, self._login, timeout=self._timeout)
             if not self._is_own:
-                why = "is unreachable" if self._is_own is None else "leads to another server"
+                why = "is unreachable" if self._is_own is None else "points to a different server"
                 _log.warning(
-                    "the server's own name cannot be used: it keeps the name under which it was found",
+                    "cannot use the server's self-reported name; keeping the name it was discovered under",
                     instance=str(self._key),
                     own_name=str(candidate),
-                    reason=f"its own name {why}",
+                    reason=f"the self-reported name {why}",
                 )
         return candidate if self._is_own else None

@@ -1,4 +1,4 @@
-"""TCP connections to servers: resolves names, connects, and waits for the greeting, within a time limit."""
+"""Opens TCP connections to servers: resolves the name, connects and awaits the greeting, with a timeout."""
 
 from __future__ import annotations
 
@@ -32,21 +32,21 @@ _GREETING_VERSIONS = (0x09, 0x0A, 0xFF)  # protocol 9, 10, or an error packet
 
 
 class Threads:
-    """The threads for one kind of server, so that hanging proxies cannot use up those of MySQL servers."""
+    """The thread pools for one kind of server, so that hung proxies cannot starve MySQL connections."""
 
     def __init__(self, name: str) -> None:
         self.driver = ThreadPoolExecutor(max_workers=256, thread_name_prefix=name)
         self.names = Lookups(f"resolve-{name}", threads=16)
         self.doubtful_names = Lookups(f"resolve-{name}-again", threads=8)
         self.doubtful: set[str] = set()
-        """Names that did not resolve. They have their own threads, so that they do not delay the others."""
+        """Names that failed to resolve. They are retried in separate threads to avoid delaying others."""
 
 
 SERVER_THREADS = Threads("mysql")
 
 
 def ignore_outcome(future: asyncio.Future[Any]) -> None:
-    """For an operation that was cut off: it fails later in its thread, and nobody needs to know."""
+    """Discard the result of an abandoned operation, so that its later failure is not logged."""
     if not future.cancelled():
         future.exception()
 
@@ -55,7 +55,7 @@ def os_error_text(error: OSError) -> str:
     return error.strerror or str(error) or type(error).__name__
 
 
-async def _addresses(
+async def _resolve_addresses(
     key: InstanceKey, deadline: float, threads: Threads
 ) -> list[tuple[socket.AddressFamily, Any]]:
     with contextlib.suppress(ValueError):
@@ -76,14 +76,14 @@ async def _addresses(
             key, CheckOutcome.UNRESOLVED, f"the name {key.hostname!r} was not resolved in time: check the DNS"
         )
     try:
-        found = future.result()
+        addresses = future.result()
     except (OSError, UnicodeError) as error:
         reason = os_error_text(error) if isinstance(error, OSError) else "not a valid host name"
         raise ConnectError(
             key, CheckOutcome.UNRESOLVED, f"the name {key.hostname!r} does not resolve: {reason}"
         ) from None
     threads.doubtful.discard(key.hostname)
-    return found
+    return addresses
 
 
 async def connected_socket(
@@ -91,7 +91,7 @@ async def connected_socket(
 ) -> socket.socket:
     loop = asyncio.get_running_loop()
     failure: ConnectError | None = None
-    for family, address in await _addresses(key, deadline, threads):
+    for family, address in await _resolve_addresses(key, deadline, threads):
         raw = socket.socket(family, socket.SOCK_STREAM)
         raw.setblocking(False)
         raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -109,32 +109,31 @@ async def connected_socket(
             failure = ConnectError(key, CheckOutcome.UNREACHABLE, text)
         except ConnectionRefusedError:
             failure = ConnectError(key, CheckOutcome.REFUSED, "connection refused")
-        except ConnectionResetError:  # the server is just stopping
+        except ConnectionResetError:  # the server is shutting down
             failure = ConnectError(key, CheckOutcome.LOST, "connection reset during the handshake")
         except OSError as error:
-            text = (
-                os.strerror(error.errno) if error.errno else os_error_text(error)
-            )  # asyncio's error gives no reason
+            # asyncio's own message omits the reason.
+            text = os.strerror(error.errno) if error.errno else os_error_text(error)
             failure = ConnectError(key, CheckOutcome.UNREACHABLE, text)
         except BaseException:
             connecting.cancel()
             raw.close()
             raise
         raw.close()
-    raise failure or ConnectError(key, CheckOutcome.UNRESOLVED, "the name has no address")
+    raise failure or ConnectError(key, CheckOutcome.UNRESOLVED, "the host name resolved to no addresses")
 
 
 async def await_greeting(key: InstanceKey, raw: socket.socket, deadline: float, timeout: float) -> None:
-    """Wait for the server's first bytes, without consuming them, and check that they are MySQL's."""
+    """Wait for the server's first bytes, and check without consuming them that they are a MySQL greeting."""
     loop = asyncio.get_running_loop()
     readable: asyncio.Future[None] = loop.create_future()
     fd = raw.fileno()
 
-    def arrived() -> None:
+    def on_readable() -> None:
         if not readable.done():
             readable.set_result(None)
 
-    loop.add_reader(fd, arrived)
+    loop.add_reader(fd, on_readable)
     try:
         done, _ = await asyncio.wait({readable}, timeout=max(0.001, deadline - loop.time()))
     finally:
@@ -149,12 +148,12 @@ async def await_greeting(key: InstanceKey, raw: socket.socket, deadline: float, 
     if not first:
         raise ConnectError(key, CheckOutcome.LOST, "closed the connection without a greeting")
     if len(first) >= 5 and (first[3] != 0 or first[4] not in _GREETING_VERSIONS):
-        kind = "it speaks HTTP" if first.startswith(b"HTTP/") else f"it greets with {first[:16]!r}"
+        kind = "it speaks HTTP" if first.startswith(b"HTTP/") else f"its greeting starts with {first[:16]!r}"
         raise ConnectError(key, CheckOutcome.NOT_MYSQL, f"this is not a MySQL server: {kind}")
 
 
 async def speaks_http(key: InstanceKey, *, timeout: float) -> bool:
-    """Whether a port that stays silent answers an HTTP request. Not for servers known to be MySQL."""
+    """Return whether a silent port responds to an HTTP request. Do not use it on known MySQL servers."""
     loop = asyncio.get_running_loop()
     try:
         raw = await connected_socket(key, loop.time() + timeout, timeout)

@@ -1,6 +1,6 @@
-"""Idle connections to replicas, so that a failover does not spend five round trips on logging in.
+"""Keeps idle connections to replicas, so that a failover saves the five round trips of a login.
 
-They hold no lock and run no statement until an acting session takes them over.
+The connections hold no locks and run no statements until a leader's session takes them over.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from services.mysql.errors import MySQLError
 
 __all__ = ["StandbyConnections"]
 
-_OPENED_AT_ONCE = 16
+_MAX_CONCURRENT_LOGINS = 16
 _LOGIN_SECONDS = 2.0
 _LIFETIME_SECONDS = 60.0
-"""Short, because firewalls drop idle connections and a session keeps the privileges of its login."""
+"""The lifetime is short because firewalls drop idle connections, and privileges are fixed at login."""
 
 
 class StandbyConnections:
-    """Belongs to one event loop."""
+    """A pool with one idle connection per server. It is bound to one event loop."""
 
     def __init__(self) -> None:
         self._idle: dict[InstanceKey, Connection] = {}
@@ -32,7 +32,7 @@ class StandbyConnections:
         self._is_opening = False
 
     async def keep(self, keys: Collection[InstanceKey], login: Login) -> None:
-        """Have connections to exactly these servers. Call it regularly: it replaces old and lost ones."""
+        """Keep connections to exactly these servers. Call regularly to replace expired and lost ones."""
         if login != self._login:
             self.close()
         self._login, self._wanted = login, frozenset(keys)
@@ -40,15 +40,15 @@ class StandbyConnections:
             self._idle.pop(key).abort()
         if self._is_opening:
             return
-        self._is_opening, turns = True, asyncio.Semaphore(_OPENED_AT_ONCE)
+        self._is_opening, slots = True, asyncio.Semaphore(_MAX_CONCURRENT_LOGINS)
         due = [k for k in self._wanted if k not in self._idle or self._idle[k].is_older(_LIFETIME_SECONDS)]
         try:
-            await asyncio.gather(*(self._renew(key, login, turns) for key in due))
+            await asyncio.gather(*(self._renew(key, login, slots) for key in due))
         finally:
             self._is_opening = False
 
     def take(self, key: InstanceKey, login: Login) -> Connection | None:
-        """The caller owns the connection. It may have been lost without notice."""
+        """Hand the server's idle connection over to the caller. It may have been dropped unnoticed."""
         return self._idle.pop(key, None) if login == self._login else None
 
     def close(self) -> None:
@@ -56,17 +56,17 @@ class StandbyConnections:
         while self._idle:
             self._idle.popitem()[1].abort()
 
-    async def _renew(self, key: InstanceKey, login: Login, turns: asyncio.Semaphore) -> None:
-        async with turns:
-            with contextlib.suppress(MySQLError):  # the server's probe reports why
+    async def _renew(self, key: InstanceKey, login: Login, slots: asyncio.Semaphore) -> None:
+        async with slots:
+            with contextlib.suppress(MySQLError):  # the server's probe reports the error
                 connection = await Connection.open(key, login, timeout=_LOGIN_SECONDS)
                 unused: Connection | None = connection
                 if key in self._wanted and login == self._login:
                     unused, self._idle[key] = self._idle.get(key), connection
-                    connection.watch(partial(self._lost, connection))
+                    connection.watch(partial(self._on_connection_lost, connection))
                 if unused is not None:
                     await unused.close()
 
-    def _lost(self, connection: Connection) -> None:
+    def _on_connection_lost(self, connection: Connection) -> None:
         if self._idle.get(connection.key) is connection:
             self._idle.pop(connection.key).abort()

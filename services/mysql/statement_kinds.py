@@ -1,4 +1,4 @@
-"""Tells reads from writes among the statements in a process list, which may be truncated."""
+"""Classifies process list statements, which may be truncated, as reads or writes."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _MAX_CHARACTERS = 100_000
 
 
 def is_read(statement: str) -> bool:
-    """False if in doubt. ``SELECT … FOR UPDATE`` is a write: setting read_only waits for it."""
+    """Return whether a statement is certainly a read. ``SELECT … FOR UPDATE`` is not: it blocks read_only."""
     words = [word.upper() for word in _TOKEN.findall(statement[:_MAX_CHARACTERS]) if word]
     first = next((word for word in words if word != "("), "")
     if first not in _READING:

@@ -1,12 +1,12 @@
-"""Watches one server: polls it regularly, and at once when something happens.
+"""Monitors one server by polling it at regular intervals, and immediately when an event occurs.
 
-Between its polls a watcher keeps the idle connection registered with the event loop, so that it notices a
-reset or an end of file as soon as the kernel does. A server that has replicas also gets a ping every
-heartbeat. A lost connection or a late ping is only a reason to check: the watcher reports what checks on a
-new connection find, at once and again after 25, 50, 100 … ms.
+Between polls, the idle connection stays registered with the event loop, so a reset or EOF is noticed as soon
+as the kernel sees it. A server with replicas is also pinged at every heartbeat. A lost connection or an
+overdue ping only triggers checks on a new connection, immediately and again after 25, 50, 100 … ms. The
+watcher reports the results of those checks.
 
-Nothing here can hang. Every check has a time limit, and while a poll has no answer, the watcher opens a
-second connection, so that a slow server and a dead one can be distinguished.
+A watcher never hangs, because every check has a timeout. While a poll is overdue, the watcher opens a second
+connection to distinguish a slow server from a dead one.
 """
 
 from __future__ import annotations
@@ -39,13 +39,13 @@ __all__ = ["DEAD_AT_ONCE", "WatchPolicy", "Watcher"]
 _log = structlog.get_logger(__name__)
 
 BURST_SECONDS = (0.0, 0.025, 0.05, 0.1, 0.2, 0.4)
-"""Pauses before each of the checks that follow an event."""
+"""The delay before each check in the burst that follows an event."""
 
-_LATE = 0.25
-"""A ping that is not answered within this part of the heartbeat is late."""
+_PING_OVERDUE = 0.25
+"""A ping is overdue after this fraction of the heartbeat interval."""
 
 _FULL_AFTER_SECONDS = 1.0
-"""After a series of light checks, the full one follows after this time."""
+"""The maximum delay between a burst of light checks and the next full check."""
 
 _STUCK_REPORT_SECONDS = 1.0
 
@@ -55,13 +55,16 @@ _REGRANT_SECONDS = 15.0
 _URGENT_FIELDS = (
     "receiver_state", "applier_state", "last_io_errno", "last_sql_errno", "master_key", "read_only",
 )  # fmt: skip
-"""Fields on which the analysis depends and that may change from one check to the next."""
+"""The fields that the analysis depends on and that can change between consecutive checks."""
 
 Report = Callable[[Observation], None]
 
 
 class Watcher:
-    """Polls and watches one server until ``stop``; ``report`` is called with each finished check."""
+    """Monitors one server until ``stop`` is called, and passes the result of each check to ``report``.
+
+    All watchers of a process share ``lane``, which limits concurrent connections to unreachable servers.
+    """
 
     def __init__(
         self,
@@ -71,8 +74,6 @@ class Watcher:
         report: Report,
         lane: asyncio.Semaphore | None = None,
     ) -> None:
-        """``lane`` is shared by the watchers of a process: it limits connections to servers that do not
-        answer."""
         self.key = key
         self._lane = lane or asyncio.Semaphore(DEAD_AT_ONCE)
         self._login = login
@@ -84,15 +85,15 @@ class Watcher:
         self._light = False
         self._is_requested = False
         self._has_replicas = False
-        self._has_answered = False
+        self._has_responded = False
         self._contact_at: float | None = None
-        self._lacks_rights = False
+        self._lacks_grants = False
         self._reported: Instance | None = None
-        self._read: Instance | None = None  # by the last poll on this connection
+        self._last_polled: Instance | None = None  # result of the last poll on this connection
         self._speaks_http: bool | None = None
         self._commits = CommitLook()
         self._failures = 0
-        self._redial = False
+        self._fast_reconnect = False
         self._phase: float | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._own_name = OwnName(key, login, policy.names, timeout=policy.connect_timeout)
@@ -108,7 +109,7 @@ class Watcher:
 
     @property
     def is_classifying(self) -> bool:
-        """The server is up, and the queries of the configuration have not been run on it yet."""
+        """Return whether the server is up but the configured detection queries have not run on it yet."""
         return bool(self._policy.queries) and self._reported is not None and not self._classifier.has_run
 
     def start(self) -> None:
@@ -121,34 +122,34 @@ class Watcher:
             task.cancel()
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=1.0)
-        self._drop()
+        self._disconnect()
 
     def check_now(self, *, burst: bool = False, light: bool = False) -> None:
-        """Check at once, and with ``burst`` several times again shortly after.
+        """Trigger an immediate check, or with ``burst`` a rapid series of checks.
 
-        The checks of a ``light`` burst read only what replication changes, if the rest is known and the
-        connection is still the same. This is for urgent cases; the full check follows within a second.
-        A check without ``burst`` is a full one, and reported even if it finds nothing new.
+        A ``light`` burst, meant for urgent cases, reads only the replication state if the rest is known and
+        the connection is unchanged. A full check follows within a second. Without ``burst``, the check is a
+        full one and is reported even if nothing has changed.
         """
         if not burst:
             self._is_requested = True
-        if not self._burst:  # a series that has begun is not started again
+        if not self._burst:  # do not restart a burst in progress
             self._burst = list(BURST_SECONDS) if burst else []
             self._light = burst and light and self._server is not None
         self._wake.ring()
 
     def align(self, phase: float) -> None:
-        """Poll when the monotonic clock is a multiple of the interval plus ``phase``.
+        """Schedule polls at multiples of the poll interval on the monotonic clock, offset by ``phase``.
 
-        A process that polls several servers at once is woken once for them, and reports them together.
+        A process then wakes up only once for all servers with the same phase, and reports them together.
         """
         self._phase = phase
 
     def redial(self, enabled: bool) -> None:
-        """While enabled, connect to a server that does not answer at every heartbeat, without backoff."""
-        if enabled and not self._redial:
+        """Enable or disable reconnecting to an unreachable server at every heartbeat, without backoff."""
+        if enabled and not self._fast_reconnect:
             self._wake.ring()
-        self._redial = enabled
+        self._fast_reconnect = enabled
 
     async def _run(self) -> None:
         while True:
@@ -163,14 +164,15 @@ class Watcher:
                 async with self._own_lane():
                     observation = await self._check(light=light and not requested)
             except Exception as error:
-                # A defect in this program must neither end the watching of a server nor look like the
-                # server's death.
+                # A bug in orchestray must not stop the monitoring, or be mistaken for a server failure.
                 _log.exception("check failed", instance=str(self.key))
-                observation = self._failed(CheckOutcome.UNKNOWN, f"internal error: {error}", time.monotonic())
+                observation = self._failure(
+                    CheckOutcome.UNKNOWN, f"internal error: {error}", time.monotonic()
+                )
             if _is_conclusive(observation):
                 self._burst = []
-            # The last check is always reported: a caller may wait for it, and repeat its request before the
-            # next poll.
+            # Always report the last check of a burst: a caller may be waiting for it, and may repeat its
+            # request before the next poll.
             if requested or not (self._burst and self._is_unchanged(observation)):
                 is_awaited = requested or is_urgent
                 self._emit(replace(observation, is_awaited=True) if is_awaited else observation)
@@ -183,28 +185,28 @@ class Watcher:
             if not self._burst:
                 pause = min(self._interval(), _FULL_AFTER_SECONDS) if self._light else self._interval()
                 self._light = False
-                await self._idle(pause)
+                await self._wait_for_next_poll(pause)
 
     def _own_lane(self) -> contextlib.AbstractAsyncContextManager[None]:
-        """Servers that do not answer wait for each other, except one whose failure is being verified."""
-        if self._failures and not self._burst and not self._redial:
+        """Return the concurrency limit for unreachable servers, unless the check is urgent."""
+        if self._failures and not self._burst and not self._fast_reconnect:
             return self._lane
         return contextlib.nullcontext()
 
     def _interval(self) -> float:
-        if self._failures and self._redial:
+        if self._failures and self._fast_reconnect:
             return self._policy.heartbeat
         if not self._failures and self._phase is not None:
             return self._policy.poll - (time.monotonic() - self._phase) % self._policy.poll
         return self._policy.interval(self._failures)
 
-    async def _idle(self, seconds: float) -> None:
-        """Wait for the next poll, with pings meanwhile. Returns early when there is a reason to check."""
+    async def _wait_for_next_poll(self, seconds: float) -> None:
+        """Wait for the next poll, sending pings in the meantime. Return early if a check is triggered."""
         until = time.monotonic() + seconds
         while not self._wake.rings and (left := until - time.monotonic()) > 0:
             server = self._server
             if server is not None:
-                server.connection.watch(self._closed_by_server)
+                server.connection.watch(self._on_closed_by_server)
             if server is None or not self._has_replicas:
                 await self._wake.wait(left)
                 continue
@@ -214,53 +216,53 @@ class Watcher:
             await self._ping(server)
 
     async def _ping(self, server: PolledServer) -> None:
-        """If the answer is late, open a new connection already, to recognise a hanging server sooner.
+        """Ping the server. If the reply is overdue, also open a new connection to detect a hang sooner.
 
-        Both have the time of one heartbeat. A failure of the new connection is reported.
+        The ping and the connection attempt each time out after one heartbeat. A failed attempt is reported.
         """
         heartbeat = self._policy.heartbeat
         connecting: asyncio.Future[Connection] | None = None
-        began = time.monotonic()  # the server has been silent since the ping
+        began = time.monotonic()  # a failure is dated from the start of the ping
 
         def connect() -> None:
             nonlocal connecting
             connecting = asyncio.ensure_future(Connection.open(self.key, self._login, timeout=heartbeat))
 
-        late = ReplyTimeout(heartbeat * _LATE + round_trips.allowance(1, self.key.hostname), connect)
+        late = ReplyTimeout(heartbeat * _PING_OVERDUE + round_trips.allowance(1, self.key.hostname), connect)
         try:
             has_changed = await server.heartbeat(timeout=heartbeat)
             self._contact_at = time.monotonic()
             if has_changed:
                 self.check_now()
         except (LostError, StatementError, ConnectError):
-            self._event()
+            self._on_connection_lost()
             if connecting is not None:
                 try:
                     await connecting
                 except ConnectError as error:
-                    self._emit(self._failed(error.outcome, error.reason, began, errno=error.errno))
+                    self._emit(self._failure(error.outcome, error.reason, began, errno=error.errno))
         finally:
             late.cancel()
             if connecting is not None:
-                connecting.add_done_callback(_close)
+                connecting.add_done_callback(_close_test_connection)
                 connecting.cancel()
 
-    def _closed_by_server(self) -> None:
-        self._contact_at = time.monotonic()  # its process ran until now
-        self._event()
+    def _on_closed_by_server(self) -> None:
+        self._contact_at = time.monotonic()  # the server process was running until now
+        self._on_connection_lost()
 
-    def _event(self) -> None:
-        self._drop()
+    def _on_connection_lost(self) -> None:
+        self._disconnect()
         self.check_now(burst=True)
 
-    def _drop(self) -> None:
+    def _disconnect(self) -> None:
         if self._server is not None:
             self._server.connection.abort()
-            self._server = self._read = None
+            self._server = self._last_polled = None
 
     def _emit(self, observation: Observation) -> None:
         if observation.outcome.is_answer:
-            self._has_answered = True
+            self._has_responded = True
         if observation.outcome is not CheckOutcome.NOT_MYSQL and not observation.outcome.is_silence:
             self._speaks_http = None
         if observation.instance is not None:
@@ -269,7 +271,7 @@ class Watcher:
         self._report(observation)
 
     def _is_unchanged(self, observation: Observation) -> bool:
-        """Whether replication is as it was. Such a check within a series is not reported."""
+        """Return whether the replication state is unchanged. Such checks are not reported during a burst."""
         last, now = self._reported, observation.instance
         if last is None or now is None or self._failures:
             return False
@@ -280,20 +282,20 @@ class Watcher:
         try:
             instance = await self._poll(light=light)
         except ConnectError as error:
-            self._drop()
-            return self._failed(*await self._explained(error), began, errno=error.errno)
+            self._disconnect()
+            return self._failure(*await self._diagnose(error), began, errno=error.errno)
         except LostError as error:
-            self._drop()
-            answers = error.timed_out and self._commits.looked_at > began  # in another session
-            return self._failed(CheckOutcome.FAILED if answers else error.outcome, error.reason, began)
+            self._disconnect()
+            responds = error.timed_out and self._commits.looked_at > began  # on another connection
+            return self._failure(CheckOutcome.FAILED if responds else error.outcome, error.reason, began)
         except StatementError as error:
-            self._drop()
-            return self._failed(CheckOutcome.FAILED, error.reason, began, errno=error.errno)
+            self._disconnect()
+            return self._failure(CheckOutcome.FAILED, error.reason, began, errno=error.errno)
         except PartialPollError as error:
-            self._lacks_rights = True
-            return self._failed(CheckOutcome.FAILED, str(error), began, partial=error.basics_read)
+            self._lacks_grants = True
+            return self._failure(CheckOutcome.FAILED, str(error), began, partial=error.basics_read)
         self._contact_at = time.monotonic()
-        self._lacks_rights = bool(instance.lacking_privileges or (self._server and self._server.complaint))
+        self._lacks_grants = bool(instance.lacking_privileges or (self._server and self._server.complaint))
         elapsed = self._contact_at - began
         if self._server is not None and not self._burst:
             await self._commits.after_poll(
@@ -302,17 +304,16 @@ class Watcher:
         self._classifier.poll_succeeded()
         if round_trips.allowance(1, self.key.hostname):
             instance = with_fields(instance, {"is_distant": True})
-        own_key = (
-            None if self._burst else await self._own_name.of(instance)
-        )  # not while its failure is being verified
-        complaints = (
+        # Skip the name check while a suspected failure is being verified.
+        own_key = None if self._burst else await self._own_name.of(instance)
+        errors = (
             self._server.complaint if self._server is not None else "",
             self._classifier.complaint,
         )
         return Observation(
             key=self.key,
             outcome=CheckOutcome.OK,
-            error="; ".join(filter(None, complaints)),
+            error="; ".join(filter(None, errors)),
             partial_success=True,
             age_seconds=time.monotonic() - began,
             latency_seconds=elapsed,
@@ -322,7 +323,7 @@ class Watcher:
             commit_wait=self._commits.found,
         )
 
-    def _failed(
+    def _failure(
         self, outcome: CheckOutcome, text: str, began: float, *, partial: bool = False, errno: int = 0
     ) -> Observation:
         elapsed = time.monotonic() - began
@@ -338,9 +339,9 @@ class Watcher:
             latency_seconds=elapsed,
         )
 
-    async def _explained(self, error: ConnectError) -> tuple[CheckOutcome, str]:
-        """Tries HTTP on a port that never answered as MySQL. A MySQL server never gets such a request."""
-        if error.outcome is CheckOutcome.SILENT and not self._has_answered:
+    async def _diagnose(self, error: ConnectError) -> tuple[CheckOutcome, str]:
+        """Return a connect error's outcome and reason. Try HTTP only if the port never responded as MySQL."""
+        if error.outcome is CheckOutcome.SILENT and not self._has_responded:
             if self._speaks_http is None:
                 self._speaks_http = await speaks_http(self.key, timeout=self._policy.heartbeat)
             if self._speaks_http:
@@ -348,87 +349,84 @@ class Watcher:
         return error.outcome, error.reason
 
     async def _poll(self, *, light: bool) -> Instance:
-        """A full poll; with ``light`` only what replication changes, if the rest is known."""
+        """Poll the server. With ``light``, read only the replication state if the rest is already known."""
         policy = self._policy
-        lifetime = _REGRANT_SECONDS if self._lacks_rights else policy.lifetime
+        lifetime = _REGRANT_SECONDS if self._lacks_grants else policy.lifetime
         if self._server is not None and not light and self._server.connection.is_older(lifetime):
-            self._drop()
+            self._disconnect()
         if self._server is None:
-            # A server that has answered before gets one heartbeat to answer again: its failure is being
-            # verified.
-            patience = policy.heartbeat if self._has_answered and self._burst else policy.connect_timeout
+            # While verifying a failure, allow a previously reachable server only one heartbeat to connect.
+            timeout = policy.heartbeat if self._has_responded and self._burst else policy.connect_timeout
             self._server = await PolledServer.connect(
                 self.key,
                 self._login,
-                timeout=min(patience, policy.connect_timeout),
+                timeout=min(timeout, policy.connect_timeout),
                 policy=policy.discovery,
             )
-        meanwhile: asyncio.Task[None] | None = None
+        side_check: asyncio.Task[None] | None = None
 
-        def watch_meanwhile() -> None:
-            nonlocal meanwhile
-            meanwhile = asyncio.ensure_future(self._connect_meanwhile())
+        def start_side_check() -> None:
+            nonlocal side_check
+            side_check = asyncio.ensure_future(self._check_during_slow_poll())
 
-        late = ReplyTimeout(policy.heartbeat + round_trips.allowance(2, self.key.hostname), watch_meanwhile)
+        late = ReplyTimeout(policy.heartbeat + round_trips.allowance(2, self.key.hostname), start_side_check)
         try:
-            if light and self._read is not None:
-                # Another connection may have reported since: an older uptime would look like a restart.
-                self._read = await self._server.poll_replica(
-                    self._read, timeout=policy.read_timeout, with_status=True
+            if light and self._last_polled is not None:
+                # Refresh the uptime too: if another connection reported since, a stale one implies a restart.
+                self._last_polled = await self._server.poll_replica(
+                    self._last_polled, timeout=policy.read_timeout, with_status=True
                 )
             else:
-                self._read = await self._server.poll(timeout=policy.read_timeout)
+                self._last_polled = await self._server.poll(timeout=policy.read_timeout)
         finally:
             late.cancel()
-            if meanwhile is not None:
-                meanwhile.cancel()
-        return self._read
+            if side_check is not None:
+                side_check.cancel()
+        return self._last_polled
 
-    async def _connect_meanwhile(self) -> None:
-        """While a poll has no answer, report the server as silent as soon as a new connection gets no answer
-        either.
+    async def _check_during_slow_poll(self) -> None:
+        """Open new connections while a poll is overdue, and report a failure as soon as an attempt fails.
 
-        If new connections succeed and the poll takes longer than ``late_after``, report that; of a master as
-        soon as its commits are stuck.
+        If the connections succeed, report the slow poll after ``late_after`` seconds, or as soon as a
+        master's commits are stuck.
         """
         started_at = reported_at = time.monotonic()
         while True:
             began = time.monotonic()
             try:
-                beside = await Connection.open(self.key, self._login, timeout=self._policy.heartbeat)
+                second = await Connection.open(self.key, self._login, timeout=self._policy.heartbeat)
             except ConnectError as error:
-                self._emit(self._failed(error.outcome, error.reason, began, errno=error.errno))
+                self._emit(self._failure(error.outcome, error.reason, began, errno=error.errno))
             else:
                 if self._reported is not None and takes_writes(self._reported) and self._server is not None:
-                    await self._commits.look(beside, self._server.dialect, timeout=self._policy.heartbeat)
-                await beside.close()
+                    await self._commits.look(second, self._server.dialect, timeout=self._policy.heartbeat)
+                await second.close()
                 is_stuck = self._commits.is_stuck_for(self._policy.stuck_after) or (
                     self._policy.discovery.watches_acknowledgements
                     and lacks_acknowledgement(self._commits.found)
                 )
-                patience = _STUCK_REPORT_SECONDS if is_stuck else self._policy.late_after
-                if time.monotonic() - reported_at > patience:
+                report_after = _STUCK_REPORT_SECONDS if is_stuck else self._policy.late_after
+                if time.monotonic() - reported_at > report_after:
                     reported_at = time.monotonic()
                     elapsed = reported_at - started_at
                     late = f"accepts connections, but has not responded to a poll for {elapsed:.0f} s"
-                    self._emit(self._failed(CheckOutcome.FAILED, late, reported_at))
+                    self._emit(self._failure(CheckOutcome.FAILED, late, reported_at))
             await asyncio.sleep(self._policy.heartbeat)
 
 
-def _close(connected: asyncio.Future[Connection]) -> None:
-    """For a connection that only had to show whether the server answers."""
+def _close_test_connection(connected: asyncio.Future[Connection]) -> None:
+    """Close a connection that was opened only to test whether the server is reachable."""
     if not connected.cancelled() and connected.exception() is None:
         connected.result().abort()
 
 
 def _is_source(instance: Instance) -> bool:
-    """A semi-sync master counts even while no replica is connected: one may connect at any moment."""
+    """Return whether the server has replicas, or is a semi-sync master that may gain one at any moment."""
     return bool(instance.replicas) or (instance.semi_sync_master_enabled and not instance.read_only)
 
 
 def _is_conclusive(observation: Observation) -> bool:
-    """Whether another check in some milliseconds would show nothing new: the connection was refused, or the
-    receiver has stopped."""
+    """Return whether rechecking is pointless: the connection was refused, or the IO thread is down."""
     if observation.outcome is CheckOutcome.REFUSED:
         return True
     instance = observation.instance

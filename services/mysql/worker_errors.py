@@ -1,7 +1,7 @@
-"""The errors of applier workers, which SHOW REPLICA STATUS only points to.
+"""Reads the errors of applier worker threads, which SHOW REPLICA STATUS does not include.
 
-With several workers, as is usual with MySQL, it says "Coordinator stopped because there were error(s) in the
-worker(s)", and names the table that has what people need to know.
+With multithreaded replication, which is usual on MySQL, the status says only "Coordinator stopped because
+there were error(s) in the worker(s)" and refers to the table that contains the actual error.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from services.mysql.errors import StatementError
 __all__ = ["STOPPED_BY_ANOTHER_WORKER", "WorkerErrors"]
 
 STOPPED_BY_ANOTHER_WORKER = 3030
-"""The error of a worker that stopped because an earlier one failed. The status may show it, not the cause."""
+"""The error of a worker that stopped because another one failed. The status may show it, hiding the cause."""
 
 _POINTS_TO_WORKERS = "Coordinator stopped because there were error"
 _QUERY = (
@@ -24,31 +24,31 @@ _QUERY = (
 
 
 class WorkerErrors:
-    """Of one server. Reads them once for each error that stands."""
+    """Looks up one server's worker errors, and caches them while its replica status is unchanged."""
 
     def __init__(self) -> None:
         self._plain: Sequence[Row] = ()
         self._resolved: list[Row] = []
 
     async def resolve(self, rows: list[Row], connection: Connection, *, timeout: float) -> list[Row]:
-        """The rows of SHOW REPLICA STATUS, with the failed worker's error in place of the coordinator's.
+        """Return the SHOW REPLICA STATUS rows with the coordinator's error replaced by the worker's error.
 
-        Raises LostError. Without the privilege, or without such an error, the same rows.
+        The rows are unchanged if there is no such error or the account lacks the privilege. Raises LostError.
         """
         if not any(_POINTS_TO_WORKERS in str(row.get("Last_SQL_Error")) for row in rows):
             return rows
         if rows is not self._plain:
             try:
-                found = await connection.query(_QUERY, timeout=timeout)
+                results = await connection.query(_QUERY, timeout=timeout)
             except StatementError:
-                found = [[]]
-            errors = sorted(found[0], key=lambda row: int(row["errno"]) == STOPPED_BY_ANOTHER_WORKER)
+                results = [[]]
+            errors = sorted(results[0], key=lambda row: int(row["errno"]) == STOPPED_BY_ANOTHER_WORKER)
             causes = {str(row["name"]): row for row in reversed(errors)}
-            self._plain, self._resolved = rows, [_with_cause(row, causes) for row in rows]
+            self._plain, self._resolved = rows, [_with_worker_error(row, causes) for row in rows]
         return self._resolved
 
 
-def _with_cause(row: Row, causes: dict[str, Row]) -> Row:
+def _with_worker_error(row: Row, causes: dict[str, Row]) -> Row:
     cause = causes.get(str(row.get("Channel_Name", "")))
     if cause is None or _POINTS_TO_WORKERS not in str(row.get("Last_SQL_Error")):
         return row
