@@ -1,6 +1,6 @@
-"""The live topology of one node, in memory, and its synchronisation with the store.
+"""A node's in-memory view of the live topology, and its synchronization with the store.
 
-`inventory` merges the reports of probes and derives clusters and analysis from them; `store_sync` reads the
-store at start and regularly, and writes what must survive. Knows nothing of actors, and does not connect to
-the servers that it describes.
+`inventory` merges probe reports and derives the clusters and their analysis. `store_sync` reads the store at
+startup and periodically, and writes the state that must persist. This package does not depend on the actors
+and never connects to the monitored servers.
 """

@@ -1,6 +1,6 @@
-"""The alias of each cluster, stored so that it does not move between clusters that suggest the same one.
+"""Persists cluster aliases, so that an alias does not move between clusters that suggest the same name.
 
-It is an attribute under the cluster's id: it stays when the master changes, and is the same for all nodes.
+Each alias is stored as an attribute of the cluster id, so it survives master changes and all nodes share it.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from services.store.store import Store
 __all__ = ["ClusterAliases", "conflicts_in", "contested_aliases"]
 
 _ATTRIBUTE = "cluster-alias"
-_NAMED_AT_MOST = 5
-_SAVED_AT_ONCE = 50
+_MAX_LISTED = 5
+_SAVE_BATCH_SIZE = 50
 
 
 class ClusterAliases:
-    """By cluster id. ``event`` shows a message to operators."""
+    """Tracks the alias of each cluster by cluster id. Conflicts are reported to operators via ``event``."""
 
     def __init__(self, store: Store, event: ReportEvent) -> None:
         self._store = store
@@ -38,17 +38,17 @@ class ClusterAliases:
         return self._current.get(cluster_id, "")
 
     async def read(self) -> None:
-        """Raises StoreError."""
+        """Load the aliases from the store. Raises StoreError."""
         saved = await self._store.attributes.named(_ATTRIBUTE)
-        self._saved = {one.hostname: one.value for one in saved}
+        self._saved = {attribute.hostname: attribute.value for attribute in saved}
         self._current = dict(self._saved)
 
     def write_all_again(self) -> None:
-        """The store has lost what was written."""
+        """Mark all aliases as unsaved, because the store has lost data."""
         self._saved.clear()
 
     def take_over(self, topology: Topology) -> bool:
-        """Use the aliases of a snapshot. False if none has changed."""
+        """Update the aliases from a topology snapshot, and return whether any of them changed."""
         before = dict(self._current)
         for cluster in topology.clusters:
             if cluster.id and not cluster.is_fragment:
@@ -56,14 +56,14 @@ class ClusterAliases:
         return any(alias != before.get(cluster_id, "") for cluster_id, alias in self._current.items())
 
     async def save(self, topology: Topology) -> None:
-        """Save some of the changes, the rest next time, and report new conflicts. Raises StoreError."""
-        unsaved = [one for one in self._current.items() if self._saved.get(one[0], "") != one[1]]
-        for cluster_id, alias in unsaved[:_SAVED_AT_ONCE]:
+        """Save the next batch of changed aliases and report new conflicts. Raises StoreError."""
+        unsaved = [item for item in self._current.items() if self._saved.get(item[0], "") != item[1]]
+        for cluster_id, alias in unsaved[:_SAVE_BATCH_SIZE]:
             await self._save(cluster_id, alias)
-        await self._report(conflicts_in(topology))
+        await self._report_conflicts(conflicts_in(topology))
 
     async def forget(self, cluster_id: str) -> None:
-        """Raises StoreError."""
+        """Remove a cluster's alias. Raises StoreError."""
         if self._current.pop(cluster_id, ""):
             await self._save(cluster_id, "")
 
@@ -72,16 +72,16 @@ class ClusterAliases:
         await self._store.attributes.put(attribute)
         self._saved[cluster_id] = alias
 
-    async def _report(self, conflicts: tuple[str, ...]) -> None:
-        """Report each conflict once, and again if it had ended."""
-        new, self._reported = [one for one in conflicts if one not in self._reported], frozenset(conflicts)
+    async def _report_conflicts(self, conflicts: tuple[str, ...]) -> None:
+        """Report each conflict once, and again if it recurs after being resolved."""
+        new, self._reported = [text for text in conflicts if text not in self._reported], frozenset(conflicts)
         for message in new:
             await self._store.audit.add(AuditEntry(at=utc_now(), type="alias", message=message))
             self._event("alias", message, NO_KEY, "")
 
 
 def _alias_of(cluster: Cluster, topology: Topology, kept: str) -> str:
-    """A cluster without a suggested alias keeps the one that it had while its master does not answer."""
+    """Return a cluster's alias. If none is suggested, keep the old one while the master is unreachable."""
     if cluster.alias != cluster.name:
         return cluster.alias
     master = topology.instances.get(cluster.master_key)
@@ -89,27 +89,27 @@ def _alias_of(cluster: Cluster, topology: Topology, kept: str) -> str:
 
 
 def conflicts_in(topology: Topology) -> tuple[str, ...]:
-    """One sentence for each alias that several clusters suggest."""
+    """Return a warning for each alias that is suggested for more than one cluster."""
     contested: dict[str, list[str]] = {}
     for cluster in topology.clusters:
         if cluster.contested_alias:
             contested.setdefault(cluster.contested_alias, []).append(cluster.name)
     owners = {cluster.alias: cluster.name for cluster in topology.clusters}
-    return tuple(_sentence(alias, owners[alias], names) for alias, names in contested.items())
+    return tuple(_conflict_message(alias, owners[alias], names) for alias, names in contested.items())
 
 
-def _sentence(alias: str, owner: str, others: Iterable[str]) -> str:
+def _conflict_message(alias: str, owner: str, others: Iterable[str]) -> str:
     names = list(others)
-    more = len(names) - _NAMED_AT_MOST
-    listed = ", ".join(names[:_NAMED_AT_MOST]) + (f" and {more} more" if more > 0 else "")
+    more = len(names) - _MAX_LISTED
+    listed = ", ".join(names[:_MAX_LISTED]) + (f" and {more} more" if more > 0 else "")
     return (
-        f"alias {alias} is suggested for several clusters: {owner} has it, {listed} "
-        f"{'has' if len(names) == 1 else 'have'} none. Set another alias: "
-        f'`orchestray -c api -P "set-cluster-alias/{names[0]}?alias=NAME"`, or change what '
-        "DetectClusterAliasQuery or ClusterNameToAlias returns for it"
+        f"alias {alias} is suggested for several clusters: it is assigned to {owner}, so {listed} "
+        f"{'has' if len(names) == 1 else 'have'} no alias. Set a different alias with "
+        f'`orchestray -c api -P "set-cluster-alias/{names[0]}?alias=NAME"`, or adjust '
+        "DetectClusterAliasQuery or ClusterNameToAlias"
     )
 
 
 def contested_aliases(inventory: Inventory, _settings: Settings, now: float) -> tuple[str, ...]:
-    """For `health_warnings`."""
+    """Return the alias conflicts for `health_warnings`."""
     return conflicts_in(inventory.topology(now))

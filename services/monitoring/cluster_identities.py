@@ -1,7 +1,7 @@
-"""The identities of clusters: given once, kept when the master changes, and removed with the last server.
+"""Cluster identities, which are assigned once, survive master changes, and are removed with the last server.
 
-A cluster's record names its master and its deposed masters. The acting node changes the records, in the store
-and here; the other nodes read them from the store.
+A cluster's record lists its current master and its deposed masters. The leader updates the records both in
+the store and in memory. The other nodes read them from the store.
 """
 
 from __future__ import annotations
@@ -40,13 +40,13 @@ from services.store.store import Store
 
 __all__ = ["ClusterIdentities", "StoredClusters"]
 
-_REDIAL_SECONDS = 3600.0
+_RECHECK_SECONDS = 3600.0
 _log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
 class StoredClusters:
-    """One reading of the store. ``promotions``: how many this node knew of when it began."""
+    """Cluster records read from the store. ``promotions`` is the promotion count when the read began."""
 
     records: tuple[ClusterRecord, ...]
     deposed: tuple[DeposedMaster, ...]
@@ -54,7 +54,7 @@ class StoredClusters:
 
 
 class ClusterIdentities:
-    """``acts``: only the acting node changes records."""
+    """Maintains the cluster identities. Records are modified only if ``acts`` is set, i.e. on the leader."""
 
     def __init__(self, store: Store, inventory: Inventory, event: ReportEvent) -> None:
         self.acts = False
@@ -66,7 +66,7 @@ class ClusterIdentities:
         self._aliases = ClusterAliases(store, event)
         self._empty = EmptyClusters()
         self._promotions = 0
-        self._followed: set[InstanceKey] = set()  # once, so that `end-deposal` has an effect
+        self._imported: set[InstanceKey] = set()  # deposed only once, so `end-deposal` is not undone
         self._changing = asyncio.Lock()
 
     @property
@@ -74,15 +74,15 @@ class ClusterIdentities:
         return frozenset(deposed.key for deposed in self._deposed)
 
     def redialled(self, now: str) -> frozenset[InstanceKey]:
-        """Deposed masters that are still dialled at every heartbeat."""
+        """Return the deposed masters to which a connection is still attempted on every heartbeat."""
         return frozenset(deposed.key for deposed in self._deposed if deposed.until > now)
 
-    # what the store has
+    # reading from the store
 
     async def read(self) -> StoredClusters:
-        """Raises StoreError."""
+        """Read the cluster records and deposed masters from the store. Raises StoreError."""
         promotions = -1
-        while promotions != self._promotions:  # one that came meanwhile may not be in what was read
+        while promotions != self._promotions:  # retry, because the read may have missed a new promotion
             promotions = self._promotions
             records = await self._store.clusters.load()
             deposed = await self._store.clusters.deposed_masters()
@@ -91,46 +91,46 @@ class ClusterIdentities:
         return StoredClusters(records, deposed, promotions)
 
     def take_over(self, stored: StoredClusters, *, report: bool) -> None:
-        """Use what was read, unless a promotion came since. ``report`` those by other nodes as events."""
+        """Apply the records unless they predate a promotion. If ``report`` is set, announce promotions."""
         if stored.promotions != self._promotions:
             return
         before, self._deposed = self.deposed_keys, stored.deposed
-        known = self._records if self.acts else {}  # the acting node forgets, the others follow
+        known = self._records if self.acts else {}  # the leader deletes explicitly; others mirror the store
         self._records = {**known, **{record.id: record for record in stored.records}}
         if not self.acts:
-            fresh = [one for one in stored.deposed if one.key not in before]
+            fresh = [deposed for deposed in stored.deposed if deposed.key not in before]
             self._apply_promotions(fresh)
             self._report_promotions(fresh if report else ())
         self._publish()
 
     def apply_promotions(self) -> None:
-        """What the store has of a new master may be older than its promotion."""
+        """Apply recorded promotions to the inventory, because stored poll results may predate them."""
         self._apply_promotions(self._deposed)
 
     def write_all_again(self) -> None:
-        """The store has lost what was written."""
+        """Drop the cached records so that they are written again, because the store has lost data."""
         self._records = {}
         self._aliases.write_all_again()
 
     def _apply_promotions(self, deposed: Iterable[DeposedMaster]) -> None:
-        for one in deposed:
-            record = self._records.get(one.cluster_id)
+        for old_master in deposed:
+            record = self._records.get(old_master.cluster_id)
             if record is not None:
-                self._inventory.promoted(record.master_key, one.key)
+                self._inventory.promoted(record.master_key, old_master.key)
 
     def _report_promotions(self, deposed: Iterable[DeposedMaster]) -> None:
-        """Those by another node, whose own log has the details."""
-        for one in deposed:
-            record = self._records.get(one.cluster_id)
+        """Emit events for promotions performed by another node, whose log has the details."""
+        for old_master in deposed:
+            record = self._records.get(old_master.cluster_id)
             if record is not None:
-                message = f"{record.master_key} was promoted in place of {one.key}"
+                message = f"{record.master_key} was promoted to replace {old_master.key}"
                 self._event("recovery", message, record.master_key, "")
 
-    # what the acting node changes
+    # updates made by the leader
 
     async def identify(self, topology: Topology) -> None:
-        """Give an identity to each cluster that has none and whose master has been polled."""
-        async with self._changing:  # of two reports of one cluster, the second finds it identified
+        """Assign an identity to each cluster that has none and whose master has been polled."""
+        async with self._changing:  # concurrent reports must not create two identities for one cluster
             roots = roots_without_identity(topology) if self.acts else ()
             identified = {record.master_key for record in self._records.values()} if roots else set()
             new = [
@@ -148,41 +148,41 @@ class ClusterIdentities:
                 try:
                     await self._identify(topology, topology.instances[root])
                 except StoreError as error:
-                    _log.warning("a cluster's identity was not stored", cluster=str(root), reason=str(error))
+                    _log.warning("failed to store a cluster identity", cluster=str(root), reason=str(error))
                     return
             self._publish()
 
     async def _identify(self, topology: Topology, root: Instance) -> None:
         former = topology.cluster_of(root.former_master_key)
         if former is not None and origin_of(topology, root) is Origin.FAILOVER:
-            await self._follow_failover(former.id, topology.instances[former.master_key], root.key)
+            await self._record_failover(former.id, topology.instances[former.master_key], root.key)
         else:
             record = ClusterRecord(id=secrets.token_hex(16), master_key=root.key)
             self._records[record.id] = await self._store.clusters.create(record)
 
-    async def _follow_failover(self, cluster_id: str, old: Instance, master: InstanceKey) -> None:
-        """The identity and the alias go to the successor, and the old master is deposed."""
+    async def _record_failover(self, cluster_id: str, old: Instance, master: InstanceKey) -> None:
+        """Move the cluster's identity and alias to the new master, and mark the old master as deposed."""
         record, now = self._records.get(cluster_id), utc_now()
         if record is None or record.master_key not in (old.key, master):
             return
         deposed = DeposedMaster(
-            cluster_id=cluster_id, key=old.key, deposed_at=now, until=shifted(now, _REDIAL_SECONDS), term=0,
-            recovery_uid="", executed_gtid_set=old.executed,
+            cluster_id=cluster_id, key=old.key, deposed_at=now, until=shifted(now, _RECHECK_SECONDS),
+            term=0, recovery_uid="", executed_gtid_set=old.executed,
         )  # fmt: skip
         if not await self._store.clusters.follow_failover(deposed, master=master, expected=record.master_key):
-            return  # our own promotion came first
+            return  # orchestray's own promotion was recorded first
         self._promotions += 1
         self._records[cluster_id] = replace(record, master_key=master, promoted_at=now)
-        others = (one for one in self._deposed if (one.cluster_id, one.key) != (cluster_id, master))
+        others = (entry for entry in self._deposed if (entry.cluster_id, entry.key) != (cluster_id, master))
         self._deposed = (*others, deposed)
         self._publish()
         await self._end_lost_downtime(master)
-        message = f"{master} was promoted by another tool or by hand; the old master {old.key} is deposed"
+        message = f"{master} was promoted manually or by another tool; the old master {old.key} is deposed"
         await self._store.audit.add(AuditEntry(at=now, type="cluster", instance=master, message=message))
         self._event("cluster", message, master, str(master))
 
-    async def _follow_imported(self, topology: Topology) -> None:
-        """An old master counts as replaced for as long as orchestrator's downtime of it lasts."""
+    async def _record_imported_failovers(self, topology: Topology) -> None:
+        """Depose the old masters of imported orchestrator failovers, as long as their downtime lasts."""
         for old in [topology.instances.get(key) for key in self._inventory.registered]:
             if (
                 old is None
@@ -201,45 +201,45 @@ class ClusterIdentities:
             ):
                 continue
             master = topology.instances.get(cluster.master_key)
-            if master is None or old.key in self._followed or not is_replaced_by(topology, old, master):
+            if master is None or old.key in self._imported or not is_replaced_by(topology, old, master):
                 continue
-            self._followed.add(old.key)
-            own = self._record_of(old.key)
+            self._imported.add(old.key)
+            own = self._find_by_master(old.key)
             if own is not None:
-                await self._forget(self._records[cluster.id], f"it is the successor of {old.key}")
-            await self._follow_failover(own.id if own else cluster.id, old, master.key)
+                await self._forget(self._records[cluster.id], f"its master has replaced {old.key}")
+            await self._record_failover(own.id if own else cluster.id, old, master.key)
 
     async def record_external_changes(self, topology: Topology) -> frozenset[InstanceKey]:
-        """Store what others changed: a deposed master has rejoined, a cluster has another master.
+        """Record changes made outside orchestray, such as a new master or a deposed master that rejoined.
 
-        Returns the servers whose deposal has begun or ended.
+        Return the servers that became deposed or stopped being deposed.
         """
         if not self.acts:
             return frozenset()
-        async with self._changing:  # of two at once, the second finds it done
+        async with self._changing:  # concurrent calls must not record a change twice
             before, has_new_aliases = self._deposed, self._aliases.take_over(topology)
             try:
                 await self._record_external_changes(topology)
                 await self._aliases.save(topology)
             except StoreError as error:
-                _log.warning("external changes of clusters were not stored", reason=str(error))
+                _log.warning("failed to store external cluster changes", reason=str(error))
             if self._deposed != before or has_new_aliases:
                 self._publish()
-            return frozenset(one.key for one in set(before) ^ set(self._deposed))
+            return frozenset(deposed.key for deposed in set(before) ^ set(self._deposed))
 
     async def _record_external_changes(self, topology: Topology) -> None:
-        await self._follow_imported(topology)
+        await self._record_imported_failovers(topology)
         for cluster_id in list(self._inventory.memberships.unsettled):
-            await self._follow_members(cluster_id, topology)
-        for one in self._deposed:
-            record = self._records.get(one.cluster_id)
-            if record is None or not one.seen_again_at:  # first it is fenced, and its loss reported
+            await self._record_manual_promotion(cluster_id, topology)
+        for deposed in self._deposed:
+            record = self._records.get(deposed.cluster_id)
+            if record is None or not deposed.seen_again_at:  # fence it and report its data loss first
                 continue
-            if has_rejoined(topology, one.key, record.master_key):
-                await self._end_deposal(one, record.master_key)
-            elif is_reinstated(topology, one.key, record.master_key):
-                await self._change_master(record, one.key)
-        for record in self._superseded():
+            if has_rejoined(topology, deposed.key, record.master_key):
+                await self._record_rejoin(deposed, record.master_key)
+            elif is_reinstated(topology, deposed.key, record.master_key):
+                await self._change_master(record, deposed.key)
+        for record in self._superseded_records():
             await self._forget(record, "its master was promoted in another cluster")
         for record in list(self._records.values()):
             if self._has_merged(record, topology):
@@ -250,21 +250,21 @@ class ClusterIdentities:
             if record is not None and master is not None and master not in self.deposed_keys:
                 await self._change_master(record, master)
 
-    async def _follow_members(self, cluster_id: str, topology: Topology) -> None:
-        """Follow a promotion by hand whose successor was taken for a cluster of its own in the meantime."""
+    async def _record_manual_promotion(self, cluster_id: str, topology: Topology) -> None:
+        """Record a manual promotion after the new master was mistaken for a separate cluster."""
         record = self._records.get(cluster_id)
         old = topology.instances.get(record.master_key) if record is not None else None
         successor = promoted_by_hand(old, topology) if old is not None else None
         if record is None or old is None or successor is None or successor in self.deposed_keys:
             return
-        own = self._record_of(successor)
+        own = self._find_by_master(successor)
         if own is None or not (own.alias or own.promoted_at):  # otherwise it is an established cluster
             await self._replace_master(record, old, topology.instances[successor])
 
     async def follow_promotion(self, old: Instance, new: Instance, topology: Topology) -> str:
-        """Record a promotion that an operator vouches for, or return why not. Raises StoreError."""
+        """Record a promotion confirmed by an operator, or return why it is refused. Raises StoreError."""
         async with self._changing:
-            record = self._record_of(old.key)
+            record = self._find_by_master(old.key)
             if why := why_not_follow(old, new, topology):
                 return why
             if record is not None and self.acts:
@@ -273,38 +273,40 @@ class ClusterIdentities:
                     return ""
             return f"the cluster of {old.key} has just changed: check its master, then try again"
 
-    def _record_of(self, master: InstanceKey) -> ClusterRecord | None:
-        return next((one for one in self._records.values() if one.master_key == master), None)
+    def _find_by_master(self, master: InstanceKey) -> ClusterRecord | None:
+        return next((record for record in self._records.values() if record.master_key == master), None)
 
     async def _replace_master(self, record: ClusterRecord, old: Instance, new: Instance) -> None:
-        own = self._record_of(new.key)
-        inherited = [one for one in self._deposed if own is not None and one.cluster_id == own.id]
+        own = self._find_by_master(new.key)
+        inherited = [deposed for deposed in self._deposed if own is not None and deposed.cluster_id == own.id]
         if own is not None:
-            await self._forget(own, f"it is the successor of {old.key}")
+            await self._forget(own, f"its master has replaced {old.key}")
         if old.cluster_name == new.cluster_name:
             await self._change_master(record, new.key)
         else:
-            await self._follow_failover(record.id, old, new.key)
-        for one in (replace(one, cluster_id=record.id) for one in inherited if one.key != old.key):
-            if await self._store.clusters.follow_failover(one, master=new.key, expected=new.key):
-                self._deposed = (*self._deposed, one)
+            await self._record_failover(record.id, old, new.key)
+        for deposed in (replace(entry, cluster_id=record.id) for entry in inherited if entry.key != old.key):
+            if await self._store.clusters.follow_failover(deposed, master=new.key, expected=new.key):
+                self._deposed = (*self._deposed, deposed)
         self._publish()
 
-    def _superseded(self) -> list[ClusterRecord]:
-        """Return the records whose master another cluster has promoted since, as one of its replicas."""
+    def _superseded_records(self) -> list[ClusterRecord]:
+        """Return the records whose master joined another cluster as a replica and was promoted there."""
         latest = {
-            one.cluster_id: one.deposed_at for one in sorted(self._deposed, key=attrgetter("deposed_at"))
+            deposed.cluster_id: deposed.deposed_at
+            for deposed in sorted(self._deposed, key=attrgetter("deposed_at"))
         }
         ordered = sorted(
-            self._records.values(), key=lambda one: (latest.get(one.id, one.promoted_at), one.id)
+            self._records.values(), key=lambda record: (latest.get(record.id, record.promoted_at), record.id)
         )
-        current = {one.master_key: one for one in ordered}
-        return [one for one in ordered if current[one.master_key] is not one]
+        current = {record.master_key: record for record in ordered}
+        return [record for record in ordered if current[record.master_key] is not record]
 
     def _has_merged(self, record: ClusterRecord, topology: Topology) -> bool:
-        """Such a record would claim the other cluster when its server is promoted or deposed there.
+        """Return whether the record is obsolete because its master is a leaf replica in another cluster.
 
-        One with an alias or a history stays, for the day on which the clusters are split again.
+        Such a record would claim the other cluster if the server were promoted or deposed there. A record
+        with an alias or a past promotion is kept, in case the clusters are split again.
         """
         cluster = topology.cluster_of(record.master_key)
         if (
@@ -318,17 +320,17 @@ class ClusterIdentities:
         is_leaf = not topology.replicas_of(record.master_key)
         return is_leaf and has_rejoined(topology, record.master_key, cluster.master_key)
 
-    async def _end_deposal(self, deposed: DeposedMaster, master: InstanceKey) -> None:
+    async def _record_rejoin(self, deposed: DeposedMaster, master: InstanceKey) -> None:
         message = f"{deposed.key} replicates from {master} and is read-only: it is no longer deposed"
         await self._store.clusters.rejoined(deposed.cluster_id, deposed.key)
-        self._deposed = tuple(one for one in self._deposed if one != deposed)
-        await self._store.audit.add(  # before the event, whose readers may look there
+        self._deposed = tuple(entry for entry in self._deposed if entry != deposed)
+        await self._store.audit.add(  # written first, because the event's consumers may read the audit log
             AuditEntry(at=utc_now(), type="deposed", instance=deposed.key, message=message)
         )
         self._event("deposed", message, deposed.key, "")
 
     async def _end_lost_downtime(self, master: InstanceKey) -> None:
-        """End the downtime of a lost server that has become the master: it would hide a failure."""
+        """End the lost-in-recovery downtime of a new master, because the downtime would hide a failure."""
         known = self._inventory.instances.get(master)
         if known is not None and known.downtime_reason == LOST_IN_RECOVERY:
             message = f"{master} is the master now: its downtime has ended"
@@ -343,16 +345,16 @@ class ClusterIdentities:
             return
         self._records[record.id] = replace(record, master_key=master, promoted_at=now)
         self._deposed = tuple(
-            one for one in self._deposed if (one.cluster_id, one.key) != (record.id, master)
+            entry for entry in self._deposed if (entry.cluster_id, entry.key) != (record.id, master)
         )
         self._publish()
         await self._end_lost_downtime(master)
-        message = f"{master} is the master in place of {record.master_key}, which was made its replica"
+        message = f"{master} is the new master; the old master {record.master_key} is now its replica"
         await self._store.audit.add(AuditEntry(at=now, type="cluster", instance=master, message=message))
         self._event("cluster", message, master, str(master))
 
     def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:
-        """The store has it already; it counts here without waiting for the next synchronisation."""
+        """Apply an already stored promotion in memory, without waiting for the next synchronization."""
         self._promotions += 1
         record = self._records.get(cluster_id) or ClusterRecord(id=cluster_id, master_key=failed)
         self._records[cluster_id] = replace(record, master_key=successor)
@@ -365,7 +367,7 @@ class ClusterIdentities:
         self._publish()
 
     async def rename_master(self, before: InstanceKey, key: InstanceKey) -> None:
-        """A server has another name from now on. Raises StoreError."""
+        """Update the records of a master that has been renamed. Raises StoreError."""
         now = utc_now()
         try:
             for record in list(self._records.values()):
@@ -377,39 +379,39 @@ class ClusterIdentities:
             self._publish()
 
     async def forget_empty(self, now: float, seconds: float) -> None:
-        """Forget the clusters that have had no server for so long, if this node acts. Raises StoreError."""
+        """On the leader, remove the clusters that have had no servers for ``seconds``. Raises StoreError."""
         if not self.acts:
             self._empty.reset()
             return
         topology = self._inventory.topology(now)
         for record in self._empty.over(self._records.values(), topology, now, seconds):
-            await self._forget(record, "none of its servers is known")
+            await self._forget(record, "it has no known servers")
 
     async def end_deposals(self, cluster_id: str) -> None:
         """Stop fencing the old masters of a cluster that an operator has removed. Raises StoreError."""
-        for one in [one for one in self._deposed if one.cluster_id == cluster_id]:
-            await self._store.clusters.rejoined(cluster_id, one.key)
-            self._promotions += 1  # so that an earlier reading of the store does not bring it back
-            self._deposed = tuple(other for other in self._deposed if other != one)
+        for deposed in [deposed for deposed in self._deposed if deposed.cluster_id == cluster_id]:
+            await self._store.clusters.rejoined(cluster_id, deposed.key)
+            self._promotions += 1  # keeps a read that is in progress from restoring the entry
+            self._deposed = tuple(other for other in self._deposed if other != deposed)
         self._publish()
 
     async def _forget(self, record: ClusterRecord, why: str) -> None:
         await self._store.clusters.forget(record.id)
         await self._aliases.forget(record.id)
-        self._promotions += 1  # so that an earlier reading of the store does not bring it back
+        self._promotions += 1  # keeps a read that is in progress from restoring the record
         self._records.pop(record.id, None)
-        self._deposed = tuple(one for one in self._deposed if one.cluster_id != record.id)
-        message = f"cluster {record.alias or record.master_key} is forgotten: {why}"
+        self._deposed = tuple(entry for entry in self._deposed if entry.cluster_id != record.id)
+        message = f"cluster {record.alias or record.master_key} was removed: {why}"
         await self._store.audit.add(AuditEntry(at=utc_now(), type="forget-cluster", message=message))
         self._event("forgotten", message, NO_KEY, "")
         self._publish()
 
     def _publish(self) -> None:
-        """Have the inventory derive its clusters from these identities."""
+        """Pass the current identities to the inventory, which derives its clusters from them."""
         deposed: defaultdict[str, set[InstanceKey]] = defaultdict(set)
-        for one in self._deposed:
-            deposed[one.cluster_id].add(one.key)
-        superseded = {record.id for record in self._superseded()}
+        for old_master in self._deposed:
+            deposed[old_master.cluster_id].add(old_master.key)
+        superseded = {record.id for record in self._superseded_records()}
         self._inventory.set_identities(
             ClusterIdentity(
                 id=record.id,

@@ -1,4 +1,4 @@
-"""Keeps the cluster records in the store, so that every leader has the same ones."""
+"""Persists cluster records in the store, so that they survive a leader change."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ _log = structlog.get_logger(__name__)
 class MembershipSync:
     def __init__(self, store: MembershipStore, tracker: MembershipTracker) -> None:
         self._store, self._tracker = store, tracker
-        self._stored: dict[str, int] = {}  # the hash of each text, as last read or written
+        self._stored: dict[str, int] = {}  # hash of each record's JSON, as last read or written
         self._is_current = False
         self._lock = asyncio.Lock()
 
     async def read(self, *, acts: bool) -> None:
-        """Adopt the records that changed in the store. The leader reads them once. Raises StoreError."""
+        """Load the records that changed in the store. The leader reads only once. Raises StoreError."""
         if acts and self._is_current:
             return
         async with self._lock:
@@ -37,7 +37,7 @@ class MembershipSync:
                     self._stored[cluster_id] = hash(text)
                     try:
                         self._tracker.adopt(cluster_id, Membership.from_json(text))
-                    except ValueError as error:  # the next polls give it a new one
+                    except ValueError as error:  # the next polls rebuild the record
                         _log.warning("a cluster record is unreadable", cluster=cluster_id, reason=str(error))
             self._is_current = acts
 
@@ -45,7 +45,7 @@ class MembershipSync:
         self._tracker.unsaved.update(dict.fromkeys(self._tracker.records))
 
     async def write(self) -> None:
-        """Store some of the changed records, the oldest change first. Only the leader calls this."""
+        """Store the next batch of changed records, oldest change first. Only the leader calls this."""
         tracker = self._tracker
         if self._lock.locked():
             return
@@ -64,6 +64,6 @@ class MembershipSync:
                     if tracker.records.get(cluster_id) is record:
                         tracker.unsaved.pop(cluster_id, None)
         except StoreNotUpgradedError:
-            return  # they stay unsaved; meanwhile each node keeps its own from its polls
+            return  # until the upgrade, each node maintains the records in memory from its own polls
         except StoreError as error:
-            _log.warning("cluster records were not stored", reason=str(error))
+            _log.warning("failed to store cluster records", reason=str(error))

@@ -1,4 +1,4 @@
-"""Keeps the record of each cluster up to date in memory, at a cost that follows change."""
+"""Updates the in-memory cluster records incrementally, processing only the clusters that changed."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ from services.planning.lost_data import has_lost_transactions
 __all__ = ["MembershipTracker"]
 
 _GTID_SECONDS = 60.0
-"""The GTID set of a master that takes writes is recorded this often, and whenever it stops taking them."""
+"""The interval for recording a writable master's GTID set. It is also recorded when writes stop."""
 _PENDING_SECONDS = 0.9
 
 
 class MembershipTracker:
-    """Shows each record on the instance of its master. ``unsaved`` are the ids of the changed records."""
+    """Maintains each cluster record and attaches it to the master. ``unsaved`` holds the changed ids."""
 
     def __init__(
         self, known: KnownInstances, identities: Callable[[], Mapping[str, ClusterIdentity]]
     ) -> None:
         self.records: dict[str, Membership] = {}
-        self.unsaved: dict[str, None] = {}  # the oldest change first
+        self.unsaved: dict[str, None] = {}  # ordered by oldest change
         self._known, self._identities = known, identities
         self._pending: dict[str, Pending] = {}
         self._stale: set[str] = set()
@@ -41,11 +41,11 @@ class MembershipTracker:
 
     @property
     def unsettled(self) -> Collection[str]:
-        """The ids of the clusters in which a member is detached or newly writable."""
+        """Return the ids of the clusters in which a member is detached or has just become writable."""
         return self._pending.keys()
 
     def polled(self, before: Instance, after: Instance) -> None:
-        """Note that a server may have changed. Only two successive polls show that a replica was restored."""
+        """Mark a server as polled, and compare its last two polls to detect a restore from backup."""
         self._polled.add(after.key)
         if has_lost_transactions(before, after):
             for cluster_id, record in list(self.records.items()):
@@ -54,7 +54,7 @@ class MembershipTracker:
                     self.unsaved[cluster_id] = None
 
     def adopt(self, cluster_id: str, record: Membership) -> None:
-        """Continue from a record that an earlier run or another node has stored."""
+        """Load a record that was stored by an earlier run or by another node."""
         self._put(cluster_id, record)
         self.unsaved.pop(cluster_id, None)
         self._stale.add(cluster_id)
@@ -67,22 +67,22 @@ class MembershipTracker:
             self._pending.pop(cluster_id, None)
             self.unsaved.pop(cluster_id, None)
         self._stale.update(
-            one.id
-            for one in identities.values()
-            if self.records.get(one.id, NO_MEMBERSHIP).master != one.master_key
+            identity.id
+            for identity in identities.values()
+            if self.records.get(identity.id, NO_MEMBERSHIP).master != identity.master_key
         )
 
     def update(self, now: float) -> None:
-        """Bring the records of the changed clusters up to date."""
+        """Update the records of the clusters that have changed."""
         topology, identities = self._known.topology.at(now), self._identities()
         overdue = set(_cluster_ids(topology, self._gtids_due.take_due(now)))
-        for cluster_id in self._changed(topology) | overdue:
+        for cluster_id in self._changed_cluster_ids(topology) | overdue:
             identity = identities.get(cluster_id)
             master = topology.instances.get(identity.master_key) if identity is not None else None
             if master is not None:
                 self._update(cluster_id, master, topology, is_overdue=cluster_id in overdue)
 
-    def _changed(self, topology: Topology) -> set[str]:
+    def _changed_cluster_ids(self, topology: Topology) -> set[str]:
         log = self._known.topology.clusters
         names, self._log_number = log.since(self._log_number), log.number
         if names is None:
@@ -103,9 +103,7 @@ class MembershipTracker:
 
     def _update(self, cluster_id: str, master: Instance, topology: Topology, *, is_overdue: bool) -> None:
         before = self.records.get(cluster_id, NO_MEMBERSHIP)
-        if (
-            before.master == master.key and not master.seen_at
-        ):  # facts from the store may be older than the record
+        if before.master == master.key and not master.seen_at:  # stored poll results may predate the record
             self._put(cluster_id, before)
             return
         role = self._former_role(master.key) if not before.members and master.read_only else Role.MASTER
@@ -124,7 +122,8 @@ class MembershipTracker:
     def _former_role(self, key: InstanceKey) -> Role:
         members = (record.member(key) for record in self.records.values())
         return next(
-            (one.role for one in members if one is not None and one.role is not Role.MASTER), Role.MASTER
+            (member.role for member in members if member is not None and member.role is not Role.MASTER),
+            Role.MASTER,
         )
 
     def _put(self, cluster_id: str, record: Membership) -> None:

@@ -1,4 +1,4 @@
-"""The registrations that last, as last read from the store, and the fields of instances that show them."""
+"""Caches the active registrations (downtimes, promotion rules and so on) and applies them to instances."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ __all__ = ["CurrentRegistrations", "detected_rules"]
 
 
 def detected_rules(instances: Iterable[Instance], lasting_seconds: float) -> tuple[CandidateRule, ...]:
-    """Promotion rules that a query of the configuration returned, as if registered at each poll."""
+    """Return the promotion rules found by the configured query, as if they were registered at each poll."""
     return tuple(
         CandidateRule(
             key=instance.key,
@@ -40,29 +40,29 @@ class CurrentRegistrations:
     maintenances: tuple[Maintenance, ...] = ()
     unresolves: tuple[HostnameUnresolve, ...] = ()
     durability: Mapping[str, Records] = field(default_factory=dict)
-    """By cluster id."""
+    """The durability records, keyed by cluster id."""
     incomplete: frozenset[InstanceKey] = frozenset()
-    """Servers with an incomplete copy."""
+    """Servers whose data copy is incomplete."""
     unclonable: frozenset[InstanceKey] = frozenset()
     """Servers on which CLONE would leave tables empty."""
     backends: frozenset[InstanceKey] = frozenset()
-    """The server that holds the store, if it is watched."""
+    """The server that hosts the store, if it is monitored."""
 
     @classmethod
     async def read(cls, store: RegistrationStore, now: str) -> CurrentRegistrations:
-        """Raises StoreError."""
+        """Read the active registrations from the store. Raises StoreError."""
         rules, downtimes, maintenances, unresolves = await asyncio.gather(
             store.candidates(now), store.downtimes(now), store.maintenances(now), store.unresolves(now)
         )
         return cls(rules=rules, downtimes=downtimes, maintenances=maintenances, unresolves=unresolves)
 
     def apply(self, inventory: Inventory, now: str) -> None:
-        """Show on each instance what lasts at ``now``; what has ended since it was read is not shown."""
-        resolve = inventory.names.resolve  # a registration under another name of the server counts too
+        """Set the registration fields of each instance, ignoring registrations that have expired."""
+        resolve = inventory.names.resolve  # a server may be registered under any of its names
         rules = {resolve(rule.key): rule.promotion_rule for rule in self.rules if rule.expires_at > now}
-        downtimes = {resolve(one.key): one for one in self.downtimes if one.ends_at > now}
-        maintenances = {resolve(one.key): one for one in self.maintenances if one.ends_at > now}
-        names = {one.hostname: one.unresolved_hostname for one in self.unresolves if one.expires_at > now}
+        downtimes = {resolve(entry.key): entry for entry in self.downtimes if entry.ends_at > now}
+        maintenances = {resolve(entry.key): entry for entry in self.maintenances if entry.ends_at > now}
+        names = {row.hostname: row.unresolved_hostname for row in self.unresolves if row.expires_at > now}
         inventory.claim_names({unresolved: host for host, unresolved in names.items()})
         records = self._durability_of_masters(inventory)
         incomplete, unclonable = set(map(resolve, self.incomplete)), set(map(resolve, self.unclonable))
@@ -73,9 +73,9 @@ class CurrentRegistrations:
         for key in keys & inventory.instances.keys():
             instance, maintenance = inventory.instances[key], maintenances.get(key)
             wanted = {
-                # a rule that a query returns goes before a registered one
-                **_rule(instance.detected_promotion_rule or rules.get(key, "neutral")),
-                **_downtime(downtimes.get(key)),
+                # a detected rule takes precedence over a registered rule
+                **_rule_fields(instance.detected_promotion_rule or rules.get(key, "neutral")),
+                **_downtime_fields(downtimes.get(key)),
                 "maintenance": f"{maintenance.owner}: {maintenance.reason}" if maintenance else "",
                 "holds_backend": key in self.backends,
                 "has_incomplete_copy": key in incomplete,
@@ -83,9 +83,9 @@ class CurrentRegistrations:
                 "unresolved_hostname": names.get(key.hostname, ""),
                 "durability": records.get(key, NO_RECORD),
             }
-            has_begun = instance.downtimed_at is not None  # the store does not keep that
+            has_begun = instance.downtimed_at is not None  # this field is not stored
             if _differs(instance, wanted) or has_begun != (key in downtimes):
-                began = _began(downtimes[key]) if key in downtimes else None
+                began = _downtime_start(downtimes[key]) if key in downtimes else None
                 inventory.set_registered(key, **wanted, downtimed_at=began)
 
     def _durability_of_masters(self, inventory: Inventory) -> Records:
@@ -102,11 +102,11 @@ def _differs(instance: Instance, wanted: Mapping[str, object]) -> bool:
     return any(getattr(instance, name) != value for name, value in wanted.items())
 
 
-def _rule(rule: str) -> dict[str, object]:
+def _rule_fields(rule: str) -> dict[str, object]:
     return {"promotion_rule": rule, "is_candidate": rule in ("must", "prefer")}
 
 
-def _downtime(downtime: Downtime | None) -> dict[str, object]:
+def _downtime_fields(downtime: Downtime | None) -> dict[str, object]:
     return {
         "is_downtimed": downtime is not None,
         "downtime_reason": downtime.reason if downtime else "",
@@ -115,6 +115,6 @@ def _downtime(downtime: Downtime | None) -> dict[str, object]:
     }
 
 
-def _began(downtime: Downtime) -> float:
-    """On the clock of the inventory."""
+def _downtime_start(downtime: Downtime) -> float:
+    """Return the start of the downtime on the inventory's monotonic clock."""
     return time.monotonic() + seconds_until(downtime.begins_at)

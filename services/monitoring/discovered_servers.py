@@ -1,7 +1,7 @@
-"""In raft: the query for servers that a member has discovered and that are not agreed on, and its answer.
+"""The raft query that asks a member for the servers it has discovered but that are not yet in the log.
 
-Only the acting member can propose servers for the log. Without this query, a server that was registered with
-another member, or that only that one has discovered, would be polled by that member alone.
+Only the leader can propose servers. Without this query, a server that was registered with or discovered by a
+follower would be polled by that follower alone.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ __all__ = ["DISCOVERED_QUERY", "decode_discovered", "encode_discovered"]
 
 DISCOVERED_QUERY = json.dumps({"ask": "found"}).encode()
 
-_CHARACTERS_MAX = 12_000  # limit of an answer; what does not fit follows in the next one
+_CHARACTERS_MAX = 12_000  # size limit of a reply; remaining servers go in the next reply
 _HOST_MAX = 255
 _PORT_MAX = 65535
 
 
 def encode_discovered(keys: Iterable[InstanceKey]) -> bytes:
-    """As many of them as fit."""
+    """Encode as many servers as fit in one reply."""
     servers: list[list[str | int]] = []
     room = _CHARACTERS_MAX
     for key in sorted(keys):
@@ -33,13 +33,13 @@ def encode_discovered(keys: Iterable[InstanceKey]) -> bytes:
 
 
 def decode_discovered(answer: bytes) -> tuple[InstanceKey, ...]:
-    """Raises ValueError if it is no such answer."""
+    """Decode the servers in a reply. Raises ValueError if the reply is malformed."""
     servers = json.loads(answer)
-    return tuple(_key(one) for one in (servers if isinstance(servers, list) else [servers]))
+    return tuple(_parse_key(server) for server in (servers if isinstance(servers, list) else [servers]))
 
 
-def _key(server: object) -> InstanceKey:
+def _parse_key(server: object) -> InstanceKey:
     match server:
         case [str(host), int(port)] if 0 < len(host) <= _HOST_MAX and 0 < port <= _PORT_MAX:
             return InstanceKey(host, port)
-    raise ValueError(f"not a server: {str(server)[:60]}")
+    raise ValueError(f"invalid server address: {str(server)[:60]}")

@@ -1,6 +1,6 @@
 """Finds signs that a dead master was already replaced before orchestray was started.
 
-A server that replaced it has its transactions, but does not replicate from it.
+A replacement has the dead master's transactions but does not replicate from it.
 """
 
 from __future__ import annotations
@@ -14,49 +14,49 @@ from services.model.topology.tree import Cluster, Topology
 
 __all__ = ["origins_of", "possible_successors"]
 
-_NAMED_AT_MOST = 5
-_NO_UUID = "No"  # the API's word for the UUID of a source that has none (MariaDB)
+_MAX_LISTED = 5
+_NO_UUID = "No"  # the API's value for a source without a UUID (MariaDB)
 
 
 def origins_of(instances: Iterable[Instance]) -> dict[str, list[InstanceKey]]:
-    """By mark of a server, as in GTID sets: the instances that have transactions of it."""
-    found: defaultdict[str, list[InstanceKey]] = defaultdict(list)
+    """Map each GTID origin to the instances that have executed transactions from that origin."""
+    holders: defaultdict[str, list[InstanceKey]] = defaultdict(list)
     for instance in instances:
-        for mark in set(_marks(instance)):
-            found[mark].append(instance.key)
-    return dict(found)
+        for origin in set(_gtid_origins(instance)):
+            holders[origin].append(instance.key)
+    return dict(holders)
 
 
 def possible_successors(
     cluster: Cluster, topology: Topology, origins: Mapping[str, Iterable[InstanceKey]]
 ) -> tuple[InstanceKey, ...]:
-    """Servers outside the cluster that have transactions of its master and do not replicate from it.
+    """Return servers outside the cluster that have its master's transactions but do not replicate from it.
 
-    ``origins`` are those of all instances, and may be a little older. MariaDB identifies servers by
-    ``server_id`` only. Unrelated clusters that use the same one are reported as well.
+    ``origins`` covers all instances and may be slightly stale. MariaDB identifies servers only by
+    ``server_id``, so unrelated clusters that use the same id are also reported.
     """
     master = cluster.master_key
-    marks = {mark for replica in topology.replicas_of(master) for mark in _marks_of_source(replica)}
-    others = {key for mark in marks for key in origins.get(mark, ())}.difference(cluster.instance_keys)
+    wanted = {origin for replica in topology.replicas_of(master) for origin in _source_origins(replica)}
+    others = {key for origin in wanted for key in origins.get(origin, ())}.difference(cluster.instance_keys)
     known = (topology.instances[key] for key in sorted(others) if key in topology.instances)
-    found = [
+    successors = [
         instance.key
         for instance in known
         if master not in {instance.master_key, *(channel.master_key for channel in instance.channels)}
     ]
-    return tuple(found[:_NAMED_AT_MOST])
+    return tuple(successors[:_MAX_LISTED])
 
 
-def _marks_of_source(replica: Instance) -> Iterable[str]:
-    """What identifies the transactions of its source in GTID sets."""
+def _source_origins(replica: Instance) -> Iterable[str]:
+    """Return the GTID origins that identify transactions from the replica's source."""
     if replica.is_mariadb:
         number = str(replica.master_server_id)
-        return [mark for mark in _marks(replica) if mark.partition("-")[2] == number]
+        return [origin for origin in _gtid_origins(replica) if origin.partition("-")[2] == number]
     return [replica.master_uuid] if replica.master_uuid not in ("", _NO_UUID) else []
 
 
-def _marks(instance: Instance) -> Iterable[str]:
-    """The origins of all its transactions: UUIDs on MySQL, ``domain-server_id`` on MariaDB."""
+def _gtid_origins(instance: Instance) -> Iterable[str]:
+    """Return the origins in a server's executed GTID set: UUIDs on MySQL, ``domain-server_id`` on MariaDB."""
     parts = (part.strip() for part in instance.executed.split(","))
     if instance.is_mariadb:
         return [part.rpartition("-")[0] for part in parts if part]

@@ -1,4 +1,4 @@
-"""Finds clusters that have had no known server for long, so that their identity and alias can be removed."""
+"""Finds clusters that have long had no known servers, so that their identity and alias can be removed."""
 
 from __future__ import annotations
 
@@ -13,20 +13,22 @@ __all__ = ["EmptyClusters"]
 
 @dataclass(slots=True)
 class EmptyClusters:
-    """Remembers since when each cluster is empty; `reset` while the node does not act."""
+    """Tracks how long each cluster has been empty. Call `reset` while this node is not the leader."""
 
     _since: dict[str, float] = field(default_factory=dict)
 
     def over(
         self, records: Iterable[ClusterRecord], topology: Topology, now: float, seconds: float
     ) -> tuple[ClusterRecord, ...]:
-        """Those that have had no server for so long. Servers of a fragment count for its cluster."""
+        """Return the clusters that have been empty for ``seconds``. Fragments count as members."""
         has_servers = {instance.cluster_id for instance in topology.instances.values()}
         empty = [
-            one for one in records if one.id not in has_servers and one.master_key not in topology.instances
+            record
+            for record in records
+            if record.id not in has_servers and record.master_key not in topology.instances
         ]
-        self._since = {one.id: self._since.get(one.id, now) for one in empty}
-        return tuple(one for one in empty if now - self._since[one.id] >= seconds)
+        self._since = {record.id: self._since.get(record.id, now) for record in empty}
+        return tuple(record for record in empty if now - self._since[record.id] >= seconds)
 
     def reset(self) -> None:
         self._since.clear()

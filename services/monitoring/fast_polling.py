@@ -1,4 +1,4 @@
-"""Which servers are polled each second, whatever the poll interval, because it is not clear what is wrong."""
+"""Selects the servers to poll every second, regardless of the poll interval, while a diagnosis is unclear."""
 
 from __future__ import annotations
 
@@ -11,33 +11,33 @@ from services.monitoring.inventory import Inventory
 
 __all__ = ["UndecidedServers"]
 
-_SECONDS = 60.0
-"""A problem that has lasted for so long is followed by the regular polls."""
+_FAST_POLL_SECONDS = 60.0
+"""How long a problem is polled at the fast rate before regular polling resumes."""
 _FINDINGS_MAX = 25
-"""The same for all but the latest ones, so that a mass failure does not overload the node."""
+"""Only this many of the newest findings get fast polls, so that a mass failure cannot overload the node."""
 
 
 class UndecidedServers:
-    """Remembers since when each server has had its problem."""
+    """Tracks when each server's problem was first seen."""
 
     def __init__(self) -> None:
         self._since: dict[tuple[InstanceKey, AnalysisCode], float] = {}
 
     def at(self, inventory: Inventory, now: float) -> set[InstanceKey]:
-        """Those with an undecided finding in the last analysis, and their replicas.
+        """Return the servers with an inconclusive finding in the last analysis, and their replicas.
 
-        Not in a cluster that is being recovered: more polls would be in the way.
+        Clusters that are being recovered are skipped, because extra polls would interfere.
         """
         undecided = [
             (finding.analyzed_instance_key, finding.analysis)
-            for found in inventory.last_findings.found.values()
-            if not any(one.actionable for one in found)
-            for finding in found
+            for findings in inventory.last_findings.found.values()
+            if not any(finding.actionable for finding in findings)
+            for finding in findings
             if finding.emergency is not Emergency.NONE or finding.recovery is not RecoveryKind.NONE
         ]
-        self._since = {one: self._since.get(one, now) for one in undecided}
+        self._since = {problem: self._since.get(problem, now) for problem in undecided}
         latest = nlargest(_FINDINGS_MAX, self._since.items(), key=itemgetter(1))
-        keys = {key for (key, _), since in latest if now - since < _SECONDS}
+        keys = {key for (key, _), since in latest if now - since < _FAST_POLL_SECONDS}
         topology = inventory.topology(now)
         return (
             inventory.semi_sync.undecided(now)

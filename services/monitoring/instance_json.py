@@ -1,6 +1,6 @@
-"""An Instance as JSON text for the store, and back.
+"""Serializes an Instance to and from JSON for the store.
 
-Unknown and missing fields are no error: another version of orchestray may have written the text.
+Unknown and missing fields are tolerated, because another version of orchestray may have written the JSON.
 """
 
 from __future__ import annotations
@@ -21,26 +21,26 @@ __all__ = ["instance_from_json", "instance_to_json", "lasting_facts"]
 
 _NOT_STORED = frozenset(
     {
-        # derived for each snapshot, or times of a clock that ends with the process
+        # derived for each snapshot, or timestamps that are valid only within this process
         "cluster_name", "cluster_id", "replication_depth", "is_co_master", "ancestry_uuid", "gtid_errant",
         "is_last_check_valid", "is_up_to_date", "is_recently_checked", "problems",
         "is_distant", "contact_at", "detached_at", "former_master_key",
         "checked_at", "seen_at", "last_check_outcome", "last_check_error",
         "binlog_coordinates_stale_seconds", "lacking_privileges", "missing_grant", "downtimed_at",
         "last_check_errno", "refused_connections", "is_refusing_connections", "commit_wait",
-        "membership",  # stored by cluster
+        "membership",  # stored per cluster
         "holds_backend",  # differs between nodes
     }
 )  # fmt: skip
 _STORED = tuple(field.name for field in fields(Instance) if field.name not in _NOT_STORED)
 _DEFAULTS = Instance(key=InstanceKey("", 0))
 
-_MOVING = MOVING_FIELDS | {"channels", "last_discovery_latency_ns", "last_seen_timestamp"} | _NOT_STORED
+_VOLATILE = MOVING_FIELDS | {"channels", "last_discovery_latency_ns", "last_seen_timestamp"} | _NOT_STORED
 
 lasting_facts: Callable[[Instance], tuple[Any, ...]] = attrgetter(
-    *(field.name for field in fields(Instance) if field.name not in _MOVING)
+    *(field.name for field in fields(Instance) if field.name not in _VOLATILE)
 )
-"""All that is stored, except what changes while a server merely works."""
+"""Returns the stored fields of an instance, except those that change constantly in normal operation."""
 
 
 _stored = attrgetter(*_STORED)
@@ -48,19 +48,19 @@ _STORED_DEFAULTS = _stored(_DEFAULTS)
 
 
 def instance_to_json(instance: Instance) -> str:
-    """Without the fields that have their defaults."""
+    """Serialize an instance, omitting the fields that have default values."""
     values = zip(_STORED, _stored(instance), _STORED_DEFAULTS, strict=True)
     others = {name: value for name, value, default in values if value is not default and value != default}
     return json.dumps(msgspec.to_builtins(others), separators=(",", ":"))
 
 
 def instance_from_json(text: str) -> Instance:
-    """Raises ValueError for a text that is no instance."""
+    """Deserialize an instance. Raises ValueError if the JSON does not describe one."""
     values = json.loads(text)
     if not isinstance(values, dict) or "key" not in values:
-        raise ValueError("not an instance")
+        raise ValueError("invalid instance JSON")
     stored = {name: value for name, value in values.items() if name not in _NOT_STORED}
     try:
         return msgspec.convert(stored, Instance, strict=False)
     except msgspec.ValidationError as error:
-        raise ValueError(f"not an instance: {error}") from None
+        raise ValueError(f"invalid instance JSON: {error}") from None

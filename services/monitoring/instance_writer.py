@@ -1,4 +1,4 @@
-"""Writes to the store what polls read, without a poll waiting for it."""
+"""Writes poll results to the store in the background, so that polls never wait for the store."""
 
 from __future__ import annotations
 
@@ -12,22 +12,22 @@ from services.store.write_behind import WriteBehind
 
 __all__ = ["InstanceWriter"]
 
-_GATHER_SECONDS = 1.0
+_BATCH_SECONDS = 1.0
 _RENEW_SECONDS = 60.0
-"""Fields that always move (positions, GTID sets, lag) are written so often; all others, when they change."""
+"""The write interval for volatile fields (positions, GTID sets, lag). Others are written on change."""
 
 
 class InstanceWriter:
-    """``on_write`` is called as by `WriteBehind`. In raft only servers that are in the store are written."""
+    """Queues instance writes. ``on_write`` goes to `WriteBehind`. With raft, rows are updated, not added."""
 
     def __init__(
         self, store: InstanceStore, on_write: Callable[[int, float, float], None], *, in_raft: bool
     ) -> None:
         save = store.update_many if in_raft else store.upsert_many
-        self._behind = WriteBehind(save, pause_seconds=_GATHER_SECONDS)
+        self._behind = WriteBehind(save, pause_seconds=_BATCH_SECONDS)
         self._behind.on_write = on_write
         self._written: dict[InstanceKey, tuple[int, float]] = {}
-        """The hash of what lasts, and when it was seen."""
+        """The hash of each instance's stable fields and its ``seen_at``, as of the last write."""
 
     @property
     def last_error(self) -> str:
@@ -40,9 +40,9 @@ class InstanceWriter:
         await self._behind.close()
 
     def put(self, instance: Instance) -> None:
-        """Have it written, unless the store has all that matters of it."""
+        """Queue a write if the instance's stable fields have changed or its stored row is stale."""
         facts, (written, _) = hash(lasting_facts(instance)), self._written.get(instance.key, (None, 0.0))
-        if facts != written or self._is_old(instance):
+        if facts != written or self._is_stale(instance):
             self._written[instance.key] = facts, instance.seen_at
             self._behind.put(
                 KnownInstance(
@@ -54,11 +54,11 @@ class InstanceWriter:
             )
 
     def renew(self, instance: Instance) -> None:
-        """Have it written if that was long ago. Only fields that always move have changed."""
-        if self._is_old(instance):
+        """Queue a write if the stored row is stale. Use this when only volatile fields have changed."""
+        if self._is_stale(instance):
             self.put(instance)
 
-    def _is_old(self, instance: Instance) -> bool:
+    def _is_stale(self, instance: Instance) -> bool:
         _, at = self._written.get(instance.key, (0, 0.0))
         return not at or instance.seen_at - at >= _RENEW_SECONDS
 
@@ -67,5 +67,5 @@ class InstanceWriter:
         self._behind.discard(key)
 
     def write_all_again(self) -> None:
-        """The store has lost what was written."""
+        """Mark all instances as unsaved, because the store has lost data."""
         self._written.clear()

@@ -1,6 +1,6 @@
-"""Every known server, the clusters derived from them, and what a report changes.
+"""The inventory of all known servers and their clusters, updated from probe reports.
 
-Each report costs as much as it changes, however many servers are known.
+The cost of merging a report depends on how much it changes, not on the number of known servers.
 """
 
 from __future__ import annotations
@@ -38,28 +38,28 @@ from services.planning.semi_sync.commit_holders import after_promotion
 __all__ = ["Inventory"]
 
 _IGNORED_SECONDS = 60.0
-"""A server that replicates as an ignored user is polled again after so long, if it is discovered again."""
-_READER_SECONDS = 300.0
-"""The same for an address at which a listed replica has no server."""
+"""The delay before a server with an ignored replication user can be rediscovered and polled again."""
+_BINLOG_READER_SECONDS = 300.0
+"""The delay before rediscovering a binlog reader, which is listed as a replica but is not a server."""
 _ORIGINS_SECONDS = 10.0
-_FORGOTTEN_POLLS = 3  # a forgotten server is not discovered again for so many poll intervals
+_FORGOTTEN_POLLS = 3  # poll intervals before a forgotten server can be rediscovered
 
 
 class Inventory(NamedInstances):
-    """Belongs to one event loop. Times are seconds of one monotonic clock, which the caller reads."""
+    """Holds the known servers. Use it from one event loop, with times in seconds on one monotonic clock."""
 
     def __init__(self, policy: InventoryPolicy) -> None:
-        super().__init__(policy, self._is_judged)
+        super().__init__(policy, self._should_analyze)
         self._forgotten: dict[InstanceKey, float] = {}
-        self._unsettled: dict[InstanceKey, bool] = {}
+        self._awaiting_lookup: dict[InstanceKey, bool] = {}
         self._deposed: frozenset[InstanceKey] = frozenset()
         self.evidence = DeathEvidence(self._instances)
         self.semi_sync = SemiSyncTracker(self._known, self._absent_seconds)
         self.memberships = MembershipTracker(self._known, lambda: self._identities)
         self._origins: tuple[float, Mapping[str, Collection[InstanceKey]]] = (0.0, {})
-        """Until when they count, and the origins of transactions."""
+        """The cache of transaction origins, as (expiry time, origins)."""
 
-    # what is known
+    # queries
 
     @property
     def instances(self) -> Mapping[InstanceKey, Instance]:
@@ -67,29 +67,28 @@ class Inventory(NamedInstances):
 
     @property
     def watched(self) -> tuple[InstanceKey, ...]:
-        """Servers that are polled. One that a filter has left out since it was added is shown as it was."""
+        """Return the servers to poll. Servers excluded by a later filter keep their last known state."""
         return tuple(key for key in self._instances if not self.policy.ignores_host(key))
 
     @property
     def registered(self) -> Collection[InstanceKey]:
-        """Servers on which something shows that is registered."""
+        """Return the servers that have a registration, such as a downtime or a promotion rule."""
         return self._known.registered
 
     def topology(self, now: float) -> Topology:
-        """The clusters as of ``now``."""
         return self._known.topology.at(now)
 
     @property
     def changed_instances(self) -> ChangeLog[InstanceKey]:
-        """Those that have changed in `topology`."""
+        """Return the log of instances that have changed in `topology`."""
         return self._known.topology.instances
 
     def analysis(self, now: float) -> tuple[ReplicationAnalysis, ...]:
-        """What is wrong, judged on the clusters as of ``now``."""
+        """Return the problems found in all clusters as of ``now``."""
         return self.findings(now).all
 
     def findings(self, now: float) -> LiveAnalysis:
-        """The same by cluster. The result is brought up to date by each call."""
+        """Update the analysis and return its findings, grouped by cluster."""
         evidence = self.evidence
         self.memberships.update(now)
         self._known.analysis.update(
@@ -99,38 +98,38 @@ class Inventory(NamedInstances):
 
     @property
     def last_findings(self) -> LiveAnalysis:
-        """The same as of the last call of `findings`."""
+        """Return the result of the last call to `findings`, without updating it."""
         return self._known.analysis
 
     def transaction_origins(self, now: float) -> Mapping[str, Collection[InstanceKey]]:
-        """As `origins_of` gives it for all servers; computed again after a while."""
+        """Return the instances that hold transactions from each GTID origin. The result is cached briefly."""
         until, origins = self._origins
         if now >= until:
             origins = origins_of(self._instances.values())
             self._origins = now + _ORIGINS_SECONDS, origins
         return origins
 
-    def _is_judged(self, key: InstanceKey) -> bool:
-        """Only servers on which a probe has reported are analysed, not those polled once on request."""
+    def _should_analyze(self, key: InstanceKey) -> bool:
+        """Return whether to analyze a server. This requires a probe report, not just an on-demand poll."""
         return self.polls.has_report(key) and not self.policy.ignores_host(key)
 
     def _absent_seconds(self, master: InstanceKey, now: float) -> float:
-        # Not brought up to date for each master: that would double the cost of merging reports.
+        # Prefer the last snapshot: refreshing it for each master would double the cost of merging reports.
         cluster = self._known.topology.last.cluster_of(master) or self.topology(now).cluster_of(master)
         return self.policy.absent_seconds(cluster.name, cluster.alias) if cluster is not None else 0.0
 
     def identity(self, cluster_id: str) -> ClusterIdentity | None:
         return self._identities.get(cluster_id)
 
-    # what changes it
+    # updates
 
     def add(self, key: InstanceKey, now: float, *, explicit: bool = False) -> bool:
-        """Watch a server. False if it is known, filtered out or was forgotten a moment ago.
+        """Start monitoring a server. Return False if it is already known, filtered out or recently forgotten.
 
-        One that is named ``explicit``-ly, as a seed or in a request, is added even if it was just forgotten.
+        Set ``explicit`` for a seed or a user request, to add the server even if it was recently forgotten.
         """
         if not self._names.is_settled(key):
-            self._unsettled[key] = explicit or self._unsettled.get(key, False)
+            self._awaiting_lookup[key] = explicit or self._awaiting_lookup.get(key, False)
             return False
         given, key = key, self._names.resolve(key)
         if key in self._instances or not key.names_a_server:
@@ -153,8 +152,8 @@ class Inventory(NamedInstances):
             is_own_name = self._names.resolve(instance.key) == instance.key
             if instance.key not in self._instances and is_own_name:
                 self.polls.add(instance.key, now)
-                # The stored times are of another process's clock.
-                departures = tuple(replace(one, since=now) for one in instance.departures)
+                # The stored times come from another process's clock.
+                departures = tuple(replace(departure, since=now) for departure in instance.departures)
                 self._set(replace(instance, departures=departures) if departures else instance)
 
     def forget(self, keys: Collection[InstanceKey], now: float) -> None:
@@ -164,31 +163,31 @@ class Inventory(NamedInstances):
             self._forgotten[key] = until
 
     def host_resolved(self, host: str, name: str | None, now: float) -> frozenset[InstanceKey]:
-        """A look-up has ended (see `NameTable.resolved_name`). Returns servers that are known from now on."""
+        """Apply a host name lookup (see `NameTable.resolved_name`), and return the servers that it added."""
         before = self._names.host_name(host)
         self._names.resolved_name(host, name, now)
         after = self._names.host_name(host)
-        waiting = {key: explicit for key, explicit in self._unsettled.items() if key.hostname == host}
+        waiting = {key: explicit for key, explicit in self._awaiting_lookup.items() if key.hostname == host}
         for key in waiting:
-            del self._unsettled[key]
+            del self._awaiting_lookup[key]
         if after != before:
-            self._show_names_of({host, before, after})
-        for key in [one for one in self._instances if one.hostname == host]:
+            self._refresh_names({host, before, after})
+        for key in [known for known in self._instances if known.hostname == host]:
             own = self._names.resolve(key)
             if own != key and not self._is_deposed(key) and not self.policy.ignores_host(own):
-                self._move(key, own, now)  # it was added while the name did not resolve
+                self._rename(key, own, now)  # the server was added while its name did not resolve
                 self._renames.append((key, own))
         new = [key for key, explicit in waiting.items() if self.add(key, now, explicit=explicit)]
         return frozenset(map(self._names.resolve, new))
 
     def set_identities(self, identities: Iterable[ClusterIdentity]) -> None:
         self._identities = {identity.id: identity for identity in identities}
-        self._deposed = frozenset(key for one in self._identities.values() for key in one.deposed)
+        self._deposed = frozenset(key for identity in self._identities.values() for key in identity.deposed)
         self._known.topology.set_identities(self._identities.values())
         self.memberships.identities_changed()
 
     def promoted(self, successor: InstanceKey, failed: InstanceKey) -> None:
-        """Show it as a master, although its last poll, from before the promotion, says otherwise."""
+        """Mark the successor as a master, overriding its last poll, which predates the promotion."""
         known = self._instances.get(successor)
         if known is not None and known.master_key == failed:
             old = self._instances.get(failed)
@@ -197,21 +196,23 @@ class Inventory(NamedInstances):
     def read(
         self, reports: Iterable[tuple[InstanceKey, Report]], *, now: float, utc: str
     ) -> tuple[Changes, tuple[InstanceKey, ...]]:
-        """Merge what a probe has sent. Also returns the servers that it has to report whole."""
-        self._look_again_for_forgotten(now)
+        """Merge a probe's reports. Return the changes, and the servers for which a full report is needed."""
+        self._expire_forgotten(now)
         read = self._reports.read(reports)
         changes = self.observe(read.whole, now=now, utc=utc)
         moved = (self._merge_difference(key, report, now, utc) for key, report in read.differences)
-        changes = replace(changes, moved=tuple(one for one in moved if one is not None))
+        changes = replace(changes, moved=tuple(instance for instance in moved if instance is not None))
         return self.semi_sync.settle(changes, now), read.lacking
 
-    def _look_again_for_forgotten(self, now: float) -> None:
-        """Servers that link to one that may be discovered again have nothing new: they report whole."""
-        over = {key for key, end in self._forgotten.items() if end <= now}
-        if over:
-            self._forgotten = {key: end for key, end in self._forgotten.items() if key not in over}
+    def _expire_forgotten(self, now: float) -> None:
+        """Let forgotten servers be rediscovered after the delay: request full reports of their neighbors."""
+        expired = {key for key, end in self._forgotten.items() if end <= now}
+        if expired:
+            self._forgotten = {key: end for key, end in self._forgotten.items() if key not in expired}
             self._reports.forget(
-                one.key for one in self._instances.values() if not over.isdisjoint(self._linked(one))
+                instance.key
+                for instance in self._instances.values()
+                if not expired.isdisjoint(self._linked_servers(instance))
             )
 
     def _merge_difference(
@@ -221,50 +222,50 @@ class Inventory(NamedInstances):
         if known is None:
             return None
         merged = merge_difference(known, report, now=now, utc=utc)
-        if report.changes and not self._names.is_empty:  # channels name their sources
+        if report.changes and not self._names.is_empty:  # channels contain source names to resolve
             merged = with_known_names(merged, self._names)
         self._known.put(merged)
         self.semi_sync.moved(merged)
-        self._has_reported(key, now)
+        self._record_report(key, now)
         return merged if merged.last_check_outcome is CheckOutcome.OK else None
 
-    def _has_reported(self, key: InstanceKey, now: float) -> None:
+    def _record_report(self, key: InstanceKey, now: float) -> None:
         if not self.polls.has_report(key) or key in self._deposed:
-            # Its problems count from now on. Of a deposed one they depend on its successor, too.
+            # The first report enables analysis. A deposed master's findings also depend on its successor.
             self._known.analysis.again(key)
         self.polls.report(key, now)
 
     def observe(self, observations: Collection[Observation], *, now: float, utc: str) -> Changes:
-        """Merge whole reports of probes. Those on servers that are not known (any more) are dropped."""
-        readers = {one.key for one in observations if self._is_binlog_reader(one)}
+        """Merge full probe reports, ignoring those for unknown servers."""
+        readers = {seen.key for seen in observations if self._is_binlog_reader(seen)}
         for key in readers:
             self._remove(key)
-            self._forgotten[key] = now + _READER_SECONDS
+            self._forgotten[key] = now + _BINLOG_READER_SECONDS
         changes = self._observe(observations, now, utc)
         if readers:
             changes = replace(changes, dropped=changes.dropped | readers, affects_analysis=True)
-        for key in (one.key for one in observations):
+        for key in (seen.key for seen in observations):
             own = key if key in self._instances else self._names.resolve(key)
             if own in self._instances:
-                self._has_reported(own, now)
+                self._record_report(own, now)
         return changes
 
     def _is_binlog_reader(self, seen: Observation) -> bool:
-        """A tool such as gh-ost registers as a replica, but no server listens at its address."""
+        """Return whether the address is that of a tool like gh-ost, which only registers as a replica."""
         known = self._instances.get(seen.key)
         if seen.outcome is not CheckOutcome.REFUSED or known is None or not is_unread(known):
             return False
         others = self._instances.values()
         return (
             known.last_check_outcome is CheckOutcome.UNKNOWN
-            and any(seen.key in one.replicas for one in others)
-            and all(seen.key != one.master_key for one in others)
+            and any(seen.key in other.replicas for other in others)
+            and all(seen.key != other.master_key for other in others)
         )
 
     def observe_on_request(self, observations: Collection[Observation], *, now: float, utc: str) -> Changes:
-        """As `observe`, for a single poll on request, which does not make a server analysed."""
+        """Merge on-demand polls. Unlike `observe`, this does not enable analysis for the servers."""
         changes = self._observe(observations, now, utc)
-        self._reports.forget(one.key for one in changes.polled)
+        self._reports.forget(instance.key for instance in changes.polled)
         return changes
 
     def _observe(self, observations: Iterable[Observation], now: float, utc: str) -> Changes:
@@ -282,12 +283,12 @@ class Inventory(NamedInstances):
             if known is None:
                 continue
             if seen.own_key is not None and not self._is_deposed(seen.key):
-                seen = self._renamed(seen, seen.own_key, now)
+                seen = self._apply_own_name(seen, seen.own_key, now)
                 known = self._instances[seen.key]
                 renamed.append((reported.key, seen.key))
             if seen.instance is not None and self.policy.ignores_user(seen.instance.replication_user):
                 dropped.add(seen.key)
-                messages += self._ignored(seen.instance, now)
+                messages += self._drop_ignored(seen.instance, now)
                 continue
             merged = self._without_deposed_source(merge(known, seen, now=now, utc=utc))
             failed = self._new_partial_failure(merged)
@@ -319,39 +320,39 @@ class Inventory(NamedInstances):
         return self.semi_sync.settle(changes, now)
 
     def _without_deposed_source(self, instance: Instance) -> Instance:
-        """A promoted server is the master even before its stopped replication channel has been removed."""
+        """Treat a promoted server as the master, even before its stopped replication channel is removed."""
         if instance.master_key not in self._deposed or instance.read_only:
             return instance
-        is_promoted = any(one.master_key == instance.key for one in self._identities.values())
+        is_promoted = any(identity.master_key == instance.key for identity in self._identities.values())
         is_stopped = instance.receiver_state is not ThreadState.RUNNING
         return as_promoted(instance, None) if is_promoted and is_stopped else instance
 
     def _new_partial_failure(self, merged: Instance) -> str:
-        """Each text is reported once, for the first server that has it, until no server has it any more."""
+        """Return a message for a partial poll failure, unless a server already has the same failure."""
         failure = partial_failure(merged)
         return f"{merged.key}: {failure}" if failure and not self._known.has_partial_failure(failure) else ""
 
-    def _ignored(self, instance: Instance, now: float) -> list[tuple[InstanceKey, str]]:
+    def _drop_ignored(self, instance: Instance, now: float) -> list[tuple[InstanceKey, str]]:
         self._remove(instance.key)
         self._forgotten[instance.key] = now + _IGNORED_SECONDS
         message = (
-            f"{instance.key}: replicates as {instance.replication_user}, which "
-            "DiscoveryIgnoreReplicationUsernameFilters leaves out: it is not polled"
+            f"{instance.key}: not polled, because its replication user {instance.replication_user} matches "
+            "DiscoveryIgnoreReplicationUsernameFilters"
         )
         return [(instance.key, message)] if self.policy.logs_ignored_users else []
 
     def _add_linked(self, instance: Instance, now: float) -> set[InstanceKey]:
-        """Add the source and the replicas of a server; returns those that are new."""
-        return {key for key in self._linked(instance) if self.add(key, now)}
+        """Add a server's sources and replicas, and return those that were not yet known."""
+        return {key for key in self._linked_servers(instance) if self.add(key, now)}
 
-    def _linked(self, instance: Instance) -> set[InstanceKey]:
-        below = (*instance.replicas, *instance.replication_group_members)
-        linked = {key for key in below if not self.policy.ignores_replica(key)}
+    def _linked_servers(self, instance: Instance) -> set[InstanceKey]:
+        members = (*instance.replicas, *instance.replication_group_members)
+        linked = {key for key in members if not self.policy.ignores_replica(key)}
         sources = {instance.master_key, *(channel.master_key for channel in instance.channels)}
         return linked | {key for key in sources if not self.policy.ignores_master(key)}
 
     def _neighbours(self, instance: Instance) -> set[InstanceKey]:
-        """Its source and its replicas, except those that are known not to answer."""
+        """Return a server's source and replicas, except those known to be unreachable."""
         near = {*self._known.topology.replicas_of(instance.key), instance.master_key}
         known = (self._instances[key] for key in near if key in self._instances)
         return {other.key for other in known if not other.last_check_outcome.is_silence}

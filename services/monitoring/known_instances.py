@@ -1,4 +1,4 @@
-"""The known instances as they were polled, with what follows from them: kept up to date at each change."""
+"""The last polled state of each instance, with derived data that is updated on every change."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ __all__ = ["KnownInstances"]
 
 
 class KnownInstances:
-    """``is_judged`` is whether problems of a server are reported."""
+    """Holds the instances, their topology and analysis. ``is_judged`` selects the servers to analyze."""
 
     def __init__(
         self, tree: TreePolicy, analysis: AnalysisPolicy, is_judged: Callable[[InstanceKey], bool]
     ) -> None:
-        self._of: dict[InstanceKey, Instance] = {}
-        self.all: Mapping[InstanceKey, Instance] = MappingProxyType(self._of)
-        self.topology = LiveTopology(self._of, tree)
+        self._by_key: dict[InstanceKey, Instance] = {}
+        self.all: Mapping[InstanceKey, Instance] = MappingProxyType(self._by_key)
+        self.topology = LiveTopology(self._by_key, tree)
         self.analysis = LiveAnalysis(self.topology, analysis, is_judged)
         self._registered: set[InstanceKey] = set()
         self._unpolled: set[InstanceKey] = set()
@@ -34,22 +34,22 @@ class KnownInstances:
 
     @property
     def registered(self) -> Set[InstanceKey]:
-        """Those on which something shows that is registered."""
+        """Return the servers that have a registration, such as a downtime or a promotion rule."""
         return self._registered
 
     @property
     def unpolled(self) -> Set[InstanceKey]:
-        """Those of which no poll has ended yet."""
+        """Return the servers whose first poll has not finished."""
         return self._unpolled
 
     def has_partial_failure(self, failure: str) -> bool:
-        """Whether this is what failed in the last poll of any server that succeeded as a whole."""
+        """Return whether this error occurred in any server's last poll that otherwise succeeded."""
         return failure in self._partial_failures
 
     def put(self, instance: Instance) -> None:
         key = instance.key
-        before = self._of.get(key)
-        self._of[key] = instance
+        before = self._by_key.get(key)
+        self._by_key[key] = instance
         self.topology.changed(before, instance)
         if _is_registered(instance):
             self._registered.add(key)
@@ -62,8 +62,8 @@ class KnownInstances:
         self._count_failures("" if before is None else partial_failure(before), partial_failure(instance))
 
     def remove(self, key: InstanceKey) -> Instance | None:
-        """Returns what was known."""
-        before = self._of.pop(key, None)
+        """Remove an instance and return its last state, if it was known."""
+        before = self._by_key.pop(key, None)
         if before is not None:
             self.topology.removed(key)
             self._registered.discard(key)

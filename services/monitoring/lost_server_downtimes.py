@@ -1,8 +1,8 @@
-"""Ends or renews the downtimes of servers that a recovery lost.
+"""Ends or renews the downtimes of servers that were lost in a recovery.
 
-Such a downtime lasts a year and is renewed until the server is back: it replicates within its cluster, or is
-the only master with its cluster's alias. Servers of a fragment, which an earlier failover left below the old
-master, replicate and are lost all the same.
+Such a downtime lasts a year and is renewed until the server is back, meaning that it replicates within its
+cluster or is the only master with the cluster's alias. Servers in a fragment, which an earlier failover left
+attached to the old master, count as lost even though they replicate.
 """
 
 from __future__ import annotations
@@ -22,29 +22,29 @@ __all__ = ["LOST_SECONDS", "DowntimeChanges", "due_changes", "lift_or_renew"]
 
 LOST_SECONDS = 365 * 86400.0
 _RENEW_SECONDS = LOST_SECONDS - 86400.0
-_YOUNGEST_SECONDS = 60.0
+_MIN_AGE_SECONDS = 60.0
 
 
 @dataclass(frozen=True, slots=True)
 class DowntimeChanges:
-    """Downtimes to change now."""
+    """The downtimes that are due to be ended or renewed."""
 
     lifted: tuple[Downtime, ...]
     renewed: tuple[Downtime, ...]
-    """With their new ends."""
+    """The renewed downtimes, with their new end times."""
 
 
 def due_changes(downtimes: Iterable[Downtime], topology: Topology, now: str) -> DowntimeChanges:
-    """Those to lift at ``now``, and those to renew. One that was shorter than a year is not renewed."""
+    """Return the downtimes to end or renew at ``now``. A downtime shorter than a year is never renewed."""
     lifted, renewed = [], []
     for downtime in downtimes:
         if downtime.reason != LOST_IN_RECOVERY:
             continue
         instance = topology.instances.get(downtime.key)
-        is_old = downtime.begins_at <= shifted(now, -_YOUNGEST_SECONDS)
-        if is_old and instance is not None and _is_back(instance, topology):
+        is_old = downtime.begins_at <= shifted(now, -_MIN_AGE_SECONDS)
+        if is_old and instance is not None and _has_returned(instance, topology):
             lifted.append(downtime)
-        elif _lasts(downtime) and downtime.ends_at < shifted(now, _RENEW_SECONDS):
+        elif _is_renewable(downtime) and downtime.ends_at < shifted(now, _RENEW_SECONDS):
             renewed.append(replace(downtime, ends_at=shifted(now, LOST_SECONDS)))
     return DowntimeChanges(tuple(lifted), tuple(renewed))
 
@@ -52,7 +52,7 @@ def due_changes(downtimes: Iterable[Downtime], topology: Topology, now: str) -> 
 async def lift_or_renew(
     downtimes: tuple[Downtime, ...], topology: Topology, store: RegistrationStore, event: ReportEvent
 ) -> tuple[Downtime, ...]:
-    """Lift and renew them in the store; returns all downtimes that last. Raises StoreError."""
+    """End or renew the due downtimes in the store, and return those that remain. Raises StoreError."""
     due = due_changes(downtimes, topology, utc_now())
     for downtime in due.lifted:
         message = f"{downtime.key} is back in its cluster: its downtime has ended"
@@ -64,15 +64,15 @@ async def lift_or_renew(
     return tuple(downtime for downtime in downtimes if downtime not in due.lifted)
 
 
-def _lasts(downtime: Downtime) -> bool:
+def _is_renewable(downtime: Downtime) -> bool:
     return downtime.ends_at >= shifted(downtime.begins_at, LOST_SECONDS)
 
 
-def _is_back(instance: Instance, topology: Topology) -> bool:
+def _has_returned(instance: Instance, topology: Topology) -> bool:
     cluster = topology.cluster_of(instance.key)
     if not instance.is_last_check_valid or cluster is None or cluster.is_fragment:
         return False
     if instance.replication_running:
         return True
-    clusters = Counter(one.alias for one in topology.clusters)
+    clusters = Counter(other.alias for other in topology.clusters)
     return not instance.is_replica and instance.replication_depth == 0 and clusters[cluster.alias] == 1

@@ -1,6 +1,6 @@
-"""The known instances under their own names: one server that is reached under several names is one instance.
+"""Keeps each server under one canonical name, even if it is reachable under several.
 
-What is registered, stored or looked up is shown here; `services.monitoring.inventory` merges what polls find.
+This module applies registrations, stored state and name lookups. The `inventory` module merges poll results.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from services.monitoring.transport.report_exchange import ReportReader
 __all__ = ["NamedInstances"]
 
 _DUPLICATES_SECONDS = 60.0
-"""A restart of a server may make it look like another one, and is no change of its state."""
+"""The cache lifetime for duplicates. A restart can create one without any change in the topology."""
 
 
 class NamedInstances:
-    """``is_judged`` is whether problems of a server are reported."""
+    """The known instances, keyed by canonical name. ``is_judged`` selects the servers to analyze."""
 
     def __init__(self, policy: InventoryPolicy, is_judged: Callable[[InstanceKey], bool]) -> None:
         self._policy = policy
@@ -40,7 +40,7 @@ class NamedInstances:
         self._renames: list[tuple[InstanceKey, InstanceKey]] = []
         self.polls = PollTimes(self._instances, self._known.unpolled, policy)
         self._duplicates: tuple[int, float, tuple[tuple[Instance, ...], ...]] = (-1, 0.0, ())
-        """For which state of the topology they were computed, and until when that counts."""
+        """The cache of possible duplicates, as (topology version, expiry time, groups)."""
 
     @property
     def policy(self) -> InventoryPolicy:
@@ -61,37 +61,37 @@ class NamedInstances:
         return self._names
 
     def possible_duplicates(self, now: float) -> tuple[tuple[Instance, ...], ...]:
-        """Groups of instances that may be one server under several names."""
-        placed, until, groups = self._duplicates
-        if placed != self._known.topology.clusters.number or now >= until:
+        """Return the groups of instances that may be the same server under different names."""
+        version, until, groups = self._duplicates
+        if version != self._known.topology.clusters.number or now >= until:
             groups = possible_duplicates(self._instances.values())
             self._duplicates = self._known.topology.clusters.number, now + _DUPLICATES_SECONDS, groups
         return groups
 
     def take_renames(self) -> tuple[tuple[InstanceKey, InstanceKey], ...]:
-        """Servers that look-ups have renamed since the last call: the name before, and the new one."""
+        """Return the (old name, new name) pairs of the servers that lookups renamed since the last call."""
         renames, self._renames = tuple(self._renames), []
         return renames
 
     def add_name(self, endpoint: InstanceKey, own: InstanceKey, now: float) -> None:
-        """Both names lead to one server: only ``own`` is known from now on, and ``endpoint`` means it."""
+        """Register ``endpoint`` as another name for ``own``, and keep the server only under ``own``."""
         if endpoint != own and endpoint in self._instances:
             self._renames.append((endpoint, own))
-            self._move(endpoint, own, now)
+            self._rename(endpoint, own, now)
             return
         before = self._names.names_of(own)
         self._names.add_name(endpoint, own, now)
         after = self._names.names_of(own)
         if after != before:
-            self._show_names_of({own.hostname, *(name.hostname for name in (endpoint, *before, *after))})
+            self._refresh_names({own.hostname, *(name.hostname for name in (endpoint, *before, *after))})
 
-    def _show_names_of(self, hosts: Set[str]) -> None:
-        """Names of these hosts lead elsewhere, or are new: change the instances that have them."""
-        for instance in [one for one in self._instances.values() if mentions_host(one, hosts)]:
+    def _refresh_names(self, hosts: Set[str]) -> None:
+        """Update the instances that refer to these hosts, whose name mappings are new or have changed."""
+        for instance in [known for known in self._instances.values() if mentions_host(known, hosts)]:
             self._set(instance)
 
     def claim_names(self, names: Mapping[str, str]) -> None:
-        """Registered names, each with its host. One counts once it was seen to lead there."""
+        """Set the registered name-to-host mappings. Each takes effect once it is seen to reach that host."""
         if not names:
             self._names.set_claims({})
             return
@@ -110,13 +110,13 @@ class NamedInstances:
         for instance in list(self._instances.values()):
             self._set(replace(instance, also_known_as=()) if instance.also_known_as else instance)
 
-    def _renamed(self, seen: Observation, own: InstanceKey, now: float) -> Observation:
-        """The report as one on the server's own name. The name that was polled is not known any more."""
-        assert seen.instance is not None, "a server that reports its own name was polled"
-        self._move(seen.key, own, now)
+    def _apply_own_name(self, seen: Observation, own: InstanceKey, now: float) -> Observation:
+        """Rename the polled server to its canonical name, and return the observation under that name."""
+        assert seen.instance is not None, "only a successful poll can report a server's own name"
+        self._rename(seen.key, own, now)
         return replace(seen, key=own, instance=replace(seen.instance, key=own), own_key=None)
 
-    def _move(self, key: InstanceKey, own: InstanceKey, now: float) -> None:
+    def _rename(self, key: InstanceKey, own: InstanceKey, now: float) -> None:
         before = self._instances[key]
         if own not in self._instances:
             self._known.put(with_fields(before, {"key": own}))
@@ -134,12 +134,12 @@ class NamedInstances:
         self._reports.forget((key,))
 
     def _set(self, instance: Instance) -> None:
-        """Change what is known by other means than a report: the next one has to be whole."""
+        """Update an instance from a source other than a report, and require a full report next time."""
         self._reports.forget((instance.key,))
         self._put(instance)
 
     def _put(self, instance: Instance) -> Instance:
-        """Returns it as it is known from now on."""
+        """Normalize, classify and save an instance, and return the saved version."""
         instance = self._without_ignored_replicas(instance)
         if not self._names.is_empty:
             instance = with_known_names(instance, self._names)
@@ -153,7 +153,7 @@ class NamedInstances:
         return instance if len(kept) == len(instance.replicas) else replace(instance, replicas=kept)
 
     def set_registered(self, key: InstanceKey, **registrations: object) -> None:
-        """Set fields of a known server that show what is registered about it."""
+        """Set the registration fields of a known server."""
         known = self._instances.get(key)
         if known is not None:
             shown = with_fields(known, registrations)

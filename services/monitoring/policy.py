@@ -1,4 +1,4 @@
-"""What the inventory takes from the configuration."""
+"""The configuration settings that the inventory uses."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ HostFilter = Callable[[InstanceKey], bool]
 UserFilter = Callable[[str], bool]
 
 MISSED_POLLS = 3
-"""A server without a report for so many poll intervals counts as not polled."""
+"""The number of poll intervals without a report after which a server counts as not polled."""
 _REPORT_DELAY_SECONDS = 1.0  # from the end of a poll until its report is merged
 
 
-def _no_host(_key: InstanceKey) -> bool:
+def _match_no_host(_key: InstanceKey) -> bool:
     return False
 
 
-def _no_user(_user: str) -> bool:
+def _match_no_user(_user: str) -> bool:
     return False
 
 
@@ -39,17 +39,17 @@ class InventoryPolicy:
     analysis: AnalysisPolicy = field(default_factory=AnalysisPolicy)
     classification: ClassificationPolicy = field(default_factory=ClassificationPolicy)
     poll_seconds: float = 5.0
-    ignores_host: HostFilter = _no_host
-    ignores_replica: HostFilter = _no_host
-    ignores_master: HostFilter = _no_host
+    ignores_host: HostFilter = _match_no_host
+    ignores_replica: HostFilter = _match_no_host
+    ignores_master: HostFilter = _match_no_host
     names: NamePolicy = field(default_factory=NamePolicy)
-    ignores_user: UserFilter = _no_user
-    """Servers that replicate as such a user are not kept."""
+    ignores_user: UserFilter = _match_no_user
+    """Matches the replication users whose servers are dropped from the inventory."""
     logs_ignored_users: bool = True
     absent_seconds: Callable[[str, str], float] = _never_absent
-    """``AbsentReplicaSeconds`` of the cluster with this name and alias."""
+    """Returns ``AbsentReplicaSeconds`` for a cluster, given its name and alias."""
 
     @property
     def missed_seconds(self) -> float:
-        """A server without a report for so long counts as not polled."""
+        """Return the time without a report after which a server counts as not polled."""
         return MISSED_POLLS * self.poll_seconds + _REPORT_DELAY_SECONDS

@@ -1,4 +1,4 @@
-"""What one more poll of a server changes, and the messages for operators about it. Pure."""
+"""Pure functions that compare successive polls of a server and describe the changes for operators."""
 
 from __future__ import annotations
 
@@ -19,38 +19,37 @@ __all__ = [
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Changes:
-    """What some reports of probes changed, and what has to be done about it."""
+    """The changes caused by a batch of probe reports, and the follow-up actions that they require."""
 
     discovered: frozenset[InstanceKey] = frozenset()
-    """Servers that were not known before."""
     renamed: tuple[tuple[InstanceKey, InstanceKey], ...] = ()
-    """Servers that have another name from now on: the name before, and the new one."""
+    """Renamed servers, as (old name, new name) pairs."""
     dropped: frozenset[InstanceKey] = frozenset()
-    """Servers that are not polled any more: they replicate as a user that is ignored."""
+    """Servers removed from polling because their replication user is ignored."""
     poll_now: frozenset[InstanceKey] = frozenset()
-    """Source and replicas of servers that have just failed: they may show why."""
+    """The sources and replicas of servers that have just failed. Polling them may reveal the cause."""
     recheck: frozenset[InstanceKey] = frozenset()
     """Servers that need a full poll now, because the semi-sync clients of a master have changed."""
     tracked: tuple[Instance, ...] = ()
     """Masters whose record of acknowledging replicas has changed and must be stored."""
     affects_analysis: bool = False
     polled: tuple[Instance, ...] = ()
-    """Servers that answered, as they are known now."""
+    """The updated state of the servers that were polled successfully."""
     blocked: tuple[Instance, ...] = ()
     """Servers whose polls hang behind commits that wait for a semi-sync replica."""
     moved: tuple[Instance, ...] = ()
-    """Servers that are as they were, but for positions, times and the like."""
+    """Servers on which only volatile fields, such as positions and timestamps, have changed."""
     messages: tuple[tuple[InstanceKey, str], ...] = ()
-    """For operators, each about a server."""
+    """Messages for operators, each paired with the server that it concerns."""
 
     @property
     def has_news(self) -> bool:
-        """Whether there is more than servers that moved."""
+        """Return whether anything other than volatile fields has changed."""
         return self.affects_analysis or bool(self.polled or self.messages or self.dropped or self.renamed)
 
 
 def is_worse(known: Instance, merged: Instance) -> bool:
-    """It has just stopped answering, or its receiver has just stopped: its neighbours are polled at once."""
+    """Return whether the server just became unreachable or its IO thread just stopped."""
     if merged.last_check_outcome.is_silence and not known.last_check_outcome.is_silence:
         return True
     return known.receiver_state is ThreadState.RUNNING and merged.receiver_state is not ThreadState.RUNNING
@@ -67,30 +66,30 @@ def has_changed_state(known: Instance, merged: Instance) -> bool:
     )
 
 
-def _introduction(instance: Instance) -> str:
+def _first_poll_message(instance: Instance) -> str:
     role = f"replica of {instance.master_key}" if instance.master_key.names_a_server else "master"
     access = "read-only" if instance.read_only else "writable"
     return f"{instance.key}: {instance.flavor} {instance.version}, {role}, {access}"
 
 
 def outcome_message(known: Instance, merged: Instance) -> str:
-    """Empty if the last poll ended like the one before."""
+    """Describe a change in the poll outcome. Return an empty string if the outcome is unchanged."""
     if known.last_check_outcome is merged.last_check_outcome:
         return ""
     if merged.last_check_outcome.name != "OK":
         return f"{merged.key}: {merged.last_check_error}"
-    return f"{merged.key}: reachable again" if known.seen_at else _introduction(merged)
+    return f"{merged.key}: reachable again" if known.seen_at else _first_poll_message(merged)
 
 
 def partial_failure(instance: Instance) -> str:
-    """What failed in a poll that succeeded as a whole, such as a query of the configuration."""
+    """Return the error of a poll that otherwise succeeded, such as the failure of a configured query."""
     return instance.last_check_error if instance.last_check_outcome is CheckOutcome.OK else ""
 
 
 def privileges_message(known: Instance, merged: Instance) -> str:
-    """Empty if nothing has changed."""
+    """Describe a change in the account's missing privileges. Return an empty string if there is none."""
     if merged.lacking_privileges == known.lacking_privileges:
         return ""
     if not merged.lacking_privileges:
-        return f"{merged.key}: the account has all privileges now"
+        return f"{merged.key}: the account now has all required privileges"
     return f"{merged.key}: failover may fail: the account lacks {merged.lacking_privileges}"

@@ -1,6 +1,6 @@
-"""When each server was added and last polled, and which servers lack a poll.
+"""Tracks when each server was added and last polled, and finds the servers whose polls are missing.
 
-Times are seconds of the inventory's monotonic clock.
+Times are in seconds on the inventory's monotonic clock.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from services.monitoring.policy import MISSED_POLLS, InventoryPolicy
 __all__ = ["PollTimes"]
 
 _FIRST_POLL_SECONDS = 15.0
-_SOON_SECONDS = 0.5
-_NAMED_AT_MOST = 20
+_AWAITED_CACHE_SECONDS = 0.5
+_MAX_LISTED = 20
 _WATCHED_SECONDS = 600.0
 
 
 class PollTimes:
-    """``instances`` are those of the inventory, as they are at each call, ``unpolled`` those never polled."""
+    """Poll timestamps per server. ``instances`` and ``unpolled`` (never polled) are live inventory views."""
 
     def __init__(
         self,
@@ -34,16 +34,15 @@ class PollTimes:
         self._unpolled = unpolled
         self._instances = instances
         self._added_at: dict[InstanceKey, float] = {}
-        self._reported_at: dict[InstanceKey, float] = {}  # last report of its probe
+        self._reported_at: dict[InstanceKey, float] = {}  # time of the last probe report
         self._awaited_since: dict[InstanceKey, float] = {}
-        self._awaited_by_any: tuple[float, tuple[InstanceKey, ...]] = (0.0, ())
-        """By clusters without an id, and until when that counts."""
+        self._awaited_cache: tuple[float, tuple[InstanceKey, ...]] = (0.0, ())
+        """The cached result of `awaiting_first` for clusters without an id, as (expiry time, servers)."""
 
     def add(self, key: InstanceKey, now: float) -> None:
         self._added_at[key] = now
 
     def report(self, key: InstanceKey, now: float) -> None:
-        """A probe has reported on this server."""
         self._reported_at[key] = now
 
     def remove(self, key: InstanceKey) -> None:
@@ -60,9 +59,9 @@ class PollTimes:
         return key in self._reported_at
 
     def overdue(self, now: float, longest_interval: float) -> tuple[InstanceKey, ...]:
-        """Servers that should be polled, and on which no probe has reported for three poll intervals.
+        """Return the monitored servers for which no probe has reported for three poll intervals.
 
-        ``longest_interval``: seconds between polls of servers that do not answer, at most.
+        ``longest_interval`` is the maximum number of seconds between polls of an unreachable server.
         """
         latest, reports = now - self.policy.missed_seconds, self._reported_at
         late = [key for key, at in reports.items() if at < latest]
@@ -76,34 +75,34 @@ class PollTimes:
             if self._instances[key].last_check_outcome in (CheckOutcome.OK, CheckOutcome.UNKNOWN):
                 return True
             at = reports.get(key, self._added_at.get(key, now))
-            return now - at > MISSED_POLLS * longest_interval  # one that does not answer is polled less often
+            return now - at > MISSED_POLLS * longest_interval  # unreachable servers are polled less often
 
         return tuple(sorted(filter(is_overdue, late)))
 
     def awaiting_first(self, cluster: Cluster, topology: Topology, now: float) -> tuple[InstanceKey, ...]:
-        """Servers that belong to a cluster, or may, and of which no poll has ended yet; the first of them.
+        """Return a limited number of actual or possible cluster members whose first poll has not finished.
 
-        What the store has of them may be old: one of them may have transactions that no other server has.
-        They are awaited for a while from the first call that names them; then they count as unreachable.
+        Their stored state may be stale, and they may hold transactions that no other server has. Each is
+        awaited for a limited time from the first call that returns it, and then counts as unreachable.
         """
         if not self._unpolled:
             self._awaited_since.clear()
             return ()
         if cluster.id:
-            return self._awaited(self._unpolled & self._related(cluster, topology), now)
-        # Its master was never polled, and any server may be its replica. There may be many such clusters.
-        until, awaited = self._awaited_by_any
+            return self._still_awaited(self._unpolled & self._related_servers(cluster, topology), now)
+        # The master was never polled, so any server may be its replica. Cached, as many clusters may ask.
+        until, awaited = self._awaited_cache
         if now >= until:
-            awaited = self._awaited(self._unpolled, now)
-            self._awaited_by_any = now + _SOON_SECONDS, awaited
+            awaited = self._still_awaited(self._unpolled, now)
+            self._awaited_cache = now + _AWAITED_CACHE_SECONDS, awaited
         return awaited
 
-    def _awaited(self, unpolled: Set[InstanceKey], now: float) -> tuple[InstanceKey, ...]:
+    def _still_awaited(self, unpolled: Set[InstanceKey], now: float) -> tuple[InstanceKey, ...]:
         since = self._awaited_since
         awaited = [key for key in unpolled if now - since.setdefault(key, now) < _FIRST_POLL_SECONDS]
-        return tuple(nsmallest(_NAMED_AT_MOST, awaited))
+        return tuple(nsmallest(_MAX_LISTED, awaited))
 
-    def _related(self, cluster: Cluster, topology: Topology) -> set[InstanceKey]:
+    def _related_servers(self, cluster: Cluster, topology: Topology) -> set[InstanceKey]:
         related = {cluster.master_key, *cluster.instance_keys}
         for other in topology.clusters:
             if other.id == cluster.id:  # a fragment left by an earlier failover
@@ -113,9 +112,9 @@ class PollTimes:
         return related
 
     def long_unseen(self, now: float, utc_limit: str, seconds: float) -> tuple[InstanceKey, ...]:
-        """Servers last seen before ``utc_limit``, or never in ``seconds``; all watched for a while here.
+        """Return the servers last seen before ``utc_limit``, or never seen in ``seconds`` of monitoring.
 
-        For a node that was itself away for so long every server is long unseen: it polls them first.
+        This node must have monitored them for a while, or all servers would qualify after a node outage.
         """
 
         def is_unseen(key: InstanceKey, instance: Instance) -> bool:

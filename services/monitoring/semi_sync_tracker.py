@@ -1,4 +1,4 @@
-"""Applies `services.planning.semi_sync.commit_holders` to each poll, and says which servers to poll early."""
+"""Applies `services.planning.semi_sync.commit_holders` to each poll, and selects servers to poll early."""
 
 from __future__ import annotations
 
@@ -24,28 +24,28 @@ __all__ = ["SemiSyncTracker"]
 
 _EARLY_POLLS_SECONDS = 60.0
 _EARLY_CLUSTERS_MAX = 10
-"""The latest ones. After a mass failure, early polls of all would delay the regular ones."""
+"""Only this many recently changed clusters get early polls, so a mass failure cannot delay regular polls."""
 _NEED_POLLS = (DepartureCause.UNREACHABLE, DepartureCause.RELAY_LOG_LOST)
 
 
 class SemiSyncTracker:
-    """``absent_seconds`` gives ``AbsentReplicaSeconds`` for a master at a time."""
+    """Tracks semi-sync replicas. ``absent_seconds`` returns ``AbsentReplicaSeconds`` for a master."""
 
     def __init__(self, known: KnownInstances, absent_seconds: Callable[[InstanceKey, float], float]) -> None:
         self._known = known
         self._absent_seconds = absent_seconds
-        self._touched: dict[InstanceKey, Instance] = {}  # masters, as they were before these reports
+        self._touched: dict[InstanceKey, Instance] = {}  # state of each master before the current reports
         self._unsettled: dict[InstanceKey, float] = {}  # masters, with the time of their last change
 
     def observed(self, before: Instance, after: Instance, now: float) -> None:
-        """Call after a whole report was merged."""
+        """Update the semi-sync state after a full report has been merged."""
         for key in {before.master_key, after.master_key}:
             master = self._known.all.get(key)
             if master is not None and (
                 master.semi_sync_master_enabled
                 or master.semi_sync_master_clients
                 or master.departures
-                or master.durability.is_protected  # the record is stored before the poll that shows it
+                or master.durability.is_protected  # the record is stored before a poll shows the settings
             ):
                 self._touched.setdefault(key, master)
                 if not may_be_out_of_order(before, after):
@@ -54,7 +54,7 @@ class SemiSyncTracker:
             self._touched.setdefault(after.key, before)
 
     def moved(self, instance: Instance) -> None:
-        """Call after a report in which only positions changed."""
+        """Mark the affected masters for an update after a report in which only positions changed."""
         if instance.departures or _has_lapsed(instance):
             self._touched.setdefault(instance.key, instance)
         master = self._known.all.get(instance.master_key)
@@ -62,17 +62,17 @@ class SemiSyncTracker:
             self._touched.setdefault(master.key, master)
 
     def settle(self, changes: Changes, now: float) -> Changes:
-        """Update the masters that the last reports concern, and add the consequences to ``changes``."""
+        """Update the masters affected by the latest reports, and add the results to ``changes``."""
         touched, self._touched = self._touched, {}
         for key, before in touched.items():
             if key in self._known.all:
-                changes = self._settle(before, changes, now)
+                changes = self._update_master(before, changes, now)
         return changes
 
-    def _settle(self, before: Instance, changes: Changes, now: float) -> Changes:
+    def _update_master(self, before: Instance, changes: Changes, now: float) -> Changes:
         key, replicas = before.key, self._replicas(before.key)
         master = self._known.all[key]
-        for replica in replicas:  # it may have failed before semi-sync was enabled
+        for replica in replicas:  # a replica may have failed before semi-sync was enabled
             if replica.last_check_outcome.is_silence and has_lossless_settings(master):
                 master = after_replica_poll(master, replica, replica, now)
         # The position of a master that has lost data does not bound what its replicas acknowledged.
@@ -86,11 +86,15 @@ class SemiSyncTracker:
             and before.seen_at
             and master.semi_sync_master_clients != before.semi_sync_master_clients
         ):
-            changes = replace(changes, recheck=changes.recheck | {one.key for one in replicas})
-        if _tracked(master) == _tracked(before):
+            changes = replace(changes, recheck=changes.recheck | {replica.key for replica in replicas})
+        if _tracked_state(master) == _tracked_state(before):
             return changes
         self._unsettled[key] = now
-        needs_bound = is_up and is_lossless and any(one.since >= master.seen_at for one in master.departures)
+        needs_bound = (
+            is_up
+            and is_lossless
+            and any(departure.since >= master.seen_at for departure in master.departures)
+        )
         return replace(
             changes,
             affects_analysis=True,
@@ -100,30 +104,30 @@ class SemiSyncTracker:
         )
 
     def undecided(self, now: float) -> set[InstanceKey]:
-        """Servers to poll each second, because a failover would be refused until they are polled."""
+        """Return the servers to poll every second, because failover is refused until they are polled."""
         for key, since in tuple(self._unsettled.items()):
             master = self._known.all.get(key)
-            if master is None or now - since > _EARLY_POLLS_SECONDS or not _is_unsettled(master):
+            if master is None or now - since > _EARLY_POLLS_SECONDS or not _needs_early_polls(master):
                 del self._unsettled[key]
         up = [key for key in self._unsettled if self._known.all[key].last_check_outcome is CheckOutcome.OK]
         masters = nlargest(_EARLY_CLUSTERS_MAX, up, key=self._unsettled.__getitem__)
-        replicas = (one for key in masters for one in self._replicas(key))
-        return {*masters, *(one.key for one in replicas if one.last_check_outcome.is_answer)}
+        replicas = (replica for key in masters for replica in self._replicas(key))
+        return {*masters, *(replica.key for replica in replicas if replica.last_check_outcome.is_answer)}
 
     def _replicas(self, key: InstanceKey) -> list[Instance]:
-        return [self._known.all[one] for one in self._known.topology.replicas_of(key)]
+        return [self._known.all[replica_key] for replica_key in self._known.topology.replicas_of(key)]
 
     def _put(self, master: Instance) -> None:
         if master is not self._known.all[master.key]:
             self._known.put(master)
 
 
-def _tracked(master: Instance) -> tuple[object, ...]:
+def _tracked_state(master: Instance) -> tuple[object, ...]:
     return master.departures, master.semi_sync_lapse_end, master.semi_sync_unbroken
 
 
 def _awaits_replicas(departure: Departure) -> bool:
-    """Whether the progress of other replicas can change it. Otherwise only a poll of the master can."""
+    """Return whether the progress of other replicas can change the departure, or only a master poll can."""
     return departure.cause is not DepartureCause.UNREACHABLE or departure.bound not in (
         NO_POSITION,
         Position(),
@@ -134,19 +138,22 @@ def _has_lapsed(master: Instance) -> bool:
     return not master.semi_sync_unbroken and has_lossless_settings(master) and not master.read_only
 
 
-def _is_unsettled(master: Instance) -> bool:
-    waiting = any(one.cause in _NEED_POLLS and not one.is_released for one in master.departures)
+def _needs_early_polls(master: Instance) -> bool:
+    waiting = any(
+        departure.cause in _NEED_POLLS and not departure.is_released for departure in master.departures
+    )
     return _has_lapsed(master) or (waiting and has_lossless_settings(master))
 
 
 def _messages(before: Instance, master: Instance, replicas: list[Instance]) -> list[tuple[InstanceKey, str]]:
-    was, now = ({one.key for one in each.departures if one.is_released} for each in (before, master))
-    released = (
-        f"is down and other replicas have all it acknowledged: it no longer blocks a failover of {master.key}"
+    was, now = (
+        {departure.key for departure in state.departures if departure.is_released}
+        for state in (before, master)
     )
+    released = f"is down, but other replicas have its commits: it no longer blocks failover of {master.key}"
     back = f"counts as a semi-sync replica of {master.key} again"
     return [
-        (one.key, f"{one.key} {released if one.key in now else back}")
-        for one in replicas
-        if one.key in was ^ now and acknowledges(one)
+        (replica.key, f"{replica.key} {released if replica.key in now else back}")
+        for replica in replicas
+        if replica.key in was ^ now and acknowledges(replica)
     ]

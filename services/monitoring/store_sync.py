@@ -1,4 +1,4 @@
-"""Keeps the inventory and the store in step: reads at start and regularly, writes what polls bring."""
+"""Synchronizes the inventory with the store: reads it at startup and periodically, and saves poll results."""
 
 from __future__ import annotations
 
@@ -29,15 +29,15 @@ from services.store.store import Store
 __all__ = ["StoreSync"]
 
 _log = structlog.get_logger(__name__)
-_WRITES_BEHIND = 20
-"""The counts of two servers of one cluster may differ by so many, as one applies what the other wrote."""
+_WRITE_LAG_TOLERANCE = 20
+"""The tolerated difference between the write counters of two backend servers, due to replication lag."""
 
 
 class StoreSync:
-    """``acts``: only the acting node writes what it observes.
+    """Loads and saves the inventory. With a shared store, only the leader (``acts``) saves poll results.
 
-    In raft the store is this node's own, and every node writes there what it observes. Which servers are
-    known is agreed on: the acting node proposes those that it discovered, and all follow.
+    With raft, every node saves poll results to its own store. The list of known servers is replicated: the
+    leader proposes the servers that it discovers, and all members adopt them.
     """
 
     def __init__(
@@ -58,12 +58,12 @@ class StoreSync:
         self._read_error = ""
         self.is_loaded = False
         self.warning = ""
-        """What is unsafe about where the store's tables are."""
+        """A warning if the store's tables are in an unsafe location."""
         self._synchronised_from = 0.0
         self._registrations = CurrentRegistrations()
         self._in_store: frozenset[InstanceKey] = frozenset()
-        self._seeds: frozenset[InstanceKey] = frozenset()  # that are not in the store yet
-        self._writes = 0  # of the store, when last read
+        self._seeds: frozenset[InstanceKey] = frozenset()  # seeds that are not in the store yet
+        self._writes = 0  # the store's write counter at the last read
 
     @property
     def acts(self) -> bool:
@@ -78,7 +78,7 @@ class StoreSync:
         return self._read_error or self._writer.last_error
 
     async def load(self) -> None:
-        """Fill the inventory from the store. Raises StoreError."""
+        """Load the inventory from the store. Raises StoreError."""
         await self.synchronise()
 
     async def _load(self) -> None:
@@ -91,7 +91,7 @@ class StoreSync:
         self._inventory.restore(known, time.monotonic())
         await self._synchronise()
         self.clusters.apply_promotions()
-        # A store without records gets them from its instances, before a poll replaces those.
+        # Build missing cluster records from the stored instances, before polls overwrite them.
         self._inventory.memberships.update(time.monotonic())
         self.is_loaded = True
         self._writer.start()
@@ -100,19 +100,19 @@ class StoreSync:
         await self._writer.close()
         await self._store.close()
 
-    # which servers are known
+    # known servers
 
     def seed(self, keys: Iterable[InstanceKey]) -> None:
-        """Have the acting node watch these servers too, from the next synchronisation on.
+        """Queue servers for the leader to monitor, starting with the next synchronization.
 
-        In raft the acting node collects them from the members (`known_only_here`).
+        With raft this does nothing, because the leader collects them from the members (`known_only_here`).
         """
         if not self._in_raft:
             self._seeds |= frozenset(keys)
 
     @property
     def known_only_here(self) -> frozenset[InstanceKey]:
-        """In raft: servers that this node knows and that are not agreed on."""
+        """Return the servers that this raft member knows but that are not yet in the raft log."""
         return frozenset(self._inventory.instances.keys() - self._in_store) if self._in_raft else frozenset()
 
     async def _store_seeds(self) -> None:
@@ -121,35 +121,35 @@ class StoreSync:
             return
         try:
             await self._store.instances.add(seeds)
-        except StoreError as error:  # reading may succeed nevertheless
-            _log.warning("seeds are not in the store yet", reason=str(error))
+        except StoreError as error:  # reads may still succeed
+            _log.warning("failed to store the seed servers", reason=str(error))
         else:
             self._seeds -= seeds
 
-    def _follow(self, keys: frozenset[InstanceKey]) -> bool:
-        """For a node that does not act: watch the servers that the store has, and only those."""
-        found = keys - self._inventory.instances.keys()
+    def _mirror_stored_servers(self, keys: frozenset[InstanceKey]) -> bool:
+        """Add and remove servers to match the store's list, and return whether anything changed."""
+        added = keys - self._inventory.instances.keys()
         gone = (self._in_store - keys) & self._inventory.instances.keys()
         self._in_store = keys
-        self._inventory.restore([Instance(key=key) for key in sorted(found)], time.monotonic())
+        self._inventory.restore([Instance(key=key) for key in sorted(added)], time.monotonic())
         if gone:
             self._inventory.forget(gone, time.monotonic())
-        return bool(found or gone)
+        return bool(added or gone)
 
-    def _add(self, keys: Iterable[InstanceKey]) -> bool:
-        """For the acting node: watch the seeds of other nodes, except those that were just forgotten."""
+    def _add_seeds(self, keys: Iterable[InstanceKey]) -> bool:
+        """On the leader, add the seeds stored by other nodes, except recently forgotten servers."""
         now = time.monotonic()
         return bool([key for key in keys if self._inventory.add(key, now)])
 
     async def forget(self, keys: Collection[InstanceKey]) -> None:
-        """Raises StoreError; then they may be found again at the next start."""
+        """Delete servers from the store. After a StoreError, they may reappear at the next startup."""
         self._seeds -= frozenset(keys)
         for key in keys:
             self._writer.discard(key)
         await self._store.instances.forget(keys)
 
     async def renamed(self, before: InstanceKey, key: InstanceKey) -> None:
-        """A server has another name from now on. Nodes that do not act follow."""
+        """On the leader, store a server's new name. The other nodes read it from the store."""
         if not self.acts:
             return
         try:
@@ -160,20 +160,20 @@ class StoreSync:
                 AuditEntry(at=utc_now(), type="resolve", instance=key, message=message)
             )
         except StoreError as error:
-            _log.warning("a server's name was not stored", instance=str(key), reason=str(error))
+            _log.warning("failed to store a server's new name", instance=str(key), reason=str(error))
 
     # reading
 
     async def synchronise(self) -> bool:
-        """Read registrations and clusters, and the servers that another node discovered or forgot.
+        """Read registrations, clusters, and the servers that other nodes have discovered or forgotten.
 
-        True if there are any such servers. Raises StoreError.
+        Return whether any server was added or removed. Raises StoreError.
         """
         asked_at = time.monotonic()
-        async with self._reading:  # or what was read first might be taken over last
+        async with self._reading:  # otherwise an older read could overwrite a newer one
             began, has_changed = time.monotonic(), True
             if self._synchronised_from > asked_at:
-                return False  # a reading that began after this call has served it
+                return False  # a read that started after this call has already completed
             try:
                 if self.is_loaded:
                     has_changed = await self._synchronise()
@@ -188,7 +188,7 @@ class StoreSync:
     async def _synchronise(self) -> bool:
         await self._store_seeds()
         store = self._store
-        self._notice_another_store(await store.database.writes())
+        self._detect_replaced_store(await store.database.writes())
         clusters, registrations, durability, incomplete, unclonable = await asyncio.gather(
             self.clusters.read(),
             CurrentRegistrations.read(store.registrations, utc_now()),
@@ -206,15 +206,15 @@ class StoreSync:
         )
         if self.acts:
             topology = self._inventory.topology(time.monotonic())
-            lasting = await lift_or_renew(
+            remaining = await lift_or_renew(
                 registrations.downtimes, topology, self._store.registrations, self._event
             )
-            registrations = replace(registrations, downtimes=lasting)
+            registrations = replace(registrations, downtimes=remaining)
         recoveries_enabled = await self._store.registrations.recoveries_enabled(utc_now())
         if self._in_raft or not self.acts:
-            has_changed = self._follow(await self._store.instances.keys())
+            has_changed = self._mirror_stored_servers(await self._store.instances.keys())
         else:
-            has_changed = self._add(await self._store.instances.unobserved())
+            has_changed = self._add_seeds(await self._store.instances.unobserved())
         self._read_error = ""
         self.recoveries_enabled = recoveries_enabled
         self.clusters.take_over(clusters, report=self.is_loaded)
@@ -223,18 +223,18 @@ class StoreSync:
         await self._memberships.read(acts=self.acts)
         return has_changed
 
-    def _notice_another_store(self, writes: int | None) -> None:
-        """One that has fewer writes than before is another: the second of a pair, or an older copy.
+    def _detect_replaced_store(self, writes: int | None) -> None:
+        """Detect from a lower write counter that the store is an older copy or the other server of a pair.
 
-        Servers and clusters that it lacks were not removed: the acting node keeps and rewrites them.
+        Servers and clusters missing from that store were not deleted, so the leader keeps and rewrites them.
         """
-        if writes is None or self._in_raft:  # in raft the log brings a store up to date
+        if writes is None or self._in_raft:  # with raft, the log brings the store up to date
             return
-        if writes < self._writes - _WRITES_BEHIND:
+        if writes < self._writes - _WRITE_LAG_TOLERANCE:
             message = (
-                f"the store has {writes} writes, after {self._writes}: what it does not have is written again"
+                f"the store's write counter fell from {self._writes} to {writes}: rewriting missing data"
             )
-            _log.warning("another store", reason=message)
+            _log.warning("the store was replaced", reason=message)
             self._event("store", message, NO_KEY, "")
             self._in_store = frozenset()
             self._writer.write_all_again()
@@ -243,15 +243,15 @@ class StoreSync:
         self._writes = writes
 
     def apply_registrations(self, now: str) -> None:
-        """Show what lasts at ``now`` of the registrations that were read last."""
+        """Apply the cached registrations that are still active at ``now`` to the inventory."""
         self._registrations.apply(self._inventory, now)
 
     # writing
 
     def save(self, polled: Iterable[Instance], *, moved: Iterable[Instance] = ()) -> None:
-        """Have these written, which were just polled. Returns at once.
+        """Queue freshly polled instances for writing, and return immediately.
 
-        Of those that only ``moved`` the store gets the newest positions now and then.
+        Instances in ``moved`` have only new positions, so they are written only periodically.
         """
         if not (self.acts or self._in_raft):
             return
@@ -271,19 +271,19 @@ class StoreSync:
             await self._memberships.write()
 
     async def identify(self, topology: Topology) -> None:
-        """Store new servers, and give an identity to clusters that have none."""
+        """Store new servers, and assign an identity to each cluster that has none."""
         if self._in_raft and self.acts:
             async with self._proposing:
-                await self._agree_on_known()
+                await self._propose_new_servers()
         await self.clusters.identify(topology)
 
-    async def _agree_on_known(self) -> None:
+    async def _propose_new_servers(self) -> None:
         new = self.known_only_here
         if not new:
             return
         try:
             await self._store.instances.add(sorted(new))
         except StoreError as error:
-            _log.warning("new servers are not agreed on", reason=str(error))
+            _log.warning("failed to commit new servers to the raft log", reason=str(error))
         else:
             self._in_store |= new

@@ -1,6 +1,6 @@
-"""Which node acts: every term has a deadline, until which no other node acts.
+"""Leader election. Each term has a deadline, before which no other node can become the leader.
 
-``election`` is the interface. ``lease_election`` renews a lease in a store that nodes share, by the rules of
-``lease_rules``; ``raft_election`` is a raft member. ``node_heartbeat`` reports a node to the others on a
-shared store, and ``live_nodes`` tells which of them are alive. Nothing here knows what the elected node does.
+``election`` defines the interface. ``lease_election`` implements it with a lease in a shared store, following
+``lease_rules``, and ``raft_election`` implements it with raft. ``node_heartbeat`` tracks which of the nodes
+that share a store are alive. This package is independent of the work that the leader does.
 """

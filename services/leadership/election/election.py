@@ -1,4 +1,4 @@
-"""The interface of an election. There are two: by a lease in a store, and by raft."""
+"""The interface shared by the lease election and the raft election."""
 
 from __future__ import annotations
 
@@ -10,10 +10,9 @@ __all__ = ["Election", "Holder", "Leadership"]
 
 @dataclass(frozen=True, slots=True)
 class Leadership:
-    """The right to act until ``deadline``, in seconds of the election's clock.
+    """Permission to lead until ``deadline``, in seconds on the election's clock.
 
-    Until ``earlier_until``, a server that hung may still execute statements of an earlier term; 0 if that is
-    over.
+    Until ``earlier_until`` (0 if past), a stalled server may still execute statements from an earlier term.
     """
 
     term: int
@@ -23,49 +22,48 @@ class Leadership:
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """The node that held the lease when it was last read; ``node_id`` is empty if it was released."""
+    """The lease holder as of the last read. ``node_id`` is empty if the lease was released."""
 
     node_id: str
     term: int
 
 
 class Election(Protocol):
-    """This process's part in the election. One task calls ``step`` and ``wait`` in turns, forever."""
+    """An election participant. A single task alternates between ``step`` and ``wait`` indefinitely."""
 
     @property
     def last_error(self) -> str:
-        """Why this process cannot lead now, or empty."""
+        """Return the reason why this process cannot be the leader, or an empty string."""
         ...
 
     def leadership(self) -> Leadership | None:
-        """The right to act as of now, computed from the clock each time."""
+        """Return the term and deadline if this node is the leader. Every call checks the clock."""
         ...
 
     def current_holder(self) -> Holder | None:
-        """The node that leads, as far as this one knows."""
+        """Return the last known leader."""
         ...
 
     async def step(self) -> None:
-        """Do what is due, within a limited time. Raises no error of the store or of raft."""
+        """Run one election step in bounded time. Store and raft errors are not propagated."""
         ...
 
     async def wait(self) -> None:
-        """Return when ``step`` is due, or when ``leadership`` has to be reported again."""
+        """Wait until the next ``step`` is due, or until ``leadership`` must be reported again."""
         ...
 
     def superseded(self, term: int, where: str) -> None:
-        """Stop acting at once: on the server ``where`` a node acts with a newer term than ``term``, which is
-        ours."""
+        """Give up leadership immediately, because server ``where`` has a newer term than ``term``."""
         ...
 
     def rivalled(self, term: int, where: str) -> None:
-        """Stop acting for now: on the server ``where``, another node acts with our term ``term``."""
+        """Suspend leadership, because another node uses the same term on server ``where``."""
         ...
 
     async def stand_down(self) -> None:
-        """Stop acting. There is a new election, which this process may win again."""
+        """Give up leadership and trigger a new election, which this process may win again."""
         ...
 
     async def release(self) -> None:
-        """Stop acting for good, within a limited time, so that another node can act at once."""
+        """Give up leadership permanently, in bounded time, so that another node can take over immediately."""
         ...

@@ -1,7 +1,7 @@
-"""The election by a lease in a store that nodes share: takes, renews and releases it.
+"""Leader election based on a lease in a shared store.
 
-The result is a term and a deadline, never a flag. ``leadership()`` reads the clock at each call, so that a
-process that was paused, or whose store hangs, stops leading by itself.
+Leadership is a term with a deadline, never a flag. ``leadership()`` checks the clock on every call, so a
+process that was paused, or whose store hangs, loses leadership automatically.
 """
 
 from __future__ import annotations
@@ -27,25 +27,24 @@ from services.store.lease import Lease, read, renew, replace
 __all__ = ["ASIDE_SECONDS", "LeaseElection"]
 
 ASIDE_SECONDS = 30.0
-"""A node takes no lease for this time after it has found, on a server, a newer term that its store does not
-know."""
+"""How long a node stays out of the election after a server reports a newer term than the store contains."""
 
-_RIVAL_SECONDS = (1.5, 4.0)
+_RIVAL_PAUSE_SECONDS = (1.5, 4.0)
 _READS_PER_RENEWAL = 4
-"""How often another node's lease is read in the time in which it is renewed once."""
-_CONFLICTS_REPORTED = 5
-"""After so many conflicts in a row, the reason why no node is elected is reported."""
+"""How many times another node's lease is read per renewal interval."""
+_CONFLICT_THRESHOLD = 5
+"""The number of consecutive write conflicts after which they are reported as an election error."""
 
 _log = structlog.get_logger(__name__)
 
 
 class LeaseElection:
-    """Either ``run`` it as a task, or call ``step`` and ``wait`` in turns.
+    """Acquires, renews and releases the lease. Start ``run`` as a task, or alternate ``step`` and ``wait``.
 
-    ``length`` is how long a renewal lasts, in seconds. The lease of another node has the length that this
-    node wrote. ``holds_node_lock``: this process has the exclusive lock of the node's data directory, so
-    earlier processes of ``node_id`` are dead and their lease is replaced at once. ``last_error`` is why the
-    last step failed, or empty.
+    ``length`` is the duration of this node's lease in seconds; each holder stores its own duration. Set
+    ``holds_node_lock`` if this process has the exclusive lock on the node's data directory. Earlier processes
+    with the same ``node_id`` are then known to be dead, so their lease is replaced immediately.
+    ``last_error`` holds the error of the last step, if any.
     """
 
     def __init__(
@@ -59,9 +58,9 @@ class LeaseElection:
         clock: Callable[[], float] = boottime,
     ) -> None:
         if not node_id:
-            raise ValueError("the election needs a node id that is not empty")
+            raise ValueError("the node id for the election must not be empty")
         if not 0 < renew < length:
-            raise ValueError(f"a lease of {length:g} s cannot be renewed each {renew:g} s")
+            raise ValueError(f"a lease of {length:g} s cannot be renewed every {renew:g} s")
         self.node_id = node_id
         self.last_error = ""
         self._database = store_engine
@@ -70,74 +69,70 @@ class LeaseElection:
         self._holds_node_lock = holds_node_lock
         self._clock = clock
         self._seen: Seen | None = None
-        self._held: Leadership | None = None  # the term stays after the deadline, until it is lost
+        self._held: Leadership | None = None  # kept past the deadline, until the term is lost
         self._renewed: Lease | None = None
-        """What the last step wrote. No other node changes it before the deadline, so it need not be read."""
+        """The lease written by the last step. No other node changes it before the deadline: skip the read."""
         self._newest_term = 0
         self._paused_until = -math.inf
         self._wait = 0.0
-        self._conflicts = 0  # in a row
-        self._hurried = asyncio.Event()
-        self._superseded: tuple[int, str] | None = (
-            None  # a term of ours, and the server on which a newer one acts
-        )
-        self._aside: tuple[float, str] = (-math.inf, "")  # until when, and why
+        self._conflicts = 0  # consecutive
+        self._wakeup = asyncio.Event()
+        self._superseded: tuple[int, str] | None = None  # our term, and the server that has a newer one
+        self._abstention: tuple[float, str] = (-math.inf, "")  # end time and reason
 
     def leadership(self) -> Leadership | None:
-        """The right to act as of now; None if there is none."""
         held = self._held
         return held if held is not None and self._paused_until <= self._clock() < held.deadline else None
 
     def current_holder(self) -> Holder | None:
-        """The node that held the lease at the last step; None if there has never been one."""
+        """Return the lease holder as of the last step, or None if there has never been one."""
         lease = None if self._seen is None else self._seen.lease
         return None if lease is None else Holder(lease.node_id, lease.term)
 
     async def step(self) -> None:
-        """Read the lease, and renew or take it if that is due. Takes a limited time; raises no StoreError."""
+        """Read the lease and renew or acquire it if due. Runs in bounded time and never raises StoreError."""
         try:
             await self._step()
         except StoreError as error:
             self._wait = self._renew
             if not self.last_error:
-                _log.warning("no election: the store fails", node=self.node_id, error=str(error))
+                _log.warning("election failed with a store error", node=self.node_id, error=str(error))
             self.last_error = str(error)
         else:
-            self.last_error = self._aside[1]
+            self.last_error = self._abstention[1]
 
     async def wait(self) -> None:
-        """Return when the next step is due: every ``renew`` seconds, and at once when another node's lease
-        expires.
+        """Wait until the next step is due: after ``renew`` seconds, or when another node's lease expires.
 
-        Another node's lease is read more often: a renewal just after a reading is noticed only by the next
-        one, and the time until the lease expires is counted from there.
+        Followers read the lease more often, because its expiry is counted from the first read that shows a
+        renewal, not from the renewal itself.
         """
         with contextlib.suppress(asyncio.TimeoutError):
-            await wait_for(self._hurried.wait(), self._wait)
-        self._hurried.clear()
+            await wait_for(self._wakeup.wait(), self._wait)
+        self._wakeup.clear()
 
     def hurry(self) -> None:
-        """Make the next step due now: another node has just released the lease."""
-        self._hurried.set()
+        """Trigger the next step immediately, because another node has just released the lease."""
+        self._wakeup.set()
 
     def superseded(self, term: int, where: str) -> None:
-        """See ``_stands_aside``."""
+        """Give up the term. The next step checks for a split store (see ``_must_abstain``)."""
         held = self._held
         if held is not None and held.term == term:
-            _log.warning("superseded", node=self.node_id, term=term, server=where)
+            _log.warning("superseded by a newer term", node=self.node_id, term=term, server=where)
             self._held, self._superseded = None, (term, where)
 
     def rivalled(self, term: int, where: str) -> None:
-        """Pause, and keep the term: a newer one would interrupt the rival's change.
+        """Pause but keep the term, because a newer term would interrupt the other leader's change.
 
-        If each has locked some servers, both pause, and the random lengths let one of them go first.
+        If both leaders have locked some servers, both pause, and the random delay lets one of them go first.
         """
         if (held := self.leadership()) is not None and held.term == term:
             _log.error("another leader has the same term", node=self.node_id, term=term, server=where)
-            self._paused_until = self._clock() + random.uniform(*_RIVAL_SECONDS)  # noqa: S311
+            self._paused_until = self._clock() + random.uniform(*_RIVAL_PAUSE_SECONDS)  # noqa: S311
 
     async def stand_down(self) -> None:
-        """Release the lease. The first node to notice takes it, perhaps this one again."""
+        """Release the lease. Any node may then acquire it, including this one."""
         await self.release()
 
     async def run(self) -> None:
@@ -147,8 +142,9 @@ class LeaseElection:
             await self.wait()
 
     async def release(self) -> None:
-        """Stop acting, then release the lease so that another node can take it at once. For a clean stop,
-        after ``run`` has ended. If the store fails, the lease expires by itself.
+        """Give up leadership and release the lease, so that another node can acquire it immediately.
+
+        On a clean shutdown, call this after ``run`` has ended. If the store fails, the lease simply expires.
         """
         held, self._held = self._held, None
         if held is None:
@@ -160,23 +156,23 @@ class LeaseElection:
                 replace(connection, lease, released(lease))
 
         try:
-            await self._database.write(release_if_ours, limit_seconds=self._limit)
+            await self._database.write(release_if_ours, limit_seconds=self._store_timeout)
         except StoreError as error:
             _log.warning(
                 "the lease could not be released and will expire", node=self.node_id, error=str(error)
             )
 
     @property
-    def _limit(self) -> float:
-        """An answer of the store after this many seconds is useless."""
+    def _store_timeout(self) -> float:
+        """Return the timeout for store calls. A reply that takes longer than the lease lasts is useless."""
         return self._length_ms / 1000
 
     async def _step(self) -> None:
         lease, self._renewed = self._renewed, None
         if lease is None or self.leadership() is None:
-            lease = await self._database.apart(read, limit_seconds=self._limit, writes=False)
-        seen = self._note(lease)
-        if self._stands_aside(lease):
+            lease = await self._database.apart(read, limit_seconds=self._store_timeout, writes=False)
+        seen = self._record_lease(lease)
+        if self._must_abstain(lease):
             self._wait = self._renew
             return
         action = decide(
@@ -189,91 +185,90 @@ class LeaseElection:
             holds_node_lock=self._holds_node_lock,
         )
         if isinstance(action, Wait):
-            self._lose()
+            self._drop_leadership()
             self._wait = min(action.seconds, self._renew / _READS_PER_RENEWAL)
             return
         self._wait = self._renew
         if isinstance(action, Take):
-            self._lose()
-        await self._change(action)
+            self._drop_leadership()
+        await self._renew_or_acquire(action)
 
-    def _stands_aside(self, lease: Lease | None) -> bool:
-        """Whether another node of this setup seems to use another store.
+    def _must_abstain(self, lease: Lease | None) -> bool:
+        """Return whether to stay out of the election because another node appears to use a different store.
 
-        A newer term was found on a server. If another node has taken the lease, that explains it. If the
-        lease is still ours, the node that acts there does not see this store: the two servers of a replicated
-        store no longer replicate. Then this node takes no lease for ASIDE_SECONDS.
+        A newer term on a server is expected if another node has acquired the lease. If this node still holds
+        the lease, the other leader cannot see this store: replication between the two backend servers is
+        broken. This node then abstains for ASIDE_SECONDS.
         """
         now = self._clock()
         if self._superseded is not None:
             (term, where), self._superseded = self._superseded, None
             if lease is not None and (lease.node_id, lease.term) == (self.node_id, term):
                 reason = (
-                    f"a newer term than {term} acts on {where}, and this node's store does not know it: "
-                    "another node of this setup uses another store (do both servers of a pair take writes, "
-                    "and not replicate?), or another setup has the same SetupName; this node does not act"
+                    f"a newer term than {term} acts on {where}, but is missing from this node's store: "
+                    "either another node uses a different store (check replication between the backend "
+                    "servers), or another setup has the same SetupName; this node will not act as leader"
                 )
-                _log.error("stands aside", node=self.node_id, seconds=ASIDE_SECONDS, reason=reason)
-                self._aside = now + ASIDE_SECONDS, reason
-                self._lose()
-        if now < self._aside[0]:
+                _log.error("election suspended", node=self.node_id, seconds=ASIDE_SECONDS, reason=reason)
+                self._abstention = now + ASIDE_SECONDS, reason
+                self._drop_leadership()
+        if now < self._abstention[0]:
             return True
-        self._aside = (-math.inf, "")
+        self._abstention = (-math.inf, "")
         return False
 
-    def _note(self, lease: Lease | None) -> Seen:
-        now = self._clock()  # after the reading, see rule 2 in ``lease_rules``
+    def _record_lease(self, lease: Lease | None) -> Seen:
+        now = self._clock()  # expiry counts from after the read (rule 2 in ``lease_rules``)
         self._seen = Seen(lease, now) if self._seen is None else self._seen.then(lease, now)
         if lease is not None:
             self._newest_term = max(self._newest_term, lease.term)
         return self._seen
 
-    async def _change(self, action: Renew | Take) -> None:
-        held, sent = self._held, self._clock()  # before the sending, see rule 1 in ``lease_rules``
+    async def _renew_or_acquire(self, action: Renew | Take) -> None:
+        held, sent = self._held, self._clock()  # read the clock before writing (rule 1 in ``lease_rules``)
 
         try:
             done = await self._write(action)
-        except StoreConflictError:  # on one of several servers that all take writes
+        except StoreConflictError:  # possible with a multi-primary backend
             self._conflicts += 1
-            if self._conflicts >= _CONFLICTS_REPORTED:
+            if self._conflicts >= _CONFLICT_THRESHOLD:
                 raise
             done = False
         else:
             self._conflicts = 0
         if not done:
-            # Another node was first, or a renewal of ours that timed out was executed. The next reading shows
-            # which. Until then the deadline is valid: no node takes a lease before it.
+            # Either another node won, or an earlier renewal was applied despite its timeout. The next read
+            # shows which. The deadline remains valid, because no node acquires the lease before it.
             self._wait = self._renew / 10
             return
         if self._held is not held:
-            return  # it was released or superseded meanwhile
+            return  # the lease was released or superseded during the write
         earlier_until = 0.0 if self._held is None else self._held.earlier_until
         if isinstance(action, Take):
-            earlier_until = self._right_of_earlier_run(action)
+            earlier_until = self._previous_lease_expiry(action)
         self._held = Leadership(action.lease.term, sent + action.lease.length_seconds, earlier_until)
-        self._note(action.lease)
+        self._record_lease(action.lease)
         self._renewed = action.lease
         if isinstance(action, Take):
             _log.info("elected", node=self.node_id, term=action.lease.term)
 
     async def _write(self, action: Renew | Take) -> bool:
-        """A new term is an ordinary write, so that it follows all writes of the earlier one."""
+        """Write the lease. A new term uses the normal write path, to follow all writes of the old term."""
         if isinstance(action, Take):
             taking = partial(replace, expected=action.expected, lease=action.lease)
-            return await self._database.write(taking, limit_seconds=self._limit)
+            return await self._database.write(taking, limit_seconds=self._store_timeout)
         return await self._database.apart(
-            partial(renew, lease=action.lease), limit_seconds=self._limit, writes=True
+            partial(renew, lease=action.lease), limit_seconds=self._store_timeout, writes=True
         )
 
-    def _right_of_earlier_run(self, action: Take) -> float:
-        """When the replaced lease of an earlier process of this node would have expired; 0 if there is
-        none."""
+    def _previous_lease_expiry(self, action: Take) -> float:
+        """Return when the lease of this node's previous process would have expired, or 0 if it had none."""
         earlier = action.expected
         if not self._holds_node_lock or earlier is None or earlier.node_id != self.node_id:
             return 0.0
         return self._clock() + earlier.length_seconds
 
-    def _lose(self) -> None:
+    def _drop_leadership(self) -> None:
         if self._held is not None:
-            _log.warning("no longer elected", node=self.node_id, term=self._held.term)
+            _log.warning("lost leadership", node=self.node_id, term=self._held.term)
             self._held = None

@@ -1,16 +1,16 @@
-"""The rules of the lease: decides which node may act, without relying on any clock but its own. Pure.
+"""Pure rules that decide which node holds the lease. Each node relies only on its own clock.
 
-The row in the store has a holder, a term, a counter and a length, but no time. The rules:
+The lease row contains a holder, a term, a counter and a length, but no timestamp.
 
-1. The holder renews the lease by incrementing the counter. It may act until ``length`` after the moment
-   *before* it sent the renewal. A renewal whose outcome is unknown counts as not done.
-2. Another node takes the lease only after it has *seen* the same term and counter for TAKE_AFTER times the
-   length, on its own clock, counted from when the reading returned. The holder sent this counter earlier, so
-   its deadline has passed; the factor allows for clocks that run at different speeds.
-3. Taking the lease is conditional on the term and counter that were read, and increments the term. That
-   never decreases, not even by a release. A renewal fails once there is a newer term.
-4. A lease that was released, that never existed, or that belongs to an earlier process of the same node
-   (which is dead, as the node's file lock shows) is taken at once.
+1. The holder renews the lease by incrementing the counter. It remains the leader for ``length``, counted from
+   *before* it sent the renewal. A renewal with an unknown outcome counts as failed.
+2. Another node acquires the lease only after it has *seen* the same term and counter for TAKE_AFTER times the
+   length, counted on its own clock from when the read returned. The holder sent that counter earlier, so its
+   deadline has passed. The factor allows for clock drift.
+3. Acquiring the lease is conditional on the term and counter that were read, and increments the term. The
+   term never decreases, even on release. A renewal fails if a newer term exists.
+4. The lease is acquired immediately if it was released, never existed, or belongs to an earlier process of
+   the same node (the node's file lock proves that the process is dead).
 """
 
 from __future__ import annotations
@@ -26,26 +26,26 @@ TAKE_AFTER = 1.1
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """The row as last read (None: there is none), and since when its term and counter have not changed."""
+    """The last lease row that was read (None if missing), and the time when it was first seen unchanged."""
 
     lease: Lease | None
     since: float
 
     def then(self, lease: Lease | None, now: float) -> Seen:
-        """After another reading, which returned at ``now``."""
+        """Return the updated observation after a read that completed at ``now``."""
         return self if lease == self.lease else Seen(lease, now)
 
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Another node may hold the lease for ``seconds`` more, or longer if it renews it."""
+    """The decision to wait, because another node holds the lease for at least ``seconds`` more."""
 
     seconds: float
 
 
 @dataclass(frozen=True, slots=True)
 class Renew:
-    """Write ``lease`` if the row is still ``expected``: the same term continues."""
+    """The decision to continue the term by writing ``lease``, provided the row still equals ``expected``."""
 
     expected: Lease
     lease: Lease
@@ -53,7 +53,7 @@ class Renew:
 
 @dataclass(frozen=True, slots=True)
 class Take:
-    """Write ``lease`` if the row is still ``expected`` (None: if there is none): a new term begins."""
+    """The decision to start a new term, provided the row still equals ``expected`` (None if missing)."""
 
     expected: Lease | None
     lease: Lease
@@ -69,11 +69,11 @@ def decide(
     newest_term: int,
     holds_node_lock: bool,
 ) -> Wait | Renew | Take:
-    """What to do about the row.
+    """Decide whether to wait for, renew or acquire the lease.
 
-    ``term`` is the one that this process holds, or None. ``newest_term`` is the highest that it has ever
-    seen: if the row is deleted, terms continue from there. ``holds_node_lock``: no other process of this node
-    can be alive.
+    ``term`` is the term that this process holds, if any. ``newest_term`` is the highest term it has seen,
+    from which numbering continues if the row is deleted. ``holds_node_lock`` guarantees that no other process
+    of this node is running.
     """
     lease = seen.lease
     if lease is None:
@@ -92,5 +92,5 @@ def next_counter(lease: Lease, length_ms: int) -> Lease:
 
 
 def released(lease: Lease) -> Lease:
-    """The row that every node may take at once. The term stays, so that the next one is higher."""
+    """Return a lease row that any node may acquire immediately. The term is kept so that it keeps rising."""
     return Lease("", lease.term, lease.counter + 1, lease.length_ms)

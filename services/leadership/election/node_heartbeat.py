@@ -1,6 +1,6 @@
-"""Reports to the other nodes that share the store that this node is alive, and knows which of them are.
+"""Heartbeats between nodes that share a store, which show the nodes that are alive.
 
-It is separate from the election: a report that fails does not end the right to act.
+Heartbeats are independent of the election, so a failed heartbeat does not end leadership.
 """
 
 from __future__ import annotations
@@ -19,37 +19,37 @@ __all__ = ["ALIVE_SECONDS", "GONE_SECONDS", "LiveNodes", "NodeHeartbeat"]
 _REPORTS_PER_SECRET = 10
 _log = structlog.get_logger(__name__)
 ALIVE_SECONDS = 3.0
-"""Each node increments its counter once a second, and reads the others' as often."""
+"""How long a node counts as alive after a heartbeat. Nodes write and read heartbeats once per second."""
 GONE_SECONDS = 3600.0
-"""A row that has not changed for this time is removed."""
+"""How long a node's row may stay unchanged before it is deleted."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Seen:
+class _SeenHeartbeat:
     row: NodeRow
-    since: float  # when it was first seen like this
-    has_changed: bool  # while this process was reading
+    since: float  # when this counter value was first seen
+    has_changed: bool  # whether this process has seen the counter change
 
 
 class LiveNodes:
-    """Times are in seconds of one clock, which the caller reads."""
+    """Tracks the heartbeat counters of all nodes. The caller supplies times, in seconds on a single clock."""
 
     def __init__(self, own_id: str) -> None:
         self._own_id = own_id
-        self._seen: dict[str, _Seen] = {}
+        self._seen: dict[str, _SeenHeartbeat] = {}
 
     def update(self, rows: Iterable[NodeRow], now: float) -> None:
-        """``rows`` are all rows, as they were read at ``now``."""
+        """Record the complete contents of the nodes table, as read at ``now``."""
         before, self._seen = self._seen, {}
         for row in rows:
             known = before.get(row.node_id)
             if known is not None and known.row.counter == row.counter:
                 self._seen[row.node_id] = known
             else:
-                self._seen[row.node_id] = _Seen(row, now, has_changed=known is not None)
+                self._seen[row.node_id] = _SeenHeartbeat(row, now, has_changed=known is not None)
 
     def living(self, now: float) -> tuple[NodeRow, ...]:
-        """The other nodes whose counter has increased lately, sorted by id."""
+        """Return the other nodes that sent a heartbeat recently, sorted by id."""
         return tuple(
             seen.row
             for node_id, seen in sorted(self._seen.items())
@@ -57,7 +57,7 @@ class LiveNodes:
         )
 
     def silent(self, now: float) -> tuple[NodeRow, ...]:
-        """The other nodes whose counter has stopped, the most recent first."""
+        """Return the other nodes whose heartbeat has stopped, most recently seen first."""
         recent = sorted(self._seen.values(), key=lambda seen: -seen.since)
         return tuple(
             seen.row
@@ -66,7 +66,7 @@ class LiveNodes:
         )
 
     def gone(self, now: float) -> tuple[str, ...]:
-        """Ids of rows that have not changed for GONE_SECONDS."""
+        """Return the ids of the other nodes that have sent no heartbeat for GONE_SECONDS."""
         return tuple(
             node_id
             for node_id, seen in sorted(self._seen.items())
@@ -74,13 +74,12 @@ class LiveNodes:
         )
 
     def row_of(self, node_id: str) -> NodeRow | None:
-        """The row of a node, whether it is alive or not."""
         seen = self._seen.get(node_id)
         return None if seen is None else seen.row
 
 
 class NodeHeartbeat:
-    """Call ``report`` once a second. ``last_error`` is why the last one failed, empty if it did not."""
+    """Sends this node's heartbeat. Call ``report`` every second; ``last_error`` holds its error, if any."""
 
     def __init__(self, store: NodeStore, me: NodeRow, *, clock: Callable[[], float] = boottime) -> None:
         self.last_error = ""
@@ -89,17 +88,19 @@ class NodeHeartbeat:
         self._reports = 0
 
     async def report(self, *, removes_gone: bool) -> None:
-        """Takes a limited time; raises no StoreError. With ``removes_gone``, rows of nodes that are long gone
-        are removed."""
+        """Write a heartbeat and read those of the other nodes, in bounded time. Never raises StoreError.
+
+        If ``removes_gone`` is set, also delete the rows of expired nodes.
+        """
         try:
             rows = await self._store.report(self._me)
-            self._others.update(rows, self._clock())  # after the reading
-            if self._reports % _REPORTS_PER_SECRET == 0:  # repeatedly: the store may have been replaced
+            self._others.update(rows, self._clock())  # the time must be taken after the read
+            if self._reports % _REPORTS_PER_SECRET == 0:  # repeated in case the store was replaced
                 await self._store.make_secret()
             self._reports += 1
             gone = self._others.gone(self._clock()) if removes_gone else ()
             if gone:
-                _log.info("removed nodes that have not reported for long", nodes=gone)
+                _log.info("removed nodes whose heartbeat has expired", nodes=gone)
                 await self._store.forget(gone)
         except StoreError as error:
             self.last_error = f"this node is not registered: {error}"
@@ -107,7 +108,7 @@ class NodeHeartbeat:
             self.last_error = ""
 
     def others(self) -> tuple[NodeRow, ...]:
-        """The rows of the other nodes that are alive."""
+        """Return the rows of the other nodes that are alive."""
         return self._others.living(self._clock())
 
     def silent(self) -> tuple[NodeRow, ...]:

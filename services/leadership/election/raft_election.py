@@ -1,9 +1,8 @@
-"""The election of a raft member: it may act when raft says so, and all members know its term.
+"""Leader election based on raft. A member is active once it wins an election and commits its term to the log.
 
-* A new leader first proposes the beginning of the log, if it is the first leader of all, and then its term.
-  When that is applied here, so is everything that was committed before. Then the node's own picture is
-  brought up to date (``prepare``), and only then the member acts.
-* After a restart a member is a follower: it acts only in a term that it has won since.
+* A new leader proposes the initial state (only if the log is new) and then its term. Once the term is applied
+  locally, so is every earlier entry. The node refreshes its in-memory state (``prepare``) before it leads.
+* A restarted member is a follower, and becomes active only in a term that it wins after the restart.
 """
 
 from __future__ import annotations
@@ -34,17 +33,16 @@ from services.store.errors import StoreError, StoreNotUpgradedError, StoreUnavai
 __all__ = ["RaftElection"]
 
 _log = structlog.get_logger(__name__)
-_RENEW_SECONDS = 0.15  # how often a deadline is reported, which is half a second ahead
+_RENEW_SECONDS = 0.15  # interval for reporting the deadline, which lies half a second ahead
 _FOLLOW_SECONDS = 1.0
 _ANNOUNCE_SECONDS = 2.0
 _PREPARE_SECONDS = 0.5
 _LAPSE_SECONDS = 1.5
-"""A leader without the right to act is reported as a follower only after this time: by then it has stepped
-down."""
+"""The delay before a leader whose deadline has passed is reported as a follower. It steps down by then."""
 
 
 class RaftElection:
-    """Call ``start`` first. ``uri`` is the address of this node's HTTP interface."""
+    """Runs this node's raft member. Call ``start`` first. ``uri`` is the node's HTTP address."""
 
     def __init__(
         self,
@@ -56,8 +54,7 @@ class RaftElection:
         applied: Callable[[str], None] = lambda part: None,
         answer: QueryHandler = refuse_queries,
     ) -> None:
-        """``applied`` is called with the part of the store that was changed, on whichever node. ``answer``
-        replies to queries of other members."""
+        """``applied`` receives each store part that any node changes. ``answer`` handles peer queries."""
         self._uri, self._prepare = uri, prepare
         self._machine = StoreMachine(database, config.node_id, changed=applied)
         self._changed = asyncio.Event()
@@ -66,10 +63,10 @@ class RaftElection:
         self._error = ""
 
     async def start(self) -> None:
-        """Raises RaftConfigurationError."""
+        """Start the raft member. Raises RaftConfigurationError."""
         await self.node.start()
 
-    # as an election
+    # the Election interface
 
     @property
     def last_error(self) -> str:
@@ -87,26 +84,25 @@ class RaftElection:
 
     @property
     def leader_uri(self) -> str:
-        """The HTTP address of the leader, or empty until it has announced its term."""
+        """Return the leader's HTTP address, or an empty string until the leader has announced its term."""
         led, leader = self._machine.leader, self.node.leader
         return led.uri if leader is not None and led.member == leader else ""
 
     async def step(self) -> None:
-        """Announce a term that was won. If the right to act has lapsed for a moment, wait until it is back or
-        lost."""
+        """Announce a newly won term. If the deadline has passed, wait until leadership is renewed or lost."""
         held = self.node.leadership()
         if held is not None and held.term != self._announced_term:
             await self._begin_term(held.term)
-        elif held is None and self._leads_in(self._announced_term):
+        elif held is None and self._is_leader_in(self._announced_term):
             with contextlib.suppress(asyncio.TimeoutError):
-                await wait_for(self._lapsed(), _LAPSE_SECONDS)
+                await wait_for(self._wait_for_renewal(), _LAPSE_SECONDS)
 
-    def _leads_in(self, term: int) -> bool:
+    def _is_leader_in(self, term: int) -> bool:
         state = self.node.state()
         return state.role is Role.LEADER and state.term == term and not state.error
 
-    async def _lapsed(self) -> None:
-        while self.node.leadership() is None and self._leads_in(self._announced_term):
+    async def _wait_for_renewal(self) -> None:
+        while self.node.leadership() is None and self._is_leader_in(self._announced_term):
             self._changed.clear()
             await self._changed.wait()
 
@@ -114,10 +110,10 @@ class RaftElection:
         try:
             beginning = await self._machine.first_command()
             if beginning is not None:
-                await self._agree(beginning)
-            await self._agree(self._machine.term_command(term, self._uri))
+                await self._commit(beginning)
+            await self._commit(self._machine.term_command(term, self._uri))
         except (RaftError, StoreError) as error:
-            self._error = f"this node was elected for term {term} and cannot act yet: {error}"
+            self._error = f"this node was elected for term {term} but is not active yet: {error}"
             _log.warning("elected, but the term could not be announced", term=term, reason=str(error))
             return
         self._error = ""
@@ -126,7 +122,7 @@ class RaftElection:
         self._announced_term = term
         _log.info("elected", member=self.node.config.node_id, term=term)
 
-    async def _agree(self, command: bytes) -> Any:
+    async def _commit(self, command: bytes) -> Any:
         outcome = await self.node.propose(
             command, timeout_seconds=_ANNOUNCE_SECONDS + round_trips.allowance(3)
         )
@@ -140,14 +136,9 @@ class RaftElection:
         self._changed.clear()
 
     def superseded(self, term: int, where: str) -> None:
-        """Members have the same terms: a newer one on a server belongs to another setup, or this member is
-        behind and learns it from the others."""
-        if self._leads_in(term):
-            _log.error(
-                "another setup with this SetupName is active there",
-                server=where,
-                term=term,
-            )
+        """Step down. The newer term belongs to another setup, or this member has yet to learn of it."""
+        if self._is_leader_in(term):
+            _log.error("another setup with this SetupName is active on the server", server=where, term=term)
             with contextlib.suppress(RaftError):
                 self.node.step_down()
 
@@ -159,19 +150,17 @@ class RaftElection:
             self.node.step_down()
 
     async def release(self) -> None:
-        """Hand over, then stop this member."""
+        """Transfer leadership, then stop this member."""
         await self.node.hand_over()
         await self.node.stop()
 
     # commands
 
     async def propose(self, command: bytes) -> Any:
-        """For ``replicated_store.store``: what applying it here returned or raised. Raises StoreError."""
-        if not self._leads_in(
-            self._announced_term
-        ):  # if the right to act has only lapsed for a moment, raft decides
+        """Commit a command and return or raise the result of applying it locally. Raises StoreError."""
+        if not self._is_leader_in(self._announced_term):  # if only the deadline has passed, raft decides
             leader = self.node.leader
-            raise StoreUnavailableError(f"nothing was done: {leader or 'no node'} leads")
+            raise StoreUnavailableError(f"nothing was done: {leader or 'no node'} is the leader")
         if needs_upgrade(command) and not self.node.state().is_upgraded:
             raise StoreNotUpgradedError("nothing was done: a raft member may still run an earlier release")
         try:

@@ -1,8 +1,7 @@
-"""Forwarding a change to the acting node, on behalf of its caller.
+"""Forwards write requests to the leader on behalf of the client.
 
-The node that receives a request authenticates the caller and decides whether they may change anything. The
-acting node trusts that decision, because the forwarded request is signed with a secret that only the nodes of
-the setup have (``signing``). A signature is good for one request: the acting node first issues a challenge,
-and accepts it once (``challenges``), so that nothing depends on the clocks of two hosts. A forwarded request
-is not forwarded again.
+The node that receives a request authenticates and authorizes the client. The leader trusts that decision,
+because the forwarded request is signed with a secret shared only by the nodes of the setup (``signing``).
+Each signature covers a single-use challenge issued by the leader (``challenges``), which prevents replay
+without relying on synchronized clocks. A request is forwarded at most once.
 """

@@ -1,7 +1,7 @@
-"""Challenges: each is valid once, for some seconds of this process's clock, and in this process only.
+"""Single-use challenges, valid for a few seconds and only in the process that issued them.
 
-Issuing one uses no memory: a challenge carries its own HMAC. Only used ones are kept, until they expire, and
-using one needs the secret of the setup.
+Issuing a challenge uses no memory, because it carries its own HMAC. Only redeemed challenges are stored,
+until they expire, and redeeming one requires the setup's secret.
 """
 
 from __future__ import annotations
@@ -17,24 +17,24 @@ from services.host.clock import boottime
 __all__ = ["LASTS_SECONDS", "Challenges"]
 
 LASTS_SECONDS = 10.0
-_FORM = re.compile(r"([0-9]{1,15})-([0-9a-f]{32})-([0-9a-f]{64})")
+_CHALLENGE_PATTERN = re.compile(r"([0-9]{1,15})-([0-9a-f]{32})-([0-9a-f]{64})")
 
 
 class Challenges:
     def __init__(self, clock: Callable[[], float] = boottime) -> None:
         self._key = secrets.token_bytes(32)
         self._clock = clock
-        self._used: dict[str, float] = {}  # with the time of expiry
+        self._used: dict[str, float] = {}  # challenge -> expiry time
 
     def issue(self) -> str:
         head = f"{int(self._clock() * 1000)}-{secrets.token_hex(16)}"
         return f"{head}-{self._mac(head)}"
 
     def redeem(self, challenge: str) -> bool:
-        """Whether it is valid. It is not any more after this."""
+        """Return whether the challenge is valid, and mark it as used."""
         now = self._clock()
         self._used = {used: until for used, until in self._used.items() if until >= now}
-        form = _FORM.fullmatch(challenge)
+        form = _CHALLENGE_PATTERN.fullmatch(challenge)
         if form is None or not hmac.compare_digest(self._mac(f"{form[1]}-{form[2]}"), form[3]):
             return False
         until = int(form[1]) / 1000 + LASTS_SECONDS

@@ -1,4 +1,4 @@
-"""Requests to the acting node: for a challenge, then the change itself. Each has a time-out."""
+"""The HTTP client that gets a challenge from the leader and then forwards a request, both with timeouts."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ if TYPE_CHECKING:
 __all__ = ["CHALLENGE_PATH", "Challenge", "Change", "Reply", "Target", "forward", "request_challenge"]
 
 CHALLENGE_PATH = "/api/passing-on"
-"""Replies to any caller whether the node acts, and if so with a challenge."""
+"""The unauthenticated endpoint that reports whether a node is the leader and, if so, issues a challenge."""
 CONNECT_SECONDS = 2.0
 CHALLENGE_SECONDS = 3.0
 REPLY_SECONDS = 150.0
-"""More than any change takes at most on the acting node."""
+"""The reply timeout, which exceeds the longest time that the leader spends on a request."""
 SUCCEEDED_SECONDS = 5.0
-"""How long to wait for the reply after another node has begun to act."""
+"""How long to keep waiting for the reply after another node has become the leader."""
 _CHECK_SECONDS = 0.5
 _CHALLENGE_BYTES_MAX = 4096
 _REPLY_BYTES_MAX = 64 * 1024 * 1024
@@ -41,19 +41,19 @@ _REPLY_BYTES_MAX = 64 * 1024 * 1024
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Target:
-    """The acting node: its name in the setup, and the address of its HTTP interface, without path."""
+    """The leader's node name and the base address of its HTTP interface."""
 
     node: str
     uri: str
     prefix: str = ""
-    """``URLPrefix``, which is the same on all nodes of a setup."""
+    """The value of ``URLPrefix``, which is the same on all nodes of a setup."""
     tls: ssl.SSLContext | None = None
-    """None: as the host trusts."""
+    """The TLS context, or None to use the system's trusted certificates."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Change:
-    """The request to forward; ``path`` with its query, as received."""
+    """The request to forward. ``path`` includes the query string, exactly as received."""
 
     method: str
     path: str
@@ -68,7 +68,7 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class Challenge:
-    """The reply of a node to a request for a challenge; without one if it does not act."""
+    """A node's reply to a challenge request. Only the leader includes a challenge."""
 
     acts: bool
     text: str
@@ -83,7 +83,7 @@ class Reply:
 
 
 async def request_challenge(target: Target, *, timeout: float = CHALLENGE_SECONDS) -> Challenge:
-    """Raises UnavailableError."""
+    """Request a challenge from the target node. Raises UnavailableError."""
     async with _session(target) as session:
         return await _request_challenge(session, target, timeout)
 
@@ -95,16 +95,16 @@ async def forward(
     *,
     still_acts: Callable[[], bool] = lambda: True,
 ) -> Reply:
-    """Have the target carry out a change. ``still_acts``: whether this node knows it as the acting node.
+    """Forward a request to the leader. ``still_acts`` returns whether the target is still the known leader.
 
-    Raises UnavailableError (nothing was done) or RequestUnconfirmedError.
+    Raises UnavailableError if the request was not executed, or RequestUnconfirmedError if it may have been.
     """
     async with _session(target) as session:
         challenge = await _request_challenge(session, target, CHALLENGE_SECONDS)
         if not challenge.acts:
             raise UnavailableError(
-                f"nothing was done: {target.node} is not the leader, though {change.front} takes it for the "
-                "leader"
+                f"nothing was done: {target.node} is not the leader, although {change.front} still lists it "
+                "as the leader"
             )
         claims = Claims(
             request=digest_of(change.method, change.path, change.body),
@@ -119,7 +119,7 @@ async def forward(
         for secret in secrets:
             sending = asyncio.ensure_future(_send(session, target, change, sign(secret, claims)))
             try:
-                reply = await _reply(sending, target, still_acts)
+                reply = await _wait_for_reply(sending, target, still_acts)
             finally:
                 sending.cancel()
             if not reply.is_other_secret:
@@ -127,14 +127,16 @@ async def forward(
         return reply
 
 
-async def _reply(sending: asyncio.Future[Reply], target: Target, still_acts: Callable[[], bool]) -> Reply:
-    """Waits less long once another node acts: the connection to a host that is gone stays open and silent."""
-    succeeded = 0.0
-    while not sending.done() and succeeded < SUCCEEDED_SECONDS:
+async def _wait_for_reply(
+    sending: asyncio.Future[Reply], target: Target, still_acts: Callable[[], bool]
+) -> Reply:
+    """Wait for the reply, but only briefly after a leader change: a connection to a dead host just hangs."""
+    since_leader_change = 0.0
+    while not sending.done() and since_leader_change < SUCCEEDED_SECONDS:
         await asyncio.wait({sending}, timeout=_CHECK_SECONDS)
-        succeeded = 0.0 if still_acts() else succeeded + _CHECK_SECONDS
+        since_leader_change = 0.0 if still_acts() else since_leader_change + _CHECK_SECONDS
     if not sending.done():
-        raise _unknown(target, "another node is the leader now")
+        raise _unconfirmed_error(target, "another node is the leader now")
     return await sending
 
 
@@ -154,13 +156,13 @@ async def _send(session: aiohttp.ClientSession, target: Target, change: Change, 
             allow_redirects=False,
             timeout=limit,
         ) as response:
-            body = await _read(response, _REPLY_BYTES_MAX)
+            body = await _read_body(response, _REPLY_BYTES_MAX)
             content_type = response.headers.get("Content-Type", "")
             return Reply(response.status, content_type, body, REFUSED_SECRET_HEADER in response.headers)
     except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
-        raise _unreachable(target, error) from None
+        raise _unreachable_error(target, error) from None
     except (aiohttp.ClientError, asyncio.TimeoutError, OSError) as error:
-        raise _unknown(target, str(error) or f"none within {REPLY_SECONDS:g} s") from None
+        raise _unconfirmed_error(target, str(error) or f"timed out after {REPLY_SECONDS:g} s") from None
 
 
 async def _request_challenge(session: aiohttp.ClientSession, target: Target, timeout: float) -> Challenge:
@@ -170,44 +172,44 @@ async def _request_challenge(session: aiohttp.ClientSession, target: Target, tim
     limit = aiohttp.ClientTimeout(total=timeout, sock_connect=min(timeout, CONNECT_SECONDS))
     try:
         async with session.get(_url(url), allow_redirects=False, timeout=limit) as response:
-            body = await _read(response, _CHALLENGE_BYTES_MAX)
+            body = await _read_body(response, _CHALLENGE_BYTES_MAX)
             status = response.status
     except (aiohttp.ClientError, asyncio.TimeoutError, OSError) as error:
-        raise _unreachable(target, error) from None
+        raise _unreachable_error(target, error) from None
     try:
-        found: Any = json.loads(body) if status == 200 else None
-        node, challenge = found["Node"], Challenge(bool(found["Acts"]), found["Challenge"])
+        reply: Any = json.loads(body) if status == 200 else None
+        node, challenge = reply["Node"], Challenge(bool(reply["Acts"]), reply["Challenge"])
     except (ValueError, TypeError, KeyError):
         raise UnavailableError(
-            f"nothing was done: {url} is not a node of orchestray (HTTP status {status}); check "
+            f"nothing was done: {url} is not an orchestray node (HTTP status {status}); check "
             f"HTTPAdvertise and URLPrefix of {target.node}"
         ) from None
     if node != name_digest(target.node):
         raise UnavailableError(
-            f"nothing was done: {target.uri} is not the leader {target.node}, but another one; check "
-            "HTTPAdvertise there: it must lead to the node itself"
+            f"nothing was done: {target.uri} points to a different node than the leader {target.node}; check "
+            "HTTPAdvertise on the leader: it must point directly to that node"
         )
     return challenge
 
 
-async def _read(response: aiohttp.ClientResponse, bytes_max: int) -> bytes:
-    """Raises aiohttp.ClientError if the body is longer."""
+async def _read_body(response: aiohttp.ClientResponse, bytes_max: int) -> bytes:
+    """Read the response body. Raises aiohttp.ClientError if it exceeds ``bytes_max``."""
     import aiohttp
 
     parts, length = [], 0
     async for part in response.content.iter_chunked(65536):
         length += len(part)
         if length > bytes_max:
-            raise aiohttp.ClientPayloadError(f"a reply of more than {bytes_max} bytes")
+            raise aiohttp.ClientPayloadError(f"the reply exceeds {bytes_max} bytes")
         parts.append(part)
     return b"".join(parts)
 
 
 @contextlib.asynccontextmanager
 async def _session(target: Target) -> AsyncIterator[aiohttp.ClientSession]:
-    """A session for one change: no proxies of the environment, no cookies, no compression.
+    """Create an HTTP session that uses no proxy settings from the environment, cookies or compression.
 
-    Each request has its own connection: aiohttp repeats a GET by itself if a reused connection ends.
+    Connections are not reused, because aiohttp retries a GET automatically if a reused connection closes.
     """
     import aiohttp
 
@@ -224,18 +226,18 @@ async def _session(target: Target) -> AsyncIterator[aiohttp.ClientSession]:
 def _url(text: str) -> Any:
     from yarl import URL
 
-    return URL(text, encoded=True)  # what was signed is what is sent
+    return URL(text, encoded=True)  # send the URL exactly as it was signed
 
 
-def _unreachable(target: Target, error: BaseException) -> UnavailableError:
+def _unreachable_error(target: Target, error: BaseException) -> UnavailableError:
     return UnavailableError(
         f"nothing was done: the leader {target.node} cannot be reached at {target.uri} "
-        f"({str(error) or 'no reply in time'})"
+        f"({str(error) or 'timed out'})"
     )
 
 
-def _unknown(target: Target, why: str) -> RequestUnconfirmedError:
+def _unconfirmed_error(target: Target, why: str) -> RequestUnconfirmedError:
     return RequestUnconfirmedError(
-        f"no reply from {target.node} ({target.uri}), to which the change was forwarded ({why}): it may "
-        "have been done. Check before you repeat it"
+        f"no reply from {target.node} ({target.uri}) to the forwarded request ({why}): it may have been "
+        "done. Check before you retry"
     )

@@ -1,4 +1,4 @@
-"""The secrets that a node accepts from other nodes and in access tokens."""
+"""The secrets used to verify access tokens and requests from other nodes."""
 
 from __future__ import annotations
 
@@ -8,5 +8,5 @@ __all__ = ["accepted_secrets"]
 
 
 def accepted_secrets(own: Secret, settings: Settings) -> tuple[Secret, ...]:
-    """``own`` is the one with which this node signs. During a rotation there is a second."""
+    """Return this node's signing secret, plus the second secret while a rotation is in progress."""
     return (own, settings.RaftSecondSecret) if settings.RaftEnabled and settings.RaftSecondSecret else (own,)

@@ -1,10 +1,9 @@
-"""The signature of a forwarded request. Pure.
+"""Pure functions that sign and verify forwarded requests, using HMAC-SHA256 with a dedicated key.
 
-It covers the request (method, path with query, digest of the body), its caller and their address, the node
-that forwards it, the node that it is meant for, the newest term that the former knows, and the challenge of
-the latter. It is an HMAC with SHA-256 under a key with no other purpose.
+The signature covers the request (method, path, query and body digest), the client's user and address, the
+forwarding node and the newest term it knows, and the target node and its challenge.
 
-The header and the names of the claims are the protocol between nodes: those of other versions read them.
+The header and claim names are part of the protocol between nodes, which may run different versions.
 """
 
 from __future__ import annotations
@@ -33,59 +32,59 @@ __all__ = [
 
 HEADER = "X-Orchestray-Passed-On"
 REFUSED_SECRET_HEADER = "X-Orchestray-Other-Secret"  # noqa: S105
-"""In the reply to a request that was signed with an unknown secret, and so was not carried out."""
+"""The response header that marks a request as rejected because it was signed with an unknown secret."""
 _PURPOSE = b"orchestray: a change that is passed on, 1"
 
 
 class InvalidSignatureError(Exception):
-    """Not signed by a node of this setup, or not for this request."""
+    """The request was not signed by a node of this setup, or the signature belongs to another request."""
 
 
 class OtherSecretError(InvalidSignatureError):
-    """The sender may try its second secret."""
+    """The request was signed with an unknown secret. The sender may retry with its second secret."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Claims:
-    """What is signed. None of it is a secret; logs show it."""
+    """The signed fields of a forwarded request. They are not secret and may appear in logs."""
 
     request: str  # see digest_of
-    user: str  # empty if the method of authentication has no users
+    user: str  # empty if the authentication method has no user names
     peer: str  # the caller's address
     front: str  # the node that received the request and forwards it
     front_host: str
-    to: str  # the node that it is meant for
-    term: int  # the newest that `front` knows
+    to: str  # the target node
+    term: int  # the newest term known to `front`
     challenge: str
 
 
 def digest_of(method: str, target: str, body: bytes) -> str:
-    """Of one request; ``target`` is path and query as they are on the wire."""
+    """Return the digest of a request. ``target`` is the raw path and query string."""
     parts = (method.upper().encode(), target.encode("utf-8", "surrogateescape"), body)
     whole = b"".join(len(part).to_bytes(8, "big") + part for part in parts)
     return hashlib.sha256(whole).hexdigest()
 
 
 def name_digest(node: str) -> str:
-    """Identifies a node to those that know its name already, without revealing the name to others."""
+    """Return a digest that identifies a node without disclosing its name."""
     return hashlib.sha256(node.encode()).hexdigest()[:32]
 
 
 def sign(secret: Secret, claims: Claims) -> str:
-    """The value of HEADER."""
+    """Return the signed claims, as the value for HEADER."""
     payload = json.dumps(asdict(claims), separators=(",", ":")).encode()
-    return f"{_encoded(payload)}.{_encoded(_mac(secret, payload))}"
+    return f"{_b64encode(payload)}.{_b64encode(_mac(secret, payload))}"
 
 
 def verify(secrets: Sequence[Secret], header: str) -> Claims:
-    """Raises InvalidSignatureError with the reason."""
+    """Verify the signature header and return its claims. Raises InvalidSignatureError with the reason."""
     encoded, _, encoded_mac = header.partition(".")
     try:
-        payload, mac = _decoded(encoded), _decoded(encoded_mac)
+        payload, mac = _b64decode(encoded), _b64decode(encoded_mac)
     except (binascii.Error, ValueError):
         raise InvalidSignatureError("it is not signed") from None
     if not any(hmac.compare_digest(_mac(secret, payload), mac) for secret in secrets):
-        raise OtherSecretError("its signature is not of this setup's secret")
+        raise OtherSecretError("its signature does not match this setup's secret")
     try:
         claims = Claims(**json.loads(payload))
     except (TypeError, ValueError):
@@ -101,9 +100,9 @@ def _mac(secret: Secret, payload: bytes) -> bytes:
     return hmac.new(key, payload, hashlib.sha256).digest()
 
 
-def _encoded(octets: bytes) -> str:
+def _b64encode(octets: bytes) -> str:
     return base64.urlsafe_b64encode(octets).decode()
 
 
-def _decoded(text: str) -> bytes:
+def _b64decode(text: str) -> bytes:
     return base64.b64decode(text.encode("ascii"), b"-_", validate=True)

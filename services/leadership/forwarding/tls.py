@@ -1,4 +1,4 @@
-"""What this node trusts of the certificates of other nodes."""
+"""TLS certificate verification for connections to other nodes."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ __all__ = ["tls_of_nodes"]
 
 
 def tls_of_nodes(settings: Settings) -> ssl.SSLContext | None:
-    """None without ``UseSSL``: another node may be behind a proxy whose certificate this host trusts.
+    """Return the TLS context for connecting to other nodes. Raises OSError if a file cannot be read.
 
-    Raises OSError if a file cannot be read.
+    Without ``UseSSL``, return None: another node may be behind a proxy whose certificate the system trusts.
     """
     if not settings.UseSSL:
         return None
@@ -22,8 +22,8 @@ def tls_of_nodes(settings: Settings) -> ssl.SSLContext | None:
     return current_context(("nodes", settings.SSLSkipVerify), [settings.SSLCAFile], make)
 
 
-def _context(authority: str, accepts_any: bool) -> ssl.SSLContext:
-    context = ssl.create_default_context(cafile=authority or None)
-    if accepts_any:
+def _context(ca_file: str, skip_verify: bool) -> ssl.SSLContext:
+    context = ssl.create_default_context(cafile=ca_file or None)
+    if skip_verify:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context

@@ -1,6 +1,6 @@
-"""The store in a raft setup: changes are proposed by the leader and applied by all members, reads are local.
+"""The raft-replicated store. The leader proposes writes, every member applies them, and reads are local.
 
-``agreed_changes`` lists the changes that go through the log, ``commands`` encodes them, ``store`` proposes
-them, ``state_machine`` applies them on every member, ``snapshot`` is the whole state. Knows the store and
-raft, and nothing of the inventory or of actors.
+``agreed_changes`` lists the replicated operations, ``commands`` encodes them, ``store`` proposes them, and
+``state_machine`` applies them. ``snapshot`` dumps and restores the full state. This package depends on the
+store and on raft, but not on the inventory or the actors.
 """

@@ -1,9 +1,8 @@
-"""The store's changes that go through the raft log, in one table.
+"""The registry of store methods that are replicated through the raft log. Add new ones to PARTS.
 
-Such a change is a method of a part of the store that makes one transaction, or none, and depends only on its
-arguments and on the replicated tables: no clock, no random number. To add one, name it here. Logs have that
-name and those of the arguments: if you rename a method, add it to _NAMES_IN_LOGS; never rename an argument.
-Methods that are not named here are local, and may change only the tables in ``snapshot.LOCAL``.
+A replicated method runs at most one transaction, and depends only on its arguments and the replicated tables,
+never on a clock or random numbers. Log entries contain method and argument names, so add a renamed method to
+_NAMES_IN_LOGS and never rename an argument. Unlisted methods are local and may write only ``snapshot.LOCAL``.
 """
 
 from __future__ import annotations
@@ -78,10 +77,10 @@ PARTS: dict[str, tuple[type[Any], tuple[str, ...]]] = {
     "imports": (ImportStore, ("add",)),
     "nodes": (NodeStore, ()),
 }
-"""Part of the store: its class, and its methods that go through the log."""
+"""Maps each part of the store to its class and its replicated methods."""
 
 NEWER_OPERATIONS = ("memberships.put",)
-"""Those that the previous release lacks. They are refused until all members have been upgraded."""
+"""Operations that the previous release lacks. They are rejected until all members have been upgraded."""
 
 _NAMES_IN_LOGS = {
     "clusters.change_master": "clusters.follow",
@@ -91,12 +90,12 @@ _NAMES_IN_LOGS = {
     "raft.begin_term": "founding.lead",
     "recoveries.begin": "recoveries.register",
 }
-"""Methods that were renamed since: logs keep the name that was released."""
+"""Maps renamed methods to their originally released names, which the raft log must keep using."""
 
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """A change that goes through the log: a method of a part of the store."""
+    """A store method that is replicated through the raft log."""
 
     part: str
     method: str
@@ -105,7 +104,7 @@ class Operation:
 
     @property
     def name(self) -> str:
-        """The name in logs."""
+        """Return the name under which the operation appears in the raft log."""
         called = f"{self.part}.{self.method}"
         return _NAMES_IN_LOGS.get(called, called)
 
@@ -122,9 +121,9 @@ _BY_METHOD: dict[tuple[str, str], Operation] = {
     for method in methods
 }
 OPERATIONS: dict[str, Operation] = {operation.name: operation for operation in _BY_METHOD.values()}
-"""By their names in logs."""
+"""All replicated operations, keyed by their name in the raft log."""
 
 
 def operation_of(part: str, method: str) -> Operation | None:
-    """None if the method is local."""
+    """Return the replicated operation for a store method, or None if the method is local."""
     return _BY_METHOD.get((part, method))

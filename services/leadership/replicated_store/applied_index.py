@@ -1,8 +1,8 @@
-"""The database for commands from the raft log: the applied index is written in the command's own transaction.
+"""A database wrapper that records the applied raft index in the same transaction as the command.
 
-So a command takes effect once, whatever fails in between. The store's methods are the same as without raft,
-except for the ids of new rows: the database's own sequence would count failed attempts too, so they are taken
-from RAFT_NUMBERS, and are the same on every member.
+Each command therefore takes effect exactly once, even after a failure. Store methods work as they do without
+raft, except that new row ids come from RAFT_NUMBERS. Auto-increment also counts failed attempts, so its ids
+could differ between members.
 """
 
 from __future__ import annotations
@@ -25,21 +25,21 @@ T = TypeVar("T")
 
 
 class AlreadyAppliedError(Exception):
-    """The command has been applied: an earlier attempt, whose outcome was unknown, had succeeded."""
+    """The command was already applied by an earlier attempt whose outcome was unknown."""
 
 
 class ForeignStoreError(StoreUnusableError):
-    """The store belongs to another member: both would apply every command to it."""
+    """The store belongs to another member. If they shared it, every command would be applied twice."""
 
     def __init__(self, path: str, owner: str, member: str) -> None:
         super().__init__(
-            f"the store {path} is the one of raft member {owner}, and this is {member}: give each member a "
-            "database or file of its own. It may be empty: it is then filled by the other members"
+            f"the store {path} belongs to raft member {owner}, but this node is {member}: give each member "
+            "its own database or file. An empty one is populated from the other members"
         )
 
 
 class ApplyingDatabase(Database):
-    """``begin`` each entry; at most one write follows, which sets ``applied_index`` to that entry."""
+    """Applies log entries. Call ``begin`` for each, then ``write`` at most once to set ``applied_index``."""
 
     def __init__(self, database: Database, member: str) -> None:
         super().__init__(database.path, read_only=False)
@@ -59,29 +59,25 @@ class ApplyingDatabase(Database):
         return await self._database.read(work, limit_seconds=limit_seconds)
 
     async def write(self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS) -> T:
-        """Raises AlreadyAppliedError, StoreError, or what ``work`` raises; then nothing was written."""
-        assert not self.is_written, "a command that is agreed on is one transaction"
+        """Run ``work`` and advance the index, or do neither. Raises AlreadyAppliedError or StoreError."""
+        assert not self.is_written, "a replicated command must use a single transaction"
 
         def with_index(connection: Connection) -> T:
-            self._advance(connection)
+            self._advance_index(connection)
             try:
-                return work(cast(Connection, _Numbering(connection)))
-            except (
-                IntegrityError,
-                DataError,
-                OverflowError,
-            ) as error:  # the same on all members
+                return work(cast(Connection, _IdAssigningConnection(connection)))
+            except (IntegrityError, DataError, OverflowError) as error:  # identical on every member
                 reason = getattr(error, "orig", error)
-                raise StoreRefusedError(f"the store {self.path} cannot keep that: {reason}") from error
+                raise StoreRefusedError(f"the store {self.path} rejected the data: {reason}") from error
 
         result = await self._database.write(with_index, limit_seconds=limit_seconds)
         self.is_written = True
         return result
 
     async def close(self) -> None:
-        """The wrapped database is closed by its owner."""
+        """Do nothing, because the wrapped database is closed by its owner."""
 
-    def _advance(self, connection: Connection) -> None:
+    def _advance_index(self, connection: Connection) -> None:
         applied, _ = log_position(connection, self.path, self._member)
         if applied >= self._index:
             raise AlreadyAppliedError
@@ -89,7 +85,7 @@ class ApplyingDatabase(Database):
 
 
 def log_position(connection: Connection, path: str, member: str) -> tuple[int, str]:
-    """The index of the last entry applied to this store, and the log's id. Raises ForeignStoreError."""
+    """Return the last applied index and the log id of this store. Raises ForeignStoreError."""
     row = connection.execute(select(RAFT_STATE)).one_or_none()
     if row is None:
         connection.execute(insert(RAFT_STATE).values(one=1, member=member, log_id="", applied_index=0))
@@ -100,12 +96,12 @@ def log_position(connection: Connection, path: str, member: str) -> tuple[int, s
 
 
 async def leave_raft(database: Database) -> None:
-    """Changes without raft are in no log: if raft is enabled again, the log replaces the store's state."""
+    """Clear the log position. Writes without raft are not logged, so rejoining must replace the state."""
     await database.write(lambda connection: connection.execute(delete(RAFT_STATE)))
 
 
-class _Numbering:
-    """A connection on which rows of numbered tables get their numbers from RAFT_NUMBERS."""
+class _IdAssigningConnection:
+    """A connection wrapper that assigns auto-increment ids from RAFT_NUMBERS."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -120,7 +116,7 @@ class _Numbering:
         return self._connection.execute(statement, parameters)
 
     def _insert(self, statement: Insert, name: str, rows: Sequence[Mapping[str, Any]] | None) -> Any:
-        if rows and "id" in rows[0]:  # rows of a snapshot, which have theirs
+        if rows and "id" in rows[0]:  # snapshot rows already have ids
             return self._connection.execute(statement, rows)
         count = 1 if rows is None else len(rows)
         last = self._connection.execute(

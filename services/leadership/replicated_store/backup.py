@@ -1,4 +1,4 @@
-"""Backups of the store, in one format for all backends: a line of JSON with a checksum, then the state."""
+"""Store backups. All backends use the same format: a JSON header line with a checksum, then the state."""
 
 from __future__ import annotations
 
@@ -39,11 +39,11 @@ __all__ = [
 
 _KIND = "orchestray backup"
 _HEADER_BYTES_MAX = 4096
-_INTERRUPTED = "it was running when the backup was made from which the store was restored"
+_INTERRUPTED = "the store was restored from a backup that was taken while this recovery was running"
 
 
 class BackupError(Exception):
-    """The message names the file and the fix."""
+    """A backup cannot be read or written. The message names the file and how to fix the problem."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,9 +51,9 @@ class Backup:
     made_at: str
     term: int
     log_id: str
-    """Of the raft log; empty without raft."""
+    """The id of the raft log, or an empty string without raft."""
     nodes: list[dict[str, Any]]
-    """Those that shared the store. A leader on a moved store asks them whether they still lead."""
+    """The nodes that shared the store. If the store moves, the new leader checks whether they still lead."""
     state: dict[str, Any]
 
     @property
@@ -85,9 +85,9 @@ def is_in_use(connection: Connection) -> bool:
 
 
 def restore_in(connection: Connection, backup: Backup, term: int) -> None:
-    """Replace the store's state. Later terms are higher than ``term``.
+    """Replace the contents of the store with a backup. Subsequent terms will be higher than ``term``.
 
-    Stored polls and running recoveries describe servers as they no longer are, so neither is kept.
+    Stored poll results are discarded and running recoveries are ended, because both are out of date.
     """
     connection.execute(delete(KNOWN_INSTANCES))
     connection.execute(delete(RAFT_STATE))
@@ -100,7 +100,7 @@ def restore_in(connection: Connection, backup: Backup, term: int) -> None:
 
 
 def write_backup(backup: Backup, file: Path) -> str:
-    """Write the file completely or not at all, with mode 600. Returns the checksum. Raises BackupError."""
+    """Write the backup atomically with mode 600, and return its checksum. Raises BackupError."""
     facts = {"made_at": backup.made_at, "term": backup.term, "log_id": backup.log_id, "nodes": backup.nodes}
     body = pack({**backup.state, "backup": facts})
     checksum = hashlib.sha256(body).hexdigest()
@@ -119,7 +119,7 @@ def write_backup(backup: Backup, file: Path) -> str:
 
 
 def read_backup(file: Path) -> Backup:
-    """Raises BackupError."""
+    """Read and verify a backup file. Raises BackupError."""
     try:
         with file.open("rb") as source:
             header = _header(source.readline(_HEADER_BYTES_MAX), file)
@@ -127,9 +127,7 @@ def read_backup(file: Path) -> Backup:
     except OSError as error:
         raise BackupError(f"{file} cannot be read: {error.strerror}") from None
     if hashlib.sha256(body).hexdigest() != header.get("sha256"):
-        raise BackupError(
-            f"{file} is damaged or incomplete, because its checksum differs: use another backup"
-        )
+        raise BackupError(f"{file} is damaged or incomplete (checksum mismatch): use another backup")
     if str(header.get("schema")) > SCHEMA_VERSION:
         raise BackupError(
             f"{file} was written by orchestray {header.get('version')}: restore it with that version"

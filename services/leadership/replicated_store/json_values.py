@@ -1,7 +1,7 @@
-"""Values of the store as JSON and back, by the type annotations of the store's methods.
+"""Converts the arguments of store methods to and from JSON, based on their type annotations.
 
-A data class is an object of those fields that differ from their defaults, so that a field which is added
-later needs no change here. A value of another type is an error, and is never converted.
+Dataclass fields with default values are omitted, so adding a field requires no change here. A value of the
+wrong type raises an error and is never coerced.
 """
 
 from __future__ import annotations
@@ -16,66 +16,65 @@ from typing import Any
 
 __all__ = ["from_json_value", "to_json_value"]
 
-_PLAIN = (str, int, float, bool, type(None))
+_SCALAR_TYPES = (str, int, float, bool, type(None))
 
 
 def to_json_value(value: Any) -> Any:
-    """A value that ``json`` can write."""
     if isinstance(value, Enum):
         return value.value
-    if isinstance(value, _PLAIN):
+    if isinstance(value, _SCALAR_TYPES):
         return value
     if is_dataclass(value):
-        given = [(one, getattr(value, one.name)) for one in fields(value)]
+        given = [(field, getattr(value, field.name)) for field in fields(value)]
         return {
-            one.name: to_json_value(item)
-            for one, item in given
-            if one.default is MISSING or item != one.default
+            field.name: to_json_value(item)
+            for field, item in given
+            if field.default is MISSING or item != field.default
         }
     if isinstance(value, (list, tuple, set, frozenset)):
         return [to_json_value(item) for item in value]
     if isinstance(value, dict):
         return {str(key): to_json_value(item) for key, item in value.items()}
-    raise TypeError(f"{type(value).__name__} cannot be agreed on")
+    raise TypeError(f"{type(value).__name__} cannot be encoded for the raft log")
 
 
 def from_json_value(hint: Any, data: Any) -> Any:
-    """The value of that type. Raises TypeError, ValueError or KeyError."""
+    """Convert JSON data to the type given by ``hint``. Raises TypeError, ValueError or KeyError."""
     origin, arguments = typing.get_origin(hint), typing.get_args(hint)
     if origin in (typing.Union, types.UnionType):
-        return _one_of(arguments, data)
+        return _decode_optional(arguments, data)
     if origin is tuple and arguments[-1:] != (...,):
         if len(arguments) != len(data):
-            raise ValueError(f"{len(data)} values where {hint} is expected")
-        return tuple(from_json_value(one, item) for one, item in zip(arguments, data, strict=True))
+            raise ValueError(f"expected {hint}, got {len(data)} values")
+        return tuple(from_json_value(kind, item) for kind, item in zip(arguments, data, strict=True))
     if origin in (tuple, list, Sequence, Iterable):
-        return tuple(from_json_value(arguments[0], item) for item in _list(data))
+        return tuple(from_json_value(arguments[0], item) for item in _require_list(data))
     if is_dataclass(hint):
         hints = _hints(typing.cast(Any, hint))
         return typing.cast(Any, hint)(
             **{name: from_json_value(hints[name], item) for name, item in data.items()}
         )
-    return hint(data) if isinstance(hint, type) and issubclass(hint, Enum) else _plain(hint, data)
+    return hint(data) if isinstance(hint, type) and issubclass(hint, Enum) else _decode_scalar(hint, data)
 
 
-def _plain(hint: Any, data: Any) -> Any:
+def _decode_scalar(hint: Any, data: Any) -> Any:
     if hint is float and type(data) is int:
         return float(data)
-    if hint not in _PLAIN or type(data) is not hint:
-        raise TypeError(f"{type(data).__name__} where {hint} is expected")
+    if hint not in _SCALAR_TYPES or type(data) is not hint:
+        raise TypeError(f"expected {hint}, got {type(data).__name__}")
     return data
 
 
-def _one_of(hints: tuple[Any, ...], data: Any) -> Any:
+def _decode_optional(hints: tuple[Any, ...], data: Any) -> Any:
     if data is None and type(None) in hints:
         return None
-    (hint,) = (one for one in hints if one is not type(None))
+    (hint,) = (option for option in hints if option is not type(None))
     return from_json_value(hint, data)
 
 
-def _list(data: Any) -> list[Any]:
+def _require_list(data: Any) -> list[Any]:
     if not isinstance(data, list):
-        raise TypeError(f"{type(data).__name__} where a list is expected")
+        raise TypeError(f"expected a list, got {type(data).__name__}")
     return data
 
 

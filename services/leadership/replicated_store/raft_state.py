@@ -1,8 +1,8 @@
-"""The first commands of a log and of a term: the state with which the log begins, and the leader of the term.
+"""The commands that initialize a raft log and start a term.
 
-The first leader of a new log proposes its own state as the beginning, so that a node that ran alone before
-loses nothing. Every leader proposes its term before anything else: all members refuse a change by the leader
-of an older one (``rows.refuse_stale_term``).
+The first leader of a new log proposes its own store as the initial state, so a formerly standalone node keeps
+its data. Every leader proposes its term before any other command, after which all members reject writes from
+older terms (``rows.refuse_stale_term``).
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ __all__ = ["RaftStateStore", "RecordedLeader"]
 
 _log = structlog.get_logger(__name__)
 _URI = "raft_leader_uri"
-_STATE_CHARACTERS_MAX = 400_000  # a command has at most half a megabyte
+_STATE_CHARACTERS_MAX = 400_000  # commands are limited to half a megabyte
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,26 +40,26 @@ class RaftStateStore:
         self._database = database
 
     async def log_id(self) -> str:
-        """Empty until the log has begun."""
+        """Return the id of the raft log, or an empty string if the log is not initialized."""
         statement = select(RAFT_STATE.c.log_id)
         return await self._database.read(lambda connection: connection.execute(statement).scalar() or "")
 
     async def initial_state(self) -> str:
-        """This store's state as text, for ``begin_log``; without history if that would be too long."""
+        """Serialize this store for ``begin_log``, omitting the history if the result would be too large."""
 
         def work(connection: Connection) -> str:
             for history in (True, False):
                 text = to_text(pack(dump(connection, history=history, lease=False)))
                 if len(text) <= _STATE_CHARACTERS_MAX:
                     return text
-                left_out = "recoveries and audit" if history else "registrations and identities too"
-                _log.warning("too much to begin a raft log with: not taken over", left_out=left_out)
+                left_out = "recoveries and audit" if history else "registrations and cluster identities"
+                _log.warning("the store is too large to seed the raft log; rows skipped", left_out=left_out)
             return ""
 
         return await self._database.read(work)
 
     async def begin_log(self, log_id: str, state: str) -> None:
-        """Begin the log with this state, unless it has begun already."""
+        """Initialize the log with the given state, unless it is already initialized."""
 
         def work(connection: Connection) -> None:
             if connection.execute(select(RAFT_STATE.c.log_id)).scalar():
@@ -71,7 +71,7 @@ class RaftStateStore:
         await self._database.write(work)
 
     async def begin_term(self, member: str, term: int, uri: str) -> None:
-        """From here on ``member`` leads in ``term``. Raises StaleTermError."""
+        """Record ``member`` as the leader of ``term``. Raises StaleTermError."""
 
         def work(connection: Connection) -> None:
             newest = read(connection)

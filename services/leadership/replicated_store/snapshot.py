@@ -1,7 +1,7 @@
-"""The replicated state as a whole, for snapshots and for the beginning of a log.
+"""Dumps and restores the full replicated state, for snapshots and for seeding a new log.
 
-All tables are replicated except those in LOCAL. Of the known servers only host and port are: each member
-polls them itself.
+All tables are replicated except those in LOCAL. For known servers, only the host and port are replicated,
+because each member polls the servers itself.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ from services.store.schema import (
 __all__ = ["LOCAL", "NUMBERED", "dump", "from_text", "pack", "replace_all", "to_text", "unpack"]
 
 LOCAL = frozenset({KNOWN_INSTANCES.name, NODES.name, RAFT_STATE.name, SHARED_SECRETS.name})
-"""Not replicated: polls and log position of this node, and what only nodes on a shared store use."""
+"""Tables that are not replicated: this node's poll results and log position, and shared-store tables."""
 _HISTORY = frozenset(
-    one.name
-    for one in (
+    table.name
+    for table in (
         AUDIT_LOG,
         BLOCKED_RECOVERIES,
         FAILURE_DETECTIONS,
@@ -52,26 +52,26 @@ NUMBERED: dict[str, Table] = {
     for table in METADATA.sorted_tables
     if "id" in table.c and table.c.id.autoincrement is True
 }
-"""Tables whose rows are numbered: in raft the numbers come from RAFT_NUMBERS, the same on every member."""
+"""Auto-increment tables. With raft, their ids come from RAFT_NUMBERS so that they match on all members."""
 _FORMAT = 1
-_ROWS_IN_LINE = 200
+_ROWS_PER_LINE = 200
 
 
-def _agreed() -> list[Table]:
-    """Replicated tables, each after those that it refers to."""
+def _replicated_tables() -> list[Table]:
+    """Return the replicated tables in foreign key order, referenced tables first."""
     return [table for table in METADATA.sorted_tables if table.name not in LOCAL]
 
 
 def dump(connection: Connection, *, history: bool = True, lease: bool = True) -> dict[str, Any]:
-    """The replicated state; without ``history`` only what still has an effect."""
+    """Return the replicated state. If ``history`` is false, omit the recovery and audit history."""
     tables = {}
-    for table in _agreed():
+    for table in _replicated_tables():
         left_out = (not history and table.name in _HISTORY) or (not lease and table is LEASE)
         if table is not RAFT_NUMBERS and not left_out:
             names = [column.name for column in table.columns]
             rows = [list(row) for row in connection.execute(select(table))]
             tables[table.name] = {"columns": names, "rows": rows}
-    tables[RAFT_NUMBERS.name] = {"columns": ["name", "last"], "rows": _numbers(connection)}
+    tables[RAFT_NUMBERS.name] = {"columns": ["name", "last"], "rows": _last_ids(connection)}
     keys = select(KNOWN_INSTANCES.c.host, KNOWN_INSTANCES.c.port)
     return {
         "format": _FORMAT,
@@ -80,8 +80,8 @@ def dump(connection: Connection, *, history: bool = True, lease: bool = True) ->
     }
 
 
-def _numbers(connection: Connection) -> list[list[Any]]:
-    """The last id of each table, even if its row has been deleted."""
+def _last_ids(connection: Connection) -> list[list[Any]]:
+    """Return the highest id assigned in each table, even if that row has been deleted."""
     given = {row.name: row.last for row in connection.execute(select(RAFT_NUMBERS))}
     return [
         [name, max(given.get(name, 0), connection.execute(select(func.max(table.c.id))).scalar() or 0)]
@@ -90,47 +90,47 @@ def _numbers(connection: Connection) -> list[list[Any]]:
 
 
 def replace_all(connection: Connection, dumped: Mapping[str, Any]) -> None:
-    """Replace the replicated state. Polls of servers that it has too stay."""
+    """Replace the replicated state with a dump. Poll results are kept for the servers that the dump lists."""
     if dumped["format"] != _FORMAT:
-        raise ValueError(f"format {dumped['format']} of the agreed state is not known to this version")
+        raise ValueError(f"snapshot format {dumped['format']} is not supported by this version")
     tables = dumped["tables"]
-    for table in reversed(_agreed()):
+    for table in reversed(_replicated_tables()):
         connection.execute(delete(table))
-    for table in _agreed():
-        found = tables.get(table.name)
-        if found is not None and found["rows"]:
-            rows = [dict(zip(found["columns"], row, strict=True)) for row in found["rows"]]
+    for table in _replicated_tables():
+        table_dump = tables.get(table.name)
+        if table_dump is not None and table_dump["rows"]:
+            rows = [dict(zip(table_dump["columns"], row, strict=True)) for row in table_dump["rows"]]
             connection.execute(insert(table), rows)
-    _set_known(connection, dumped["known"])
+    _set_known_servers(connection, dumped["known"])
 
 
-def _set_known(connection: Connection, keys: Iterable[Iterable[Any]]) -> None:
+def _set_known_servers(connection: Connection, keys: Iterable[Iterable[Any]]) -> None:
     table = KNOWN_INSTANCES
     wanted = {(host, port) for host, port in keys}
-    there = {(row.host, row.port) for row in connection.execute(select(table.c.host, table.c.port))}
-    for host, port in there - wanted:
+    existing = {(row.host, row.port) for row in connection.execute(select(table.c.host, table.c.port))}
+    for host, port in existing - wanted:
         connection.execute(delete(table).where(is_server(table, InstanceKey(host, port))))
     unseen = {"facts": "", "cluster_id": "", "last_seen": ""}
-    upsert(connection, table, [{"host": host, "port": port, **unseen} for host, port in wanted - there])
+    upsert(connection, table, [{"host": host, "port": port, **unseen} for host, port in wanted - existing])
 
 
 def pack(dumped: Mapping[str, Any]) -> bytes:
-    """In lines of some rows each, so that other threads can run in between."""
+    """Serialize and compress a dump. Rows are encoded in batches to avoid blocking other threads."""
     head = {name: value for name, value in dumped.items() if name != "tables"}
     lines = [json.dumps(head)]
     for name, table in dumped["tables"].items():
         rows = table["rows"]
-        for start in range(0, max(1, len(rows)), _ROWS_IN_LINE):
-            lines.append(json.dumps([name, table["columns"], rows[start : start + _ROWS_IN_LINE]]))
+        for start in range(0, max(1, len(rows)), _ROWS_PER_LINE):
+            lines.append(json.dumps([name, table["columns"], rows[start : start + _ROWS_PER_LINE]]))
     return zlib.compress("\n".join(lines).encode())
 
 
 def unpack(data: bytes) -> dict[str, Any]:
-    """Raises ValueError."""
+    """Decode the output of ``pack``. Raises ValueError."""
     try:
         head, *lines = zlib.decompress(data).decode().split("\n")
     except zlib.error as error:
-        raise ValueError(f"the agreed state cannot be unpacked: {error}") from error
+        raise ValueError(f"the snapshot cannot be decompressed: {error}") from error
     tables: dict[str, dict[str, Any]] = {}
     for line in lines:
         name, columns, rows = json.loads(line)

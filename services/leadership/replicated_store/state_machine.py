@@ -1,13 +1,12 @@
-"""The state machine of a raft member: applies the commands of the log to this node's own store.
+"""The raft state machine, which applies log commands to this node's store.
 
-* Exactly once: see ``applied_index``.
-* A change that the store refuses (a cluster that is being recovered, an older term) is refused on every
-  member, and counts as applied. The caller gets the error as from a local store.
-* So is a call with invalid arguments, for which the store raises ValueError: it depends on nothing but the
-  command and the replicated tables.
-* An error of this member only (a full disk, a server that hangs, lack of memory, a defect) stops it at the
-  command, which is never skipped. So does a command that this version does not know: a member that is older
-  than the leader applies nothing until it is upgraded.
+* Each command is applied exactly once (see ``applied_index``).
+* A command that the store rejects (a recovery is already running, or the term is stale) is rejected on every
+  member and counts as applied. The caller gets the same error as from a local store.
+* The same applies to a ValueError for invalid arguments, which depends only on the command and the
+  replicated tables.
+* A local error (a full disk, a hung backend, lack of memory, a bug) halts this member at the command, which
+  is never skipped. So does an unknown command: a member older than the leader halts until it is upgraded.
 """
 
 from __future__ import annotations
@@ -40,12 +39,12 @@ __all__ = ["CommandResult", "StoreMachine"]
 T = TypeVar("T")
 
 _log = structlog.get_logger(__name__)
-_WHOLE_SECONDS = 60.0  # for all of the state at once
+_SNAPSHOT_SECONDS = 60.0  # timeout for dumping or restoring the full state
 
 
 @dataclass(frozen=True, slots=True)
 class CommandResult:
-    """What the store's method returned, or raised."""
+    """The return value or exception of a store method."""
 
     value: Any = None
     error: Exception | None = None
@@ -57,13 +56,13 @@ class CommandResult:
 
 
 class StoreMachine:
-    """``changed`` is called with the part of the store that a command changed; after a snapshot with each."""
+    """Applies commands, and calls ``changed`` for each modified store part (every part after a snapshot)."""
 
     def __init__(
         self, database: Database, member: str, *, changed: Callable[[str], None] = lambda part: None
     ) -> None:
         self.leader = RecordedLeader()
-        """As of the last applied command."""
+        """The leader as of the last applied command."""
         self.log_id = ""
         self._database = database
         self._member = member
@@ -72,17 +71,16 @@ class StoreMachine:
         self._raft_state = RaftStateStore(database)
         self._parts = {name: store(self._applying) for name, (store, _) in PARTS.items()}
 
-    # what a leader proposes first
+    # the first commands of a new leader
 
     async def first_command(self) -> bytes | None:
-        """The command with which a log begins; None if it has begun. Raises StoreError."""
+        """Return the command that initializes the log, or None if that is done. Raises StoreError."""
         if await self._raft_state.log_id():
             return None
         state = await self._raft_state.initial_state()
         return encode(OPERATIONS["founding.found"], secrets.token_hex(16), state)
 
     def term_command(self, term: int, uri: str) -> bytes:
-        """The command with which a leader begins its term."""
         return encode(OPERATIONS["founding.lead"], self._member, term, uri)
 
     # the interface for raft
@@ -95,8 +93,8 @@ class StoreMachine:
             connection.execute(update(RAFT_STATE).values(applied_index=0, log_id=""))
             return 0
 
-        applied = await self._locally(lambda: self._database.write(work))
-        await self._locally(self._read_leader)
+        applied = await self._call_store(lambda: self._database.write(work))
+        await self._call_store(self._read_leader)
         return applied
 
     async def apply(self, index: int, command: bytes) -> CommandResult:
@@ -108,30 +106,30 @@ class StoreMachine:
             ) from error
         self._applying.begin(index)
         method = getattr(self._parts[operation.part], operation.method)
-        outcome = await self._outcome(method, bound.args, bound.kwargs)
+        outcome = await self._call_method(method, bound.args, bound.kwargs)
         if not self._applying.is_written:
-            await self._advance()
+            await self._mark_applied()
         if operation.part == "raft":
-            await self._locally(self._read_leader)
+            await self._call_store(self._read_leader)
         if outcome.error is None:
             self._changed(operation.part)
         return outcome
 
-    async def _outcome(self, method: Any, arguments: Any, named: Any) -> CommandResult:
+    async def _call_method(self, method: Any, arguments: Any, named: Any) -> CommandResult:
         try:
             return CommandResult(await method(*arguments, **named))
         except AlreadyAppliedError:
             self._applying.is_written = True
-            return CommandResult(error=CommitUnconfirmedError("it was applied; its result was lost"))
+            return CommandResult(error=CommitUnconfirmedError("change applied, but its result was lost"))
         except StoreRefusedError as error:
             return CommandResult(error=error)
         except StoreError as error:
             raise MachineUnavailableError(str(error)) from error
-        except ValueError as error:  # invalid arguments: the same on every member
+        except ValueError as error:  # invalid arguments fail identically on every member
             return CommandResult(error=error)
 
-    async def _advance(self) -> None:
-        """Count a command without effect as applied."""
+    async def _mark_applied(self) -> None:
+        """Advance the applied index for a command that wrote nothing."""
         try:
             await self._applying.write(lambda connection: None)
         except AlreadyAppliedError:
@@ -141,14 +139,14 @@ class StoreMachine:
 
     async def check(self) -> None:
         same = update(RAFT_STATE).values(applied_index=RAFT_STATE.c.applied_index)
-        await self._locally(lambda: self._database.write(lambda connection: connection.execute(same)))
+        await self._call_store(lambda: self._database.write(lambda connection: connection.execute(same)))
 
     async def snapshot(self) -> bytes:
         def work(connection: Connection) -> dict[str, Any]:
             applied, log_id = log_position(connection, self._database.path, self._member)
             return {**dump(connection), "log_id": log_id, "applied_index": applied}
 
-        dumped = await self._locally(lambda: self._database.read(work, limit_seconds=_WHOLE_SECONDS))
+        dumped = await self._call_store(lambda: self._database.read(work, limit_seconds=_SNAPSHOT_SECONDS))
         return await asyncio.to_thread(pack, dumped)
 
     async def restore(self, index: int, data: bytes) -> None:
@@ -159,9 +157,9 @@ class StoreMachine:
             replace_all(connection, dumped)
             connection.execute(update(RAFT_STATE).values(applied_index=index, log_id=dumped["log_id"]))
 
-        await self._locally(lambda: self._database.write(work, limit_seconds=_WHOLE_SECONDS))
-        _log.info("installed the state of another member", index=index)
-        await self._locally(self._read_leader)
+        await self._call_store(lambda: self._database.write(work, limit_seconds=_SNAPSHOT_SECONDS))
+        _log.info("installed a snapshot from another member", index=index)
+        await self._call_store(self._read_leader)
         for part in PARTS:
             self._changed(part)
 
@@ -169,7 +167,7 @@ class StoreMachine:
         self.leader, self.log_id = await self._raft_state.leader(), await self._raft_state.log_id()
 
     @staticmethod
-    async def _locally(work: Callable[[], Awaitable[T]]) -> T:
+    async def _call_store(work: Callable[[], Awaitable[T]]) -> T:
         try:
             return await work()
         except StoreError as error:

@@ -1,7 +1,7 @@
-"""The store of a raft member for its callers: changes are proposed to raft, reads are local.
+"""A ``Store`` facade that proposes writes to raft and serves reads locally.
 
-A proposed change returns, or raises, what it did when it was applied here. If it was not committed, it raises
-StoreUnavailableError (nothing was done) or StoreTimeoutError (it may have been).
+A write returns or raises the result of applying it locally. If no commit is confirmed, it raises
+StoreUnavailableError (the write was not applied) or StoreTimeoutError (the outcome is unknown).
 """
 
 from __future__ import annotations
@@ -25,36 +25,36 @@ from services.store.store import Store
 __all__ = ["Propose", "agreed_store", "as_store_error"]
 
 Propose = Callable[[bytes], Awaitable[Any]]
-"""Have a command committed and applied; returns the result. Raises StoreError."""
+"""A function that commits and applies a command, and returns its result. Raises StoreError."""
 
 
 def agreed_store(store: Store, propose: Propose) -> Store:
-    """The same store, with the changes in `operations` proposed to raft. Closing one closes both."""
+    """Wrap a store so that the methods in PARTS go through raft. Closing either store closes both."""
     agreed = Store(store.database)
     for part in PARTS:
         if hasattr(agreed, part):
-            setattr(agreed, part, _Part(getattr(agreed, part), part, propose))
+            setattr(agreed, part, _ReplicatedPart(getattr(agreed, part), part, propose))
     return agreed
 
 
-class _Part:
-    """One part of the store. Methods that are not in `operations` are those of the local part."""
+class _ReplicatedPart:
+    """A proxy for one part of the store. Replicated methods go through raft, and the others run locally."""
 
     def __init__(self, local: Any, name: str, propose: Propose) -> None:
         self._local, self._name, self._propose = local, name, propose
 
     def __getattr__(self, name: str) -> Any:
         operation = operation_of(self._name, name)
-        return getattr(self._local, name) if operation is None else partial(self._agree, operation)
+        return getattr(self._local, name) if operation is None else partial(self._replicate, operation)
 
-    async def _agree(self, operation: Operation, /, *arguments: Any, **named: Any) -> Any:
+    async def _replicate(self, operation: Operation, /, *arguments: Any, **named: Any) -> Any:
         return await self._propose(encode(operation, *arguments, **named))
 
 
 def as_store_error(error: RaftError) -> StoreError:
-    """Keeps the difference that matters to callers: nothing was done, or that is not known."""
+    """Convert a raft error to a store error that shows whether the write may have been applied."""
     if isinstance(error, CommitUnconfirmedError):
-        return StoreTimeoutError(f"whether it was agreed on is not known: {error}")
+        return StoreTimeoutError(f"the change may or may not have been committed: {error}")
     if isinstance(error, (NotLeadingError, BusyError, ProposalLostError)):
-        return StoreUnavailableError(f"not agreed on, nothing was done: {error}")
-    return StoreUnavailableError(f"it could not be agreed on: {error}")
+        return StoreUnavailableError(f"the change was not committed, so nothing was done: {error}")
+    return StoreUnavailableError(f"the change could not be committed: {error}")

@@ -1,4 +1,4 @@
-"""Durations of polls and of the store's transactions: samples of the last minutes, and statistics of them.
+"""Recent samples and statistics of poll and store transaction durations, for the API's metrics.
 
-For the API's metrics. Knows neither the code that measures nor the API.
+This package depends on neither the measured code nor the API.
 """

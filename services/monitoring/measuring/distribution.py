@@ -1,4 +1,4 @@
-"""Statistics of samples: mean, median, 95th percentile, maximum; how many checks ran at once."""
+"""Summary statistics of samples (mean, median, p95, maximum), and the number of concurrent checks."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ NO_SPREAD = Spread(least=0.0, mean=0.0, median=0.0, p95=0.0, most=0.0)
 
 
 def spread_of(values: Sequence[float]) -> Spread:
-    """Of no values, zeros."""
+    """Return summary statistics of the values, or zeros if there are none."""
     if not values:
         return NO_SPREAD
     ordered = sorted(values)
@@ -39,7 +39,7 @@ def spread_of(values: Sequence[float]) -> Spread:
 
 
 def concurrent_checks(checks: Sequence[CheckSample], now: float, seconds: int) -> list[int]:
-    """For each of the last whole seconds, oldest first: how many of the checks ran in it."""
+    """Return the number of checks that were running in each of the last ``seconds`` seconds, oldest first."""
     first = math.floor(now) - seconds
     counts = [0] * seconds
     for check in checks:

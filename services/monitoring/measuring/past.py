@@ -1,4 +1,4 @@
-"""The last half hour of replication: how far each server lagged, and since when it does not replicate."""
+"""Recent replication history: each server's lag over the last 30 minutes, and when replication stopped."""
 
 from __future__ import annotations
 
@@ -15,32 +15,32 @@ _MINUTE = 60
 
 
 class Past:
-    """Of one process: what was before its start is not known. Holds only servers that lagged or stopped."""
+    """The history since this process started. It has entries only for servers that lagged or stopped."""
 
     def __init__(self) -> None:
         self._lags: dict[InstanceKey, dict[int, int]] = {}
-        """The greatest lag, in seconds, by minute since 1970. Minutes without lag are left out."""
+        """The maximum lag in seconds, keyed by minute since the epoch. Minutes without lag are omitted."""
         self._stopped: dict[InstanceKey, str] = {}
         self._known: set[InstanceKey] = set()
-        self._began: int | None = None
+        self._first_minute: int | None = None
         self.polls = PollMinutes()
 
     def note(self, instances: Iterable[Instance], unix_time: float, at: str) -> None:
-        """These have been polled again. ``at`` is the same time as text."""
+        """Record the state of freshly polled instances. ``at`` is ``unix_time`` formatted as text."""
         minute = int(unix_time // _MINUTE)
-        self._began = minute if self._began is None else self._began
-        for one in instances:
-            lag = one.replication_lag_seconds
-            if lag and lag > one.sql_delay_seconds:
-                lags = self._lags.setdefault(one.key, {})
-                lags[minute] = max(lag - one.sql_delay_seconds, lags.get(minute, 0))
+        self._first_minute = minute if self._first_minute is None else self._first_minute
+        for instance in instances:
+            lag = instance.replication_lag_seconds
+            if lag and lag > instance.sql_delay_seconds:
+                lags = self._lags.setdefault(instance.key, {})
+                lags[minute] = max(lag - instance.sql_delay_seconds, lags.get(minute, 0))
                 while len(lags) > TREND_MINUTES:
                     del lags[next(iter(lags))]
-            if one.replication_running or not one.is_replica:
-                self._stopped.pop(one.key, None)
-            elif one.last_check_outcome.is_answer:
-                self._stopped.setdefault(one.key, at if one.key in self._known else "")
-            self._known.add(one.key)
+            if instance.replication_running or not instance.is_replica:
+                self._stopped.pop(instance.key, None)
+            elif instance.last_check_outcome.is_answer:
+                self._stopped.setdefault(instance.key, at if instance.key in self._known else "")
+            self._known.add(instance.key)
 
     def forget(self, keys: Iterable[InstanceKey]) -> None:
         for key in keys:
@@ -49,13 +49,13 @@ class Past:
             self._known.discard(key)
 
     def stopped_at(self, key: InstanceKey) -> str:
-        """Since when it does not replicate; empty: it does, or that was before the start."""
+        """Return when replication stopped, or "" if it is running or stopped before this process started."""
         return self._stopped.get(key, "")
 
     def trend(self, keys: Iterable[InstanceKey], unix_time: float) -> list[int | None]:
-        """The greatest lag among these in each of the last minutes, the newest last; None: not known.
+        """Return the maximum lag of the given servers per minute, oldest first, with None where unknown.
 
-        Empty if none of them lagged.
+        The list is empty if none of the servers lagged.
         """
         now = int(unix_time // _MINUTE)
         first = now - TREND_MINUTES + 1
@@ -64,7 +64,7 @@ class Past:
             for minute, lag in self._lags.get(key, {}).items():
                 if minute >= first:
                     worst[minute] = max(lag, worst.get(minute, 0))
-        began = now if self._began is None else self._began
+        began = now if self._first_minute is None else self._first_minute
         if not worst:
             return []
         return [worst.get(minute, 0) if minute >= began else None for minute in range(first, now + 1)]

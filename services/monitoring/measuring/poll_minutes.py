@@ -1,4 +1,4 @@
-"""How the polls of the last hour went, minute by minute."""
+"""Per-minute poll statistics for the last hour."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ __all__ = ["PollMinute", "PollMinutes"]
 _MINUTES = 60
 _MINUTE = 60
 _TIMES_MAX = 5000
-"""Of a minute with more polls, the first ones give its median."""
+"""The maximum number of durations kept per minute. Later polls do not affect that minute's median."""
 
 
 @dataclass(frozen=True, slots=True)
 class PollMinute:
-    """``minute`` counts from 1970. Times are those of polls that succeeded.
+    """The poll statistics for one minute since the epoch. Durations cover successful polls only.
 
-    Polls of a server that did not answer the one before are not counted.
+    Repeated failures of the same server are not counted.
     """
 
     minute: int
@@ -34,46 +34,46 @@ class PollMinute:
 
 
 @dataclass(slots=True)
-class _Present:
+class _CurrentMinute:
     minute: int
     polls: int = 0
     failed: int = 0
     times: list[float] = field(default_factory=list)
 
-    def ended(self) -> PollMinute:
+    def summarize(self) -> PollMinute:
         ordered = sorted(self.times) or [0.0]
         p99 = ordered[math.ceil(0.99 * len(ordered)) - 1]
         return PollMinute(self.minute, self.polls, self.failed, statistics.median(ordered), p99)
 
 
 class PollMinutes:
-    """Of one process; the present minute is not among them."""
+    """Collects the poll statistics of this process by minute."""
 
     def __init__(self) -> None:
         self._ended: deque[PollMinute] = deque(maxlen=_MINUTES)
-        self._present = _Present(0)
-        self._silent: set[InstanceKey] = set()
-        """Servers whose last poll failed: that they go on failing says nothing about the polls."""
+        self._current = _CurrentMinute(0)
+        self._failing: set[InstanceKey] = set()
+        """Servers whose last poll failed. Their further failures say nothing about the health of polling."""
 
     def add(self, checks: Iterable[CheckSample]) -> None:
-        """In the order in which they are reported; a late one counts for the present minute."""
+        """Add checks in the order of their arrival. A late check is counted in the current minute."""
         for check in checks:
             minute = int(check.at // _MINUTE)
-            if minute > self._present.minute:
-                if self._present.minute:
-                    self._ended.append(self._present.ended())
-                self._present = _Present(minute)
-            present = self._present
-            if check.error and check.key in self._silent:
+            if minute > self._current.minute:
+                if self._current.minute:
+                    self._ended.append(self._current.summarize())
+                self._current = _CurrentMinute(minute)
+            current = self._current
+            if check.error and check.key in self._failing:
                 continue
-            self._silent.add(check.key) if check.error else self._silent.discard(check.key)
-            present.polls += 1
+            self._failing.add(check.key) if check.error else self._failing.discard(check.key)
+            current.polls += 1
             if check.error:
-                present.failed += 1
-            elif len(present.times) < _TIMES_MAX:
-                present.times.append(check.seconds)
+                current.failed += 1
+            elif len(current.times) < _TIMES_MAX:
+                current.times.append(check.seconds)
 
     @property
     def ended(self) -> tuple[PollMinute, ...]:
-        """The newest last."""
+        """Return the completed minutes, oldest first."""
         return tuple(self._ended)

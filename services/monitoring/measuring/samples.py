@@ -1,4 +1,4 @@
-"""Single measurements, and how they are kept: the newest only, bounded in number and age."""
+"""Individual measurements, kept in buffers that are limited by size and age."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SAMPLES_KEPT = 20_000
 
 
 class CheckSample(NamedTuple):
-    """One check of a server. ``at`` is when it ended, in seconds since 1970."""
+    """One check of a server. ``at`` is its end time, in seconds since the epoch."""
 
     at: float
     key: InstanceKey
@@ -28,7 +28,7 @@ class CheckSample(NamedTuple):
 @fast_pickle
 @dataclass(frozen=True, slots=True)
 class QuerySample:
-    """One transaction of the store: until it began, and from there to its end."""
+    """The wait time and execution time of one store transaction."""
 
     at: float
     wait_seconds: float
@@ -39,7 +39,7 @@ class QuerySample:
 @fast_pickle
 @dataclass(frozen=True, slots=True)
 class FlushSample:
-    """So many instances were written to the store, in one transaction."""
+    """One batch of instances written to the store in a single transaction."""
 
     at: float
     instances: int
@@ -49,9 +49,9 @@ class FlushSample:
 
 @dataclass(slots=True)
 class Samples:
-    """Samples of one process, oldest first. Belongs to one event loop.
+    """The samples of one process, oldest first. Use it from a single event loop.
 
-    The totals go with them to the gateways, whole each time: what is lost on the way does no harm.
+    The complete totals accompany every batch sent to the gateways, so a lost batch does not affect them.
     """
 
     checks: deque[CheckSample] = field(default_factory=lambda: deque(maxlen=SAMPLES_KEPT))
@@ -60,8 +60,11 @@ class Samples:
     totals: Totals = field(default_factory=Totals)
 
     def __getstate__(self) -> tuple[object, ...]:
-        """Of the checks, which are many, the bare values: objects take several times as long to pickle."""
-        checks = [(one.at, one.key.hostname, one.key.port, one.seconds, one.error) for one in self.checks]
+        """Pickle the many checks as plain tuples, because objects take several times as long."""
+        checks = [
+            (check.at, check.key.hostname, check.key.port, check.seconds, check.error)
+            for check in self.checks
+        ]
         return checks, self.queries, self.flushes, self.totals
 
     def __setstate__(self, state: tuple[Any, ...]) -> None:
@@ -74,7 +77,7 @@ class Samples:
     def check(
         self, key: InstanceKey, seconds: float, error: str, *, outcome: str = "ok", age_seconds: float = 0.0
     ) -> None:
-        """A check that began ``age_seconds`` ago and took ``seconds``."""
+        """Record a check that started ``age_seconds`` ago and took ``seconds``."""
         self.totals.poll(outcome, seconds)
         ended = time.time() - max(0.0, age_seconds - seconds)
         self.checks.append(CheckSample(ended, key, seconds, error))

@@ -1,4 +1,4 @@
-"""What a node has counted since it started, for monitoring: polls and recoveries, and how long they took."""
+"""Counts and durations of polls and recoveries since the node started, for metrics."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 __all__ = ["FAILED", "SUCCEEDED", "Histogram", "Totals"]
 
 SUCCEEDED, FAILED = "success", "failed"
-"""Results of a recovery, as orchestrator's metrics name them."""
+"""The recovery results, named as in orchestrator's metrics."""
 
 _POLL_BOUNDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 _RECOVERY_BOUNDS = (0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 1800.0)
@@ -18,7 +18,7 @@ _RECOVERY_BOUNDS = (0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 1800
 
 @dataclass(slots=True)
 class Histogram:
-    """``bounds`` are the largest values of its buckets; there is one more for all above."""
+    """A histogram with inclusive upper ``bounds``, plus an overflow bucket for larger values."""
 
     bounds: tuple[float, ...]
     counts: list[int] = field(default_factory=list)
@@ -34,16 +34,16 @@ class Histogram:
 
 @dataclass(slots=True)
 class Totals:
-    """They only grow, except ``unacknowledged``. Keys of recoveries are their type and their result."""
+    """Counters that only increase, except ``unacknowledged``. Recoveries are keyed by type and result."""
 
     polls: Counter[str] = field(default_factory=Counter)
-    """By `CheckOutcome`."""
+    """The number of polls for each `CheckOutcome`."""
     poll_seconds: Histogram = field(default_factory=lambda: Histogram(_POLL_BOUNDS))
     recoveries: Counter[tuple[str, str]] = field(default_factory=Counter)
     recovery_seconds: Histogram = field(default_factory=lambda: Histogram(_RECOVERY_BOUNDS))
     outage_seconds: Histogram = field(default_factory=lambda: Histogram(_RECOVERY_BOUNDS))
     stages: Counter[str] = field(default_factory=Counter)
-    """How many recoveries had steps of this kind."""
+    """The number of recoveries that included each kind of step."""
     stage_seconds: dict[str, float] = field(default_factory=dict)
     unacknowledged: Mapping[tuple[str, str], int] = field(default_factory=dict)
 
@@ -52,7 +52,7 @@ class Totals:
         self.poll_seconds.add(seconds)
 
     def recovery(self, kind: str, result: str, seconds: float, stages: Mapping[str, float]) -> None:
-        """One that has ended."""
+        """Record a finished recovery."""
         self.recoveries[kind, result] += 1
         self.recovery_seconds.add(seconds)
         for stage, took in stages.items():

@@ -1,7 +1,7 @@
-"""The two ends between which reports of polls go: `ReportSender` in a probe, `ReportReader` in Topology.
+"""Transfers poll reports from a `ReportSender` in a probe to the `ReportReader` in the Topology actor.
 
-Either end may be killed, and calls may fail or arrive twice. The reader returns the servers of which it lacks
-what a difference refers to, and the sender sends these whole.
+Either process may be killed, and calls may fail or be delivered twice. If the reader lacks the base report
+for a delta, it returns the server's key, and the sender follows up with a full report.
 """
 
 from __future__ import annotations
@@ -21,24 +21,24 @@ __all__ = ["ReadReports", "ReportReader", "ReportSender", "decoded", "encoded"]
 Sent = tuple[InstanceKey, Report]
 
 _REPORTS_MAX = 200
-"""In one call. Thousands at once would block Topology until its supervisor takes it for hung."""
+"""The limit per call. Thousands of reports would block the Topology actor until it is considered hung."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Waiting:
+class _QueuedObservation:
     observation: Observation
     since: float
-    found: tuple[News, Changes] | None
-    """As `difference` from what was sent last; None: send it whole."""
+    delta: tuple[News, Changes] | None
+    """The `difference` from the last report sent, or None if a full report is needed."""
 
     @property
-    def can_wait(self) -> tuple[bool, bool]:
-        """For sorting: first those that somebody awaits, then changes of state."""
-        return not self.observation.is_awaited, self.found is not None and self.found[0] is not News.STATE
+    def sort_key(self) -> tuple[bool, bool]:
+        """Return a sort key that puts explicitly requested polls first, followed by state changes."""
+        return not self.observation.is_awaited, self.delta is not None and self.delta[0] is not News.STATE
 
 
 def encoded(reports: Iterable[Sent]) -> bytes:
-    """What goes from one end to the other. Objects take ten times as long to pickle as tuples."""
+    """Serialize reports for transfer. Tuples are used because objects take ten times as long to pickle."""
     rows = [
         (key.hostname, key.port, tuple(report) if isinstance(report, Difference) else report)
         for key, report in reports
@@ -49,89 +49,89 @@ def encoded(reports: Iterable[Sent]) -> bytes:
 def decoded(sent: bytes) -> list[Sent]:
     return [
         (InstanceKey(host, port), Difference._make(report) if type(report) is tuple else report)
-        for host, port, report in pickle.loads(sent)  # noqa: S301 - of a probe of this node
+        for host, port, report in pickle.loads(sent)  # noqa: S301 - sent by this node's own probe
     ]
 
 
 class ReportSender:
-    """Keeps the newest observation of each server until it is sent. Times are of the caller's clock."""
+    """Holds the latest observation of each server until it is sent. Times are on the caller's clock."""
 
     def __init__(self) -> None:
-        self._numbers = count(secrets.randbits(62))  # of other probes, and of an earlier run: others
+        self._numbers = count(secrets.randbits(62))  # avoids collisions with other probes and earlier runs
         self._sent: dict[InstanceKey, tuple[int, Observation]] = {}
-        self._waiting: dict[InstanceKey, _Waiting] = {}
-        self._under_way: dict[InstanceKey, _Waiting] = {}
+        self._waiting: dict[InstanceKey, _QueuedObservation] = {}
+        self._in_flight: dict[InstanceKey, _QueuedObservation] = {}
         self._has_backlog = False
 
     def add(self, observation: Observation, now: float) -> News:
-        """Returns how much is new in it."""
+        """Queue an observation, and return how significantly it differs from the last one sent."""
         sent = self._sent.get(observation.key)
-        found = difference(sent[1], observation) if sent is not None else None
-        self._waiting[observation.key] = _Waiting(observation, now, found)
-        return News.STATE if found is None else found[0]
+        delta = difference(sent[1], observation) if sent is not None else None
+        self._waiting[observation.key] = _QueuedObservation(observation, now, delta)
+        return News.STATE if delta is None else delta[0]
 
     @property
     def number_waiting(self) -> int:
         return len(self._waiting)
 
     def take(self, now: float) -> list[Sent]:
-        """What to send now. Call `taken_over` or `failed` before the next time."""
+        """Return the next batch of reports. Call `taken_over` or `failed` before taking another batch."""
         keys = list(self._waiting)
         if len(keys) > _REPORTS_MAX:
-            keys.sort(key=lambda key: self._waiting[key].can_wait)
-        self._under_way = {key: self._waiting.pop(key) for key in keys[:_REPORTS_MAX]}
+            keys.sort(key=lambda key: self._waiting[key].sort_key)
+        self._in_flight = {key: self._waiting.pop(key) for key in keys[:_REPORTS_MAX]}
         self._has_backlog = bool(self._waiting)
-        return [(key, self._report(key, waiting, now)) for key, waiting in self._under_way.items()]
+        return [(key, self._build_report(key, waiting, now)) for key, waiting in self._in_flight.items()]
 
     def taken_over(self, lacking: Collection[InstanceKey]) -> bool:
-        """The call has succeeded, except for these. True if that leaves something to send."""
-        self._again(lacking)
-        self._under_way = {}
+        """Confirm delivery, requeue the servers in ``lacking``, and return whether more must be sent."""
+        self._requeue_in_full(lacking)
+        self._in_flight = {}
         return bool(lacking) or self._has_backlog
 
     def failed(self) -> None:
-        """It is not known what has arrived: all of it is sent again, and whole."""
-        self._again(self._under_way)
-        self._under_way = {}
+        """Requeue the whole batch as full reports, because it is unknown which of them arrived."""
+        self._requeue_in_full(self._in_flight)
+        self._in_flight = {}
 
     def keep(self, keys: Collection[InstanceKey]) -> None:
-        """The other servers are not watched any more."""
+        """Drop the state of all servers except ``keys``, which are the ones still monitored."""
         self._sent = {key: sent for key, sent in self._sent.items() if key in keys}
 
-    def _again(self, keys: Iterable[InstanceKey]) -> None:
+    def _requeue_in_full(self, keys: Iterable[InstanceKey]) -> None:
         for key in keys:
             self._sent.pop(key, None)
-            newest = self._waiting.get(key) or self._under_way.get(key)
+            newest = self._waiting.get(key) or self._in_flight.get(key)
             if newest is not None:
-                self._waiting[key] = replace(newest, found=None)
+                self._waiting[key] = replace(newest, delta=None)
 
-    def _report(self, key: InstanceKey, waiting: _Waiting, now: float) -> Report:
+    def _build_report(self, key: InstanceKey, waiting: _QueuedObservation, now: float) -> Report:
         seen, age = waiting.observation, waiting.observation.age_seconds + now - waiting.since
         sent = self._sent.get(key)
-        if waiting.found is None or sent is None or waiting.found[0] is News.STATE:
+        if waiting.delta is None or sent is None or waiting.delta[0] is News.STATE:
             number = next(self._numbers)
             self._sent[key] = number, seen
             return WholeReport(number, replace(seen, age_seconds=age, is_awaited=False))
-        base, (_, changes) = sent[0], waiting.found
+        base, (_, changes) = sent[0], waiting.delta
         number = next(self._numbers) if changes else base
-        self._sent[key] = number, seen  # also without changes: the uptime is compared with the last one
+        self._sent[key] = number, seen  # even if unchanged, because the next uptime is compared with it
         uptime = 0 if seen.instance is None else seen.instance.uptime_seconds
         return Difference(base, number, age, seen.latency_seconds, uptime, changes)
 
 
 @dataclass(frozen=True, slots=True)
 class ReadReports:
-    """One poll of each server at most."""
+    """A batch of received reports, with at most one poll per server."""
 
     whole: tuple[Observation, ...]
     differences: tuple[tuple[InstanceKey, Difference], ...]
-    """From what is known of these servers."""
+    """Deltas relative to the last known state of each server."""
     lacking: tuple[InstanceKey, ...]
-    """Servers that have to be sent whole."""
+    """Servers for which a full report is needed."""
 
 
 class ReportReader:
-    """Keeps the number of the last report of each server, as differences refer to it."""
+    """Tracks the number of each server's last report, which the next delta must refer to."""
 
     def __init__(self) -> None:
         self._last: dict[InstanceKey, int] = {}
@@ -143,7 +143,7 @@ class ReportReader:
         for key, report in reports:
             if isinstance(report, WholeReport):
                 whole.append(report.observation)
-            elif self._last.get(key) in (report.base, report.number):  # the latter: it came twice
+            elif self._last.get(key) in (report.base, report.number):  # number matches on a redelivery
                 differences.append((key, report))
             else:
                 lacking.append(key)
@@ -152,6 +152,6 @@ class ReportReader:
         return ReadReports(tuple(whole), tuple(differences), tuple(lacking))
 
     def forget(self, keys: Iterable[InstanceKey]) -> None:
-        """What is known of these was changed by something else: their next reports are to be whole."""
+        """Require full reports for these servers, because their state was changed by other means."""
         for key in keys:
             self._last.pop(key, None)

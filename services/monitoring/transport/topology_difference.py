@@ -1,4 +1,4 @@
-"""How a topology differs from an earlier one, small enough to be sent several times a second. Pure."""
+"""Pure functions for deltas between topology snapshots, small enough to send several times per second."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ __all__ = ["TopologyDifference", "difference", "with_difference"]
 
 @dataclass(frozen=True, slots=True)
 class TopologyDifference:
-    """Has a meaning only together with the topology that it was made from."""
+    """A delta that is valid only for the snapshot from which it was computed."""
 
     now: float
     new: tuple[Instance, ...]
     changed: tuple[tuple[InstanceKey, Changed], ...]
     gone: tuple[InstanceKey, ...]
     clusters: tuple[Cluster, ...]
-    """New ones, and those that changed."""
+    """New and changed clusters."""
     ended: tuple[str, ...]
-    """Names of clusters."""
+    """The names of removed clusters."""
 
 
 def difference(before: Topology, after: Topology, keys: Iterable[InstanceKey]) -> TopologyDifference:
-    """``keys``: at least those of all instances that differ."""
+    """Compute the delta between two snapshots. ``keys`` must include every instance that differs."""
     new, changed, gone = [], [], []
     for key in keys:
         old, now = before.instances.get(key), after.instances.get(key)
@@ -44,8 +44,10 @@ def difference(before: Topology, after: Topology, keys: Iterable[InstanceKey]) -
     clusters: list[Cluster] = []
     ended: list[str] = []
     if before.clusters is not after.clusters:
-        clusters = [one for one in after.clusters if before.cluster_by_name(one.name) is not one]
-        ended = [one.name for one in before.clusters if after.cluster_by_name(one.name) is None]
+        clusters = [
+            cluster for cluster in after.clusters if before.cluster_by_name(cluster.name) is not cluster
+        ]
+        ended = [cluster.name for cluster in before.clusters if after.cluster_by_name(cluster.name) is None]
     return TopologyDifference(
         after.now, tuple(new), tuple(changed), tuple(gone), tuple(clusters), tuple(ended)
     )
