@@ -1,7 +1,7 @@
-"""Tokens of ``AuthenticationMethod`` ``token``, signed with the secret that the nodes share.
+"""Access tokens for ``AuthenticationMethod`` ``token``, signed with the nodes' shared secret.
 
-The public token, ``owner.time.id.signature``, is good for one login. That gives the cookie ``public:secret``,
-which every node can check without the store.
+A public token has the form ``owner.time.id.signature`` and is valid for one login. The login sets the cookie
+``public:secret``, which any node can verify without reading the store.
 """
 
 from __future__ import annotations
@@ -24,21 +24,21 @@ _PUBLIC = re.compile(r"(((?:[0-9a-f]{2})+)\.([0-9]{1,12})\.([0-9a-f]{32}))\.([0-
 class Token:
     owner: str
     made_at: int
-    """Seconds since 1970."""
+    """The creation time, as a Unix timestamp."""
     id: str
 
 
 def new_token(key: Secret, owner: str, now: float) -> str:
-    facts = f"{owner.encode().hex()}.{int(now)}.{secrets.token_hex(16)}"
-    return f"{facts}.{_signature(key, 'public', facts)}"
+    payload = f"{owner.encode().hex()}.{int(now)}.{secrets.token_hex(16)}"
+    return f"{payload}.{_signature(key, 'public', payload)}"
 
 
 def token_of(key: Secret, public: str) -> Token | None:
-    """None if it was not made with this key."""
-    found = _PUBLIC.fullmatch(public)
-    if found is None or not hmac.compare_digest(found[5], _signature(key, "public", found[1])):
+    """Verify and parse a public token. Return None if it was not signed with this key."""
+    match = _PUBLIC.fullmatch(public)
+    if match is None or not hmac.compare_digest(match[5], _signature(key, "public", match[1])):
         return None
-    return Token(bytes.fromhex(found[2]).decode(), int(found[3]), found[4])
+    return Token(bytes.fromhex(match[2]).decode(), int(match[3]), match[4])
 
 
 def cookie_for(key: Secret, public: str) -> str:
@@ -46,10 +46,10 @@ def cookie_for(key: Secret, public: str) -> str:
 
 
 def token_in(key: Secret, cookie: str) -> Token | None:
-    """None if it was not made with this key."""
+    """Verify a login cookie and return its token, or None if the cookie was not signed with this key."""
     public = cookie.partition(":")[0]
-    is_ours = cookie.isascii() and hmac.compare_digest(cookie, cookie_for(key, public))
-    return token_of(key, public) if is_ours else None
+    is_valid = cookie.isascii() and hmac.compare_digest(cookie, cookie_for(key, public))
+    return token_of(key, public) if is_valid else None
 
 
 def _signature(key: Secret, purpose: str, text: str) -> str:

@@ -1,9 +1,9 @@
-"""The HTTP interface of a node: a FastAPI application over `services.node.interface.Node`.
+"""A node's HTTP interface: a FastAPI application on top of `services.node.interface.Node`.
 
-From the outside in: a crash becomes a plain 500, and paths lose their trailing slash; replies are compressed
-if the client accepts that; requests are counted; the caller is authenticated, unless another node has done so
-or the path needs no password; a route replies, or forwards a change to the acting node. Every route accepts
-``GET``, those that change something ``POST`` too; all else is a plain 404, other methods too.
+The middleware, outermost first, turns crashes into plain 500 responses and strips trailing slashes,
+compresses responses if the client accepts gzip, counts requests, and authenticates the caller (unless the
+path is public or another node has done so). The route then responds, or forwards a change to the leader.
+All routes accept ``GET``, and change routes also ``POST``. Any other path or method gets a plain 404.
 """
 
 from __future__ import annotations
@@ -75,11 +75,10 @@ _NAME_LOOKUP_SECONDS = 2.0
 
 
 def create_app(node_behind: Node) -> FastAPI:
-    """The application that serves this node.
+    """Create the HTTP application for a node.
 
-    ``URLPrefix``, ``StatusEndpoint`` and the identity in messages are read once, all other settings at each
-    request. Raises ConfigurationError for settings that are not
-    supported, such as methods of authentication.
+    ``URLPrefix``, ``StatusEndpoint`` and the identity in messages are read once; all other settings are read
+    per request. Raises ConfigurationError for unsupported settings, such as an unknown authentication method.
     """
     settings = node_behind.settings
     refuse_unsupported(settings)
@@ -90,12 +89,12 @@ def create_app(node_behind: Node) -> FastAPI:
         message_prefix=_message_prefix(settings, node_behind.status().hostname),
     )
     _add_routes(app, settings)
-    app.add_exception_handler(HTTPException, _not_found)
+    app.add_exception_handler(HTTPException, _handle_not_found)
     for kind in (BadRequestError, TooManyChangesError, UnauthorizedError, NodeError, StoreError):
-        app.add_exception_handler(kind, _refused)
-    # The last one added is the outermost.
+        app.add_exception_handler(kind, _handle_request_error)
+    # The middleware added last is the outermost.
     app.add_middleware(AuthenticationMiddleware, node=node_behind)
-    prefixes = _outside_api(settings)
+    prefixes = _monitoring_prefixes(settings)
     app.add_middleware(
         OpenPaths,
         node=node_behind,
@@ -109,12 +108,12 @@ def create_app(node_behind: Node) -> FastAPI:
     app.add_middleware(ForwardedRequestMiddleware, node=node_behind, prefix=_prefix(settings.URLPrefix))
     app.add_middleware(RequestCounter, totals=app.state.api.requests)
     app.add_middleware(GZipMiddleware, minimum_size=GZIP_FROM_BYTES, compresslevel=GZIP_LEVEL)
-    app.add_middleware(_Conventions, times_of_mysql=not settings.uses_sqlite)
+    app.add_middleware(_CompatibilityMiddleware, times_of_mysql=not settings.uses_sqlite)
     return app
 
 
 def _status_paths(prefix: str, settings: Settings) -> tuple[str, ...]:
-    """What load balancers and kubelets call."""
+    """Return the health check paths that load balancers and kubelets request."""
     checks = (f"{prefix}/api/{check}" for check in ("lb-check", "leader-check", "status", "health"))
     return (
         *checks,
@@ -127,10 +126,10 @@ def _status_paths(prefix: str, settings: Settings) -> tuple[str, ...]:
 def _add_routes(app: FastAPI, settings: Settings) -> None:
     prefix = _prefix(settings.URLPrefix)
     status = reading_router()
-    own_path = settings.StatusEndpoint.rstrip("/")
-    if own_path == _STATUS_PATH:
-        own_path = prefix + _STATUS_PATH  # any other path is used as configured, without the prefix
-    route(status, own_path.removeprefix("/"), reply=node.STATUS)(node.status)
+    status_path = settings.StatusEndpoint.rstrip("/")
+    if status_path == _STATUS_PATH:
+        status_path = prefix + _STATUS_PATH  # any other path is used as configured, without the prefix
+    route(status, status_path.removeprefix("/"), reply=node.STATUS)(node.status)
     served = [("", status)]
     for module in (
         instances,
@@ -176,23 +175,22 @@ def _add_routes(app: FastAPI, settings: Settings) -> None:
         served.append((f"{prefix}/api", module.here))
     app.include_router(stream.reads, prefix=f"{prefix}/api")
     served += [(prefix, login.reads), (prefix, web.reads)]
-    for before in _outside_api(settings):
-        served += [(before, health.reads), (before, prometheus.reads), (before, counters.reads)]
-    for before, router in served:
-        app.include_router(router, prefix=before)
+    for base in _monitoring_prefixes(settings):
+        served += [(base, health.reads), (base, prometheus.reads), (base, counters.reads)]
+    for base, router in served:
+        app.include_router(router, prefix=base)
     app.state.api.served = served
     for root in {"/", prefix or "/"}:
         app.add_api_route(root, web.home, methods=["GET", "HEAD"], include_in_schema=False)
 
 
-def _outside_api(settings: Settings) -> set[str]:
-    """What is before the paths of health checks and metrics. They are at the top too, for callers that do not
-    come through the proxy that wants the prefix."""
+def _monitoring_prefixes(settings: Settings) -> set[str]:
+    """Return the prefixes for health checks and metrics, including "" for clients that bypass the proxy."""
     return {"", _prefix(settings.URLPrefix)}
 
 
 def _prefix(text: str) -> str:
-    """One leading slash and none at the end; empty stays empty."""
+    """Normalize a URL prefix to one leading slash and no trailing slash. An empty prefix stays empty."""
     text = text.strip("/")
     return f"/{text}" if text else ""
 
@@ -202,25 +200,25 @@ def _message_prefix(settings: Settings, hostname: str) -> str:
     if kind in ("", "none"):
         return ""
     names = {"hostname": hostname, "custom": settings.CustomOrcIdentity}
-    identity = names[kind] if kind in names else _full_name()
+    identity = names[kind] if kind in names else _lookup_fqdn()
     return f"Orchestrator {identity or settings.CustomOrcIdentity or hostname} says: "
 
 
-def _full_name() -> str:
-    """This host's name with its domain; empty if the name service does not answer in time."""
-    found: list[str] = []
-    lookup = threading.Thread(target=lambda: found.append(socket.getfqdn()), daemon=True)
+def _lookup_fqdn() -> str:
+    """Return this host's fully qualified domain name, or "" if the lookup times out."""
+    names: list[str] = []
+    lookup = threading.Thread(target=lambda: names.append(socket.getfqdn()), daemon=True)
     lookup.start()
     lookup.join(_NAME_LOOKUP_SECONDS)
-    return found[0] if found else ""
+    return names[0] if names else ""
 
 
-async def _not_found(_request: Request, _error: Exception) -> Response:
-    """No such route, or not with this method: orchestrator has one reply for both."""
+async def _handle_not_found(_request: Request, _error: Exception) -> Response:
+    """Return 404 for both an unknown path and an unsupported method, as orchestrator does."""
     return not_found()
 
 
-async def _refused(request: Request, error: Exception) -> Response:
+async def _handle_request_error(request: Request, error: Exception) -> Response:
     api: Api = request.app.state.api
     key = error.details if isinstance(error, NodeError) else None
     reply = envelope("ERROR", api.message_prefix + str(error), None if key is None else key_to_wire(key))
@@ -229,10 +227,9 @@ async def _refused(request: Request, error: Exception) -> Response:
     return reply
 
 
-class _Conventions:
-    """Trailing slashes are optional; a crash is one line of text, with its traceback in the log; times have
-    the form that orchestrator's backend gives them.
-    """
+class _CompatibilityMiddleware:
+    """Strips trailing slashes, selects the timestamp format of orchestrator's backend, and turns an unhandled
+    exception into a one-line 500 response and a logged traceback."""
 
     def __init__(self, app: ASGIApp, times_of_mysql: bool) -> None:
         self._app = app
@@ -256,7 +253,7 @@ class _Conventions:
             with times_of_mysql(self._times_of_mysql):
                 await self._app(scope, receive, send_noting_start)
         except Exception:
-            # As text: a logger that shows local variables would show the caller's credentials.
+            # Log the traceback as text: a logger that prints local variables would leak credentials.
             _log.error("request crashed", path=path, traceback=traceback.format_exc())
             if started:
                 raise

@@ -1,14 +1,13 @@
-"""Authentication of callers, and whether they may change anything.
+"""Authenticates callers and decides whether they may make changes.
 
-Every changing route accepts ``GET``, as orchestrator's do, which a browser sends for any web page. So beside
-orchestrator's methods of authentication, four rules protect changes:
+As in orchestrator, change routes accept ``GET``, which any web page can make a browser send. Four rules
+therefore protect changes, in addition to orchestrator's authentication methods:
 
-1. Without authentication, only callers on this host may change anything. A caller behind a proxy counts as
-   one on another host.
-2. Without authentication, the ``Host`` header must name the loopback address or the listen address: the name
-   of a foreign web site can resolve to 127.0.0.1.
-3. A browser must state that the request comes from orchestray's own pages or was typed by its user.
-4. A ``POST`` must have the header ``X-Orchestray``, which other sites cannot send.
+1. Without authentication, only local callers may make changes. A caller behind a proxy counts as remote.
+2. Without authentication, the ``Host`` header must be the loopback address or the listen address, because
+   another web site's host name can resolve to 127.0.0.1.
+3. A browser must indicate that the request came from orchestray's own pages or was typed in by the user.
+4. A ``POST`` must have the ``X-Orchestray`` header, which other sites cannot send.
 """
 
 from __future__ import annotations
@@ -48,12 +47,12 @@ __all__ = [
     "why_read_only",
 ]
 
-_PERMITTING_KEYS = (
-    'set AuthenticationMethod to "basic", with HTTPAuthUser and HTTPAuthPassword, to allow it to others; '
+_ENABLE_AUTH_HINT = (
+    'set AuthenticationMethod to "basic", with HTTPAuthUser and HTTPAuthPassword, to allow remote changes; '
     "callers on 127.0.0.1 are allowed"
 )
 PAGE_HEADER = "x-orchestray"
-"""Must be in each POST. Browsers let another site send it only if we agree, which we never do."""
+"""The header required in every POST. Other sites need CORS approval to send it, which is never given."""
 _GROUP_LOOKUPS = Lookups("groups", threads=8)
 _GROUP_LOOKUP_SECONDS = 2.0
 _READONLY_USER = "readonly"
@@ -61,23 +60,23 @@ _READONLY_USER = "readonly"
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """The sender of a request. ``user`` is empty if the method of authentication has no users."""
+    """The sender of a request. ``user`` is empty if the authentication method has no user names."""
 
     user: str = ""
     may_change: bool = True
     front: str = ""
-    """The node of this setup that authenticated the caller and forwarded the request."""
+    """The orchestray node that authenticated the caller and forwarded the request, if any."""
     front_host: str = ""
     peer: str = ""
-    """The caller's address, as that node saw it, or a proxy that is believed."""
+    """The caller's address, as reported by the forwarding node or by a trusted proxy."""
 
 
 async def authenticate(node: Node, headers: Mapping[str, str], peer: str | None = None) -> Caller | None:
-    """The caller; None if the method rejects the request (401). ``peer``: as in `why_not_change`."""
+    """Identify the caller, or return None if the request must get a 401. ``peer`` is the remote address."""
     settings = node.settings
     method = settings.AuthenticationMethod
     if method == "token":
-        return await _token_holder(node, headers)
+        return await _authenticate_by_token(node, headers)
     if method == "basic":
         user = _basic_user(settings, headers)
         return None if user is None else Caller(user)
@@ -85,10 +84,10 @@ async def authenticate(node: Node, headers: Mapping[str, str], peer: str | None 
         user = _basic_user(settings, headers)
         if user:
             return Caller(user)
-        return Caller(_READONLY_USER, may_change=False) if _is_readonly(settings, headers) else None
+        return Caller(_READONLY_USER, may_change=False) if _is_readonly_login(settings, headers) else None
     if method == "proxy":
-        return await _proxied(settings, headers, peer)
-    # After a reload the method may be one that is not supported: it permits no changes.
+        return await _authenticate_by_proxy(settings, headers, peer)
+    # A reload can set an unsupported method. In that case, allow no changes.
     return Caller(may_change=method == "")
 
 
@@ -101,31 +100,31 @@ def why_not_change(
     *,
     is_post: bool = False,
 ) -> str:
-    """Why this caller may not change anything with this request; empty if it may.
+    """Return the reason why this request may not make changes, or "" if it may.
 
-    ``peer`` is the address of the other end of the connection; None for a unix socket. ``node_names``
-    are the host names and addresses of this node.
+    ``peer`` is the connection's remote address, or None for a Unix socket. ``node_names`` are this node's
+    host names and addresses.
     """
     if settings.ReadOnly:
         return "Unauthorized: ReadOnly is configured"
     if not caller.may_change:
         return "Unauthorized"
-    if caller.front:  # it has checked the rest
+    if caller.front:  # the forwarding node has done the remaining checks
         return ""
-    if _is_open(settings):
+    if _is_auth_disabled(settings):
         if not _is_local(peer, headers):
-            return f"Unauthorized: no authentication is configured; {_PERMITTING_KEYS}"
-        host = _host_of(headers.get("host", ""))
-        if peer is not None and host and not _names_this_host(host, node_names):
+            return f"Unauthorized: no authentication is configured; {_ENABLE_AUTH_HINT}"
+        host = _parse_host_header(headers.get("host", ""))
+        if peer is not None and host and not _is_own_host(host, node_names):
             return (
-                f"Unauthorized: no authentication is configured, and the Host header {host!r} names "
-                f"neither this host nor ListenAddress; call 127.0.0.1, or {_PERMITTING_KEYS}"
+                f"Unauthorized: no authentication is configured, and the Host header {host!r} matches "
+                f"neither this host nor ListenAddress; connect to 127.0.0.1, or {_ENABLE_AUTH_HINT}"
             )
-    return _why_foreign(headers, is_post=is_post)
+    return _check_cross_site(headers, is_post=is_post)
 
 
 def why_read_only(settings: Settings, caller: Caller) -> str:
-    """The cause and the fix of a bare "Unauthorized", which stays bare because scripts compare it."""
+    """Explain a plain "Unauthorized" error and its fix. The error itself stays plain for scripts to match."""
     if settings.AuthenticationMethod == "token":
         return "you are not logged in: open a link from `orchestray access-token`"
     if settings.AuthenticationMethod != "proxy":
@@ -138,8 +137,8 @@ def why_read_only(settings: Settings, caller: Caller) -> str:
     )
 
 
-def _is_open(settings: Settings) -> bool:
-    """Whether requests need no credentials."""
+def _is_auth_disabled(settings: Settings) -> bool:
+    """Return whether requests are accepted without credentials."""
     method = settings.AuthenticationMethod
     return method == "" or (method == "basic" and not (settings.HTTPAuthUser or settings.HTTPAuthPassword))
 
@@ -148,12 +147,12 @@ def _is_open(settings: Settings) -> bool:
 
 
 def _basic_user(settings: Settings, headers: Mapping[str, str]) -> str | None:
-    """The configured user if the request proves to be it. Takes the same time whatever is wrong."""
+    """Return the configured user name if the credentials match, else None. Compares in constant time."""
     user, password = _basic_credentials(headers) or ("", "")
-    user_fits = hmac.compare_digest(_octets(user), _octets(settings.HTTPAuthUser))
-    password_fits = hmac.compare_digest(_octets(password), _octets(settings.HTTPAuthPassword.reveal()))
-    given = "authorization" in headers
-    return settings.HTTPAuthUser if given and user_fits and password_fits else None
+    user_matches = hmac.compare_digest(_utf8(user), _utf8(settings.HTTPAuthUser))
+    password_matches = hmac.compare_digest(_utf8(password), _utf8(settings.HTTPAuthPassword.reveal()))
+    has_header = "authorization" in headers
+    return settings.HTTPAuthUser if has_header and user_matches and password_matches else None
 
 
 def _basic_credentials(headers: Mapping[str, str]) -> tuple[str, str] | None:
@@ -168,22 +167,22 @@ def _basic_credentials(headers: Mapping[str, str]) -> tuple[str, str] | None:
     return (user, password) if colon else None
 
 
-def _octets(text: str) -> bytes:
+def _utf8(text: str) -> bytes:
     return text.encode("utf-8", "surrogateescape")
 
 
-def _is_readonly(settings: Settings, headers: Mapping[str, str]) -> bool:
-    """As in orchestrator any password will do, unless one is configured."""
+def _is_readonly_login(settings: Settings, headers: Mapping[str, str]) -> bool:
+    """Check the read-only user's login. As in orchestrator, any password works unless one is configured."""
     user, password = _basic_credentials(headers) or ("", "")
-    wanted = settings.HTTPReadOnlyPassword.reveal()
-    return user == _READONLY_USER and (not wanted or hmac.compare_digest(_octets(password), _octets(wanted)))
+    secret = settings.HTTPReadOnlyPassword.reveal()
+    return user == _READONLY_USER and (not secret or hmac.compare_digest(_utf8(password), _utf8(secret)))
 
 
 # token
 
 
-async def _token_holder(node: Node, headers: Mapping[str, str]) -> Caller:
-    """Without a good cookie a caller may read."""
+async def _authenticate_by_token(node: Node, headers: Mapping[str, str]) -> Caller:
+    """Identify the caller by the login cookie. Without a valid cookie, the caller has read-only access."""
     cookie = cookie_parser(headers.get("cookie", "")).get(COOKIE)
     try:
         keys = accepted_secrets(await node.forwarding_secret(), node.settings) if cookie else ()
@@ -198,31 +197,31 @@ async def _token_holder(node: Node, headers: Mapping[str, str]) -> Caller:
 # proxy
 
 
-async def _proxied(settings: Settings, headers: Mapping[str, str], peer: str | None) -> Caller:
-    if not _is_proxy(settings, peer):
+async def _authenticate_by_proxy(settings: Settings, headers: Mapping[str, str], peer: str | None) -> Caller:
+    if not _is_trusted_proxy(settings, peer):
         return Caller(may_change=False)
     user = headers.get(settings.AuthUserHeader, "")
-    behind = _forwarded_for(headers) if settings.AuthProxies else ""
-    return Caller(user, may_change=await _has_power(settings, user), peer=behind)
+    client_address = _forwarded_for(headers) if settings.AuthProxies else ""
+    return Caller(user, may_change=await _is_power_user(settings, user), peer=client_address)
 
 
 def _forwarded_for(headers: Mapping[str, str]) -> str:
-    """The last entry is the proxy's own; the caller may have written those before."""
+    """Return the last X-Forwarded-For address, which the proxy added. Earlier entries can be forged."""
     entries = ",".join(value for name, value in headers.items() if name == "x-forwarded-for")
     last = entries.rpartition(",")[2].strip()
     return last if is_address(last) else ""
 
 
-def _is_proxy(settings: Settings, peer: str | None) -> bool:
-    """Whether what the peer says of its caller is believed."""
+def _is_trusted_proxy(settings: Settings, peer: str | None) -> bool:
+    """Return whether the peer is trusted to report the caller's identity."""
     if not settings.AuthProxies or peer is None:
         return True
     address = ipaddress.ip_address(peer)
     mapped = address.ipv4_mapped if isinstance(address, ipaddress.IPv6Address) else None
-    return any((mapped or address) in ipaddress.ip_network(one, strict=False) for one in settings.AuthProxies)
+    return any((mapped or address) in ipaddress.ip_network(net, strict=False) for net in settings.AuthProxies)
 
 
-async def _has_power(settings: Settings, user: str) -> bool:
+async def _is_power_user(settings: Settings, user: str) -> bool:
     if "*" in settings.PowerAuthUsers or user in settings.PowerAuthUsers:
         return True
     if not user or not settings.PowerAuthGroups:
@@ -249,55 +248,55 @@ def _unix_groups(user: str) -> frozenset[str]:
     return frozenset(names)
 
 
-# the origin of a request
+# request origin
 
 
-def _names_this_host(host: str, node_names: Sequence[str]) -> bool:
-    """Browsers resolve each name below ``localhost`` to the loopback address."""
+def _is_own_host(host: str, node_names: Sequence[str]) -> bool:
+    """Return whether a host name refers to this host. Browsers resolve ``*.localhost`` to loopback."""
     return is_loopback(host) or host.endswith(".localhost") or host in node_names
 
 
 def _is_local(peer: str | None, headers: Mapping[str, str]) -> bool:
-    """Whether the caller itself is on this host, not only a proxy."""
+    """Return whether the request comes from this host and did not pass through a proxy."""
     if any(name in headers for name in ("forwarded", "x-forwarded-for", "x-real-ip")):
         return False
     return peer is None or is_loopback(peer)
 
 
-def _why_foreign(headers: Mapping[str, str], *, is_post: bool) -> str:
-    """Why another web site may have caused this request; empty if none can have."""
+def _check_cross_site(headers: Mapping[str, str], *, is_post: bool) -> str:
+    """Return an error message if the request could be a cross-site request forgery, or "" otherwise."""
     if is_post and PAGE_HEADER not in headers:
-        return _foreign("a POST without the header X-Orchestray")
+        return _cross_site_message("a POST without the header X-Orchestray")
     site = headers.get("sec-fetch-site")
     if site is not None:
-        return "" if site in ("same-origin", "none") else _foreign(f"Sec-Fetch-Site: {site}")
-    own = {headers[name].lower() for name in ("host", "x-forwarded-host") if name in headers}
+        return "" if site in ("same-origin", "none") else _cross_site_message(f"Sec-Fetch-Site: {site}")
+    own_hosts = {headers[name].lower() for name in ("host", "x-forwarded-host") if name in headers}
     for name in ("origin", "referer"):
         if name in headers:
-            their = _authority(headers[name])
-            return "" if their in own else _foreign(f"{name.title()}: {their or 'null'}")
+            origin = _url_authority(headers[name])
+            return "" if origin in own_hosts else _cross_site_message(f"{name.title()}: {origin or 'null'}")
     if headers.get("user-agent", "").startswith("Mozilla/"):
-        # Over plain http browsers send no Sec-Fetch-Site, and a page can suppress the referrer.
-        return _foreign("a browser's request without Origin and Referer")
+        # Over plain HTTP, browsers omit Sec-Fetch-Site, and a page can suppress the referrer.
+        return _cross_site_message("a browser request without Origin and Referer")
     return ""
 
 
-def _foreign(what: str) -> str:
+def _cross_site_message(evidence: str) -> str:
     return (
-        f"Unauthorized: this request may come from another web site ({what}); "
-        "use the pages of orchestray itself, or the command line"
+        f"Unauthorized: this request may come from another web site ({evidence}); "
+        "use orchestray's web UI or the command line"
     )
 
 
-def _authority(url: str) -> str:
+def _url_authority(url: str) -> str:
     try:
         return urlsplit(url).netloc.rpartition("@")[2].lower()
     except ValueError:
         return ""
 
 
-def _host_of(header: str) -> str:
-    """The host of a Host header, without port and brackets."""
+def _parse_host_header(header: str) -> str:
+    """Extract the host name from a Host header, without the port or IPv6 brackets."""
     header = header.strip().lower()
     if header.startswith("["):
         return header[1:].partition("]")[0]
@@ -305,7 +304,7 @@ def _host_of(header: str) -> str:
 
 
 class AuthenticationMiddleware:
-    """Replies 401 to requests that the method rejects, and sets ``caller`` in the ``state`` of the others."""
+    """Responds with 401 if authentication fails, and otherwise stores ``caller`` in the request state."""
 
     def __init__(self, app: ASGIApp, node: Node) -> None:
         self._app = app

@@ -1,4 +1,4 @@
-"""Mutual TLS: whose certificate may call the API."""
+"""Checks client certificates when mutual TLS is enabled."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ __all__ = ["ClientCertificates"]
 
 
 class ClientCertificates:
-    """Refuses callers without a certificate of the CA, and those whose unit is not in ``SSLValidOUs``.
+    """Rejects callers that have no certificate signed by the CA, or whose OU is not in ``SSLValidOUs``.
 
-    ``status`` are paths that need one only with ``StatusOUVerify``. Other nodes need none, because they sign
-    what they forward.
+    The ``status`` paths require a certificate only with ``StatusOUVerify``. Forwarded requests do not require
+    one, because the forwarding node signs them.
     """
 
     def __init__(self, app: ASGIApp, node: Node, *, status: Collection[str]) -> None:
@@ -25,13 +25,13 @@ class ClientCertificates:
         self._status = frozenset(status)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        why = self._why_not(scope) if scope["type"] == "http" else ""
-        if why:
-            await PlainTextResponse(why, status_code=401)(scope, receive, send)
+        reason = self._rejection_reason(scope) if scope["type"] == "http" else ""
+        if reason:
+            await PlainTextResponse(reason, status_code=401)(scope, receive, send)
             return
         await self._app(scope, receive, send)
 
-    def _why_not(self, scope: Scope) -> str:
+    def _rejection_reason(self, scope: Scope) -> str:
         settings, state = self._node.settings, scope.get("state", {})
         if not settings.UseMutualTLS or "caller" in state:
             return ""
@@ -41,8 +41,8 @@ class ClientCertificates:
             return ""
         units = state.get("units")
         if units is None:
-            return "Not Authorized: this needs a client certificate that the CA in SSLCAFile signed"
+            return "Not Authorized: a client certificate signed by the CA in SSLCAFile is required"
         if settings.SSLValidOUs and units.isdisjoint(settings.SSLValidOUs):
-            named = ", ".join(sorted(units)) or "none"
-            return f"Not Authorized: the certificate's organisational unit ({named}) is not in SSLValidOUs"
+            names = ", ".join(sorted(units)) or "none"
+            return f"Not Authorized: the certificate's organisational unit ({names}) is not in SSLValidOUs"
         return ""

@@ -1,12 +1,12 @@
-"""Changes may be requested of any node: one that does not act forwards them to the acting node.
+"""Forwards change requests to the leader, so that clients can send them to any node.
 
-The receiving node authenticates its caller and decides whether they may change anything. The acting node
-trusts that decision (``services.leadership.forwarding``) and adds only its own ``ReadOnly``. Three rules:
+The receiving node authenticates and authorizes the caller. The leader trusts that decision (see
+``services.leadership.forwarding``) and checks only its own ``ReadOnly`` setting. Three rules apply:
 
-1. Only changes are forwarded, and ``routed-leader-check``. Reads are answered by the receiving node.
-2. A forwarded request is never forwarded again: if two nodes each take the other for the acting one, the
-   reply is an error that names both.
-3. If forwarding fails, the error says that nothing was done, or that the outcome is unknown.
+1. Only changes and ``routed-leader-check`` are forwarded. The receiving node serves reads itself.
+2. A request is forwarded at most once. If two nodes each consider the other the leader, the response is an
+   error that names both.
+3. If forwarding fails, the error states either that nothing was done or that the outcome is unknown.
 """
 
 from __future__ import annotations
@@ -59,9 +59,9 @@ __all__ = [
 
 _BODY_BYTES_MAX = 1024 * 1024
 _CHECK_SECONDS = 0.8
-"""Clients wait for a second for ``routed-leader-check``."""
+"""The timeout for ``routed-leader-check``. Clients wait only one second for the response."""
 ELECTION_SECONDS = 5.0
-"""More than an election takes, with a lease too."""
+"""An upper bound on the duration of an election, including a lease-based election."""
 _POLL_SECONDS = 0.05
 
 _log = structlog.get_logger(__name__)
@@ -70,22 +70,22 @@ _log = structlog.get_logger(__name__)
 # the receiving node
 
 
-def _target(node: Node, acting: ActingNode, prefix: str) -> Target:
-    """Raises NotLeaderError if the acting node or its address is not known."""
+def _leader(node: Node, acting: ActingNode, prefix: str) -> Target:
+    """Return the leader's endpoint. Raises NotLeaderError if the leader or its address is unknown."""
     if not acting.node or acting.node == acting.me:
         why = f" ({problem})" if (problem := node.status().error) else ""
         raise NotLeaderError(f"Unauthorized: there is no leader, nothing was done; try again{why}")
     if not acting.uri:
         raise NotLeaderError(
-            f"Unauthorized: this node does not lead, nothing was done; {acting.node} does, but the address "
-            "of its HTTP interface is not known"
+            f"Unauthorized: this node is not the leader, nothing was done; the leader is {acting.node}, but "
+            "its HTTP address is not known"
         )
     tls = tls_of_nodes(node.settings)
     return Target(node=acting.node, uri=acting.uri.rstrip("/"), prefix=prefix, tls=tls)
 
 
 async def wins_election(node: Node) -> bool:
-    """Whether this node acts. Waits some seconds for the end of an election, such as after a start."""
+    """Return whether this node is the leader. Waits a few seconds for a pending election, as at startup."""
     deadline = boottime() + ELECTION_SECONDS
     while not node.status().is_leader:
         acting = node.acting()
@@ -97,7 +97,7 @@ async def wins_election(node: Node) -> bool:
 
 
 async def forward_change(request: Request, node: Node, prefix: str) -> Response:
-    """Forward this request; returns the reply of the acting node. Raises NodeError."""
+    """Forward the request to the leader and return the leader's response. Raises NodeError."""
     caller: Caller = request.state.caller
     acting = node.acting()
     if caller.front:
@@ -105,10 +105,10 @@ async def forward_change(request: Request, node: Node, prefix: str) -> Response:
             f"Unauthorized: {caller.front} forwarded this to {acting.me}, which is not the leader either, "
             f"nothing was done; the leader is {acting.node or 'not elected yet'}"
         )
-    target = _target(node, acting, prefix)
+    target = _leader(node, acting, prefix)
     body = await read_body(request.receive, request.headers)
     content_type = request.headers.get("content-type", "")
-    change = _change(request, node, _raw_path(request.scope), body=body, content_type=content_type)
+    change = _to_change(request, node, _raw_path(request.scope), body=body, content_type=content_type)
     reply = await _forward(node, target, change)
     if reply.status < 400:
         await node.catch_up()
@@ -117,18 +117,18 @@ async def forward_change(request: Request, node: Node, prefix: str) -> Response:
 
 
 async def have_acting_node_resign(request: Request, node: Node, prefix: str) -> None:
-    """Forward a ``reelect`` on behalf of this caller, unless no other node acts. Raises NodeError."""
+    """Send ``reelect`` to the leader on the caller's behalf, if another node leads. Raises NodeError."""
     if node.acting().node in ("", node.acting().me):
         return
-    change = _change(request, node, f"{prefix}/api/reelect")
-    reply = await _forward(node, _target(node, node.acting(), prefix), change)
+    change = _to_change(request, node, f"{prefix}/api/reelect")
+    reply = await _forward(node, _leader(node, node.acting(), prefix), change)
     if reply.status >= 400:
-        raise RefusedError(
-            f"{node.acting().node} is the leader and does not resign: {reply.body.decode()[:500]}"
-        )
+        raise RefusedError(f"The leader {node.acting().node} refused to resign: {reply.body.decode()[:500]}")
 
 
-def _change(request: Request, node: Node, path: str, *, body: bytes = b"", content_type: str = "") -> Change:
+def _to_change(
+    request: Request, node: Node, path: str, *, body: bytes = b"", content_type: str = ""
+) -> Change:
     caller: Caller = request.state.caller
     return Change(
         method=request.method,
@@ -149,19 +149,19 @@ async def _forward(node: Node, target: Target, change: Change) -> Reply:
 
 
 async def acting_node_is_reached(node: Node, prefix: str) -> bool:
-    """Whether this node can reach the acting one."""
+    """Return whether this node can reach the leader."""
     try:
-        return (await request_challenge(_target(node, node.acting(), prefix), timeout=_CHECK_SECONDS)).acts
+        return (await request_challenge(_leader(node, node.acting(), prefix), timeout=_CHECK_SECONDS)).acts
     except NodeError:
         return False
 
 
-# the acting node
+# the leader
 
 
 @dataclass(slots=True)
 class ForwardedRequestMiddleware:
-    """Issues challenges, and verifies forwarded requests: these skip the authentication behind it."""
+    """Issues challenges and verifies forwarded requests. A verified request skips normal authentication."""
 
     app: ASGIApp
     node: Node
@@ -171,63 +171,63 @@ class ForwardedRequestMiddleware:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http":
             if scope["path"] == self.prefix + CHALLENGE_PATH:
-                return await self._challenge()(scope, receive, send)
+                return await self._challenge_response()(scope, receive, send)
             signed = Headers(scope=scope).get(HEADER)
             if signed is not None:
                 try:
-                    receive = await self._admit(scope, receive, signed)
+                    receive = await self._verify_forwarded(scope, receive, signed)
                 except (InvalidSignatureError, NodeError) as error:
-                    message = f"Unauthorized: this forwarded request is refused: {error}"
+                    message = f"Unauthorized: the forwarded request was rejected: {error}"
                     refusal = envelope("ERROR", message)
                     if isinstance(error, OtherSecretError):
                         refusal.headers[REFUSED_SECRET_HEADER] = "1"
                     return await refusal(scope, receive, send)
         return await self.app(scope, receive, send)
 
-    def _challenge(self) -> Response:
-        acting, acts = self.node.acting(), self.node.status().is_leader
+    def _challenge_response(self) -> Response:
+        acting, is_leader = self.node.acting(), self.node.status().is_leader
         return bare(
             {
                 "Node": name_digest(acting.me),
-                "Acts": acts,
+                "Acts": is_leader,
                 "Term": acting.term,
-                "Challenge": self.challenges.issue() if acts else "",
+                "Challenge": self.challenges.issue() if is_leader else "",
             }
         )
 
-    async def _admit(self, scope: Scope, receive: Receive, signed: str) -> Receive:
-        """Set the caller that the other node authenticated. Raises InvalidSignatureError, NodeError."""
+    async def _verify_forwarded(self, scope: Scope, receive: Receive, signed: str) -> Receive:
+        """Verify a forwarded request and record its caller. Raises InvalidSignatureError or NodeError."""
         claims = verify(accepted_secrets(await self.node.forwarding_secret(), self.node.settings), signed)
         body = await read_body(receive, Headers(scope=scope))
         me = self.node.acting()
         if claims.request != digest_of(scope["method"], _raw_path(scope), body):
-            raise InvalidSignatureError("it differs from the one that was signed")
+            raise InvalidSignatureError("the request does not match its signature")
         if claims.to != me.me:
-            raise InvalidSignatureError(f"it is meant for {claims.to}, this is {me.me}")
+            raise InvalidSignatureError(f"it is meant for {claims.to}, but this node is {me.me}")
         if not self.challenges.redeem(claims.challenge):
-            raise InvalidSignatureError("its challenge was used before, or has expired; try again")
+            raise InvalidSignatureError("its challenge has already been used or has expired; try again")
         if claims.term > me.term:
-            raise InvalidSignatureError(f"{claims.front} knows term {claims.term}, this node only {me.term}")
+            raise InvalidSignatureError(f"{claims.front} is at term {claims.term}, this node at {me.term}")
         _log.info("forwarded", path=scope["path"], user=claims.user, peer=claims.peer, by=claims.front)
-        scope.setdefault("state", {})["caller"] = _caller(claims)
-        return _replay(body)
+        scope.setdefault("state", {})["caller"] = _caller_from_claims(claims)
+        return _replay_body(body)
 
 
-def _caller(claims: Claims) -> Caller:
+def _caller_from_claims(claims: Claims) -> Caller:
     return Caller(
         claims.user, may_change=True, front=claims.front, front_host=claims.front_host, peer=claims.peer
     )
 
 
 def _raw_path(scope: Scope) -> str:
-    """Path and query, as received."""
+    """Return the path and query string exactly as they were received."""
     path: bytes = scope.get("raw_path") or scope["path"].encode()
     query: bytes = scope["query_string"]
     return (path + b"?" + query if query else path).decode("latin-1")
 
 
 async def read_body(receive: Receive, headers: Headers) -> bytes:
-    """The body. Raises UnavailableError if it is too long."""
+    """Read the request body. Raises UnavailableError if it exceeds the size limit."""
     if headers.get("content-length", "0") == "0" and "transfer-encoding" not in headers:
         return b""
     parts, length, more = [], 0, True
@@ -236,21 +236,21 @@ async def read_body(receive: Receive, headers: Headers) -> bytes:
         part: bytes = message.get("body", b"")
         length += len(part)
         if length > _BODY_BYTES_MAX:
-            raise UnavailableError(f"nothing was done: a body of more than {_BODY_BYTES_MAX} bytes")
+            raise UnavailableError(f"nothing was done: the request body exceeds {_BODY_BYTES_MAX} bytes")
         parts.append(part)
         more = message.get("more_body", False)
     return b"".join(parts)
 
 
-def _replay(body: bytes) -> Receive:
-    """Gives the application a body that has been read already."""
-    given = False
+def _replay_body(body: bytes) -> Receive:
+    """Return an ASGI ``receive`` callable that replays a body that has already been read."""
+    delivered = False
 
     async def receive() -> Message:
-        nonlocal given
-        if given:
+        nonlocal delivered
+        if delivered:
             return {"type": "http.disconnect"}
-        given = True
+        delivered = True
         return {"type": "http.request", "body": body, "more_body": False}
 
     return receive

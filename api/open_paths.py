@@ -1,4 +1,4 @@
-"""Paths that need no password: load balancers, kubelets and scrapers have none."""
+"""Exempts some paths from authentication, because load balancers, kubelets and scrapers have no password."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ __all__ = ["OpenPaths"]
 
 
 class OpenPaths:
-    """Around the authentication: who asks for one of these paths may read it, and change nothing.
+    """Middleware that runs before authentication and grants read-only access to the public paths.
 
-    ``metrics`` are open only with ``PrometheusWithoutPassword``: they name clusters and servers.
+    The ``metrics`` paths reveal cluster and server names, so they require ``PrometheusWithoutPassword``.
     """
 
     def __init__(
@@ -28,10 +28,10 @@ class OpenPaths:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         is_known = "caller" in scope.get("state", {})
-        if scope["type"] == "http" and not is_known and self._is_open(scope["path"]):
+        if scope["type"] == "http" and not is_known and self._is_public(scope["path"]):
             scope.setdefault("state", {})["caller"] = Caller(may_change=False)
         await self._app(scope, receive, send)
 
-    def _is_open(self, path: str) -> bool:
+    def _is_public(self, path: str) -> bool:
         is_open_scrape = path in self._metrics and self._node.settings.PrometheusWithoutPassword
         return is_open_scrape or path in self._always

@@ -1,6 +1,6 @@
-"""The forms of a reply, which are orchestrator's: bare JSON, JSON in an envelope, plain 404 and 500.
+"""Response formats, as in orchestrator: bare JSON, JSON in an envelope, and plain-text 404 and 500.
 
-Plain `Response` objects around bytes that are ready: nothing is validated on the way out.
+Each response is a plain `Response` around serialised bytes, so outgoing data is not validated.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ __all__ = [
 ]
 
 GZIP_FROM_BYTES = 1
-"""Every reply is compressed if the client accepts that, as in orchestrator."""
+"""The minimum size for gzip. As in orchestrator, every response is compressed if the client accepts it."""
 GZIP_LEVEL = 1
-"""Lists of instances compress well at any level; this one takes a third of the time of level 5."""
+"""Instance lists compress well at any level, and level 1 takes a third of the time of level 5."""
 
 _THREAD_FROM_BYTES = 128 * 1024
 
@@ -54,32 +54,32 @@ _STORED_TIME = re.compile(r'"(2\d{3}-\d\d-\d\d)T(\d\d:\d\d:\d\d)Z"')
 
 @contextmanager
 def times_of_mysql(wanted: bool) -> Iterator[None]:
-    """Within this context, if ``wanted``, stored times have MySQL's form: ``2026-11-22 20:46:24``."""
-    before = _times_of_mysql.set(wanted)
+    """Format stored timestamps as MySQL does (``2026-11-22 20:46:24``) within this context, if ``wanted``."""
+    token = _times_of_mysql.set(wanted)
     try:
         yield
     finally:
-        _times_of_mysql.reset(before)
+        _times_of_mysql.reset(token)
 
 
 class JsonText(str):
-    """JSON that is ready to be sent."""
+    """A string that is already serialised JSON."""
 
     __slots__ = ()
 
 
 def bare(value: Any, status: int = 200) -> Response:
-    """A JSON value without envelope."""
-    return Response(_octets(value), status_code=status, headers={"content-type": _JSON})
+    """Return a JSON response without an envelope."""
+    return Response(_json_bytes(value), status_code=status, headers={"content-type": _JSON})
 
 
 def envelope(code: str, message: str, details: Any = None) -> Response:
-    """``OK`` is HTTP 200 and ``ERROR`` 500, whatever the error."""
+    """Return a JSON response in an envelope, with HTTP status 200 for ``OK`` and 500 for any ``ERROR``."""
     return bare(enveloped(code, message, details), 200 if code == "OK" else 500)
 
 
 def enveloped(code: str, message: str, details: Any = None) -> JsonText:
-    """The envelope as JSON. A `JsonText` in ``details`` is inserted unchanged."""
+    """Serialise an envelope to JSON. If ``details`` is a `JsonText`, it is inserted unchanged."""
     inner = details if isinstance(details, JsonText) else dumps(details)
     return JsonText(f'{{"Code":"{code}","Message":{dumps(message)},"Details":{inner}}}')
 
@@ -97,26 +97,26 @@ def crashed() -> Response:
 
 
 class Body:
-    """A JSON reply that is sent more than once: it is serialised once, and compressed once."""
+    """A reusable JSON response body, which is serialised and compressed only once."""
 
     __slots__ = ("_gzipped", "plain")
 
     def __init__(self, value: Any) -> None:
-        self.plain = _octets(value)
+        self.plain = _json_bytes(value)
         self._gzipped: asyncio.Task[bytes] | None = None
 
     async def gzipped(self) -> bytes:
-        """A long one is compressed in a thread: other requests, and Topology's pushes, do not wait for it."""
+        """Return the gzipped body. Large bodies use a thread, so requests and Topology updates continue."""
         if self._gzipped is None:
-            self._gzipped = asyncio.create_task(self._compressed())
+            self._gzipped = asyncio.create_task(self._compress())
         return await asyncio.shield(self._gzipped)
 
-    async def _compressed(self) -> bytes:
+    async def _compress(self) -> bytes:
         compress = partial(gzip.compress, self.plain, GZIP_LEVEL, mtime=0)
         return await asyncio.to_thread(compress) if len(self.plain) >= _THREAD_FROM_BYTES else compress()
 
 
-class _Gzipped(Response):
+class _GzippedResponse(Response):
     def __init__(self, body: Body) -> None:
         super().__init__()
         self._content = body
@@ -127,23 +127,23 @@ class _Gzipped(Response):
 
 
 class SnapshotCache:
-    """Bodies that are made from values which are replaced as a whole, such as a topology.
+    """Caches response bodies built from snapshots that are replaced as a whole, such as the topology.
 
-    Holds only the bodies of the newest values. Keys must come from the values, not from requests, which
-    bounds their number.
+    Only the bodies for the latest snapshots are kept. To bound the size of the cache, keys must be derived
+    from the snapshots and not from requests.
     """
 
     def __init__(self) -> None:
-        self._made_of: tuple[object, ...] = ()
+        self._snapshots: tuple[object, ...] = ()
         self._bodies: dict[Hashable, Body] = {}
 
     def get(self, made_of: tuple[object, ...], key: Hashable, build: Callable[[], Any]) -> Body:
-        """The body under ``key``; ``build`` is called if it is not there or was made of other objects."""
-        same = len(made_of) == len(self._made_of) and all(
-            new is old for new, old in zip(made_of, self._made_of, strict=True)
+        """Return the body cached under ``key``. Call ``build`` if it is missing or ``made_of`` changed."""
+        same = len(made_of) == len(self._snapshots) and all(
+            new is old for new, old in zip(made_of, self._snapshots, strict=True)
         )
         if not same:
-            self._made_of, self._bodies = made_of, {}
+            self._snapshots, self._bodies = made_of, {}
         body = self._bodies.get(key)
         if body is None:
             body = self._bodies[key] = Body(build())
@@ -152,16 +152,16 @@ class SnapshotCache:
 
 def cached(request: Request, body: Body) -> Response:
     if len(body.plain) >= GZIP_FROM_BYTES and "gzip" in request.headers.get("accept-encoding", ""):
-        return _Gzipped(body)
+        return _GzippedResponse(body)
     return Response(body.plain, headers={"content-type": _JSON})
 
 
 def json_text(value: Any) -> str:
-    """The value as JSON, with times as this application writes them."""
+    """Serialise a value to JSON, using the application's timestamp format."""
     text = value if isinstance(value, JsonText) else dumps(value)
     return _STORED_TIME.sub(r'"\1 \2"', text) if _times_of_mysql.get() else text
 
 
-def _octets(value: Any) -> bytes:
-    # Texts from servers may hold bytes that are not UTF-8; these must not fail a whole reply.
+def _json_bytes(value: Any) -> bytes:
+    # Strings from MySQL may contain invalid UTF-8, which must not fail the whole response.
     return json_text(value).encode("utf-8", "replace")

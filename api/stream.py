@@ -1,7 +1,7 @@
-"""Server-sent events for the page: what has changed since a reader was last told, once for all readers.
+"""Server-sent events for the web UI. Changes are computed once and delivered to all connected readers.
 
-Of each cluster and server a reader gets the newest state only, so what waits for a slow one is bounded, and
-never old. The last events are kept: a reader that missed more gets ``reset``, and reads its views again.
+A reader gets only the latest state of each cluster and server, so a slow reader's backlog is bounded and
+never stale. Only recent events are kept: a reader that misses more gets ``reset`` and reloads its views.
 """
 
 from __future__ import annotations
@@ -38,24 +38,24 @@ from services.views.recoveries import timeline_from
 __all__ = ["READERS_MAX", "Broadcast", "Reader"]
 
 READERS_MAX = 200
-_EVENTS_WAITING = 200
+_PENDING_EVENTS_MAX = 200
 _PAUSE_SECONDS = 0.2
-_SHARE = 4
-"""Of the time, one part is spent on updates and so many on pauses: replies to others come first."""
-_STANDING_SECONDS = 1.0
-_REGISTERED_SECONDS = 2.0
-_PATIENCE_SECONDS = 0.5
-"""The page waits no longer for a store that hangs."""
+_PAUSE_FACTOR = 4
+"""The pause after an update lasts this many times as long as the update, so other requests have priority."""
+_STATUS_INTERVAL_SECONDS = 1.0
+_TAGS_AND_POOLS_TTL_SECONDS = 2.0
+_STORE_TIMEOUT_SECONDS = 0.5
+"""The longest time that an update waits for an unresponsive store."""
 _RETRY_MS = 1000
 _log = structlog.get_logger(__name__)
 
 
 @dataclass(slots=True)
-class _News:
-    """The newest state by name, as JSON, that a reader has not received yet; None: it is gone."""
+class _PendingChanges:
+    """The states that a reader has not received yet, as JSON by name. None marks a removed entry."""
 
     is_complete: bool = True
-    """Everything is new."""
+    """Whether the reader needs the full state instead of only the changes."""
     changed: dict[str, str | None] = field(default_factory=dict)
 
     def add(self, changes: Mapping[str, str | None]) -> None:
@@ -63,23 +63,23 @@ class _News:
             self.changed.update(changes)
 
     def take(self, present: Mapping[str, str], kind: str) -> str:
-        """The data of an event; "" if nothing is new."""
+        """Return the pending changes as event data and clear them. Return "" if there are none."""
         states = present if self.is_complete else self.changed
         if not self.is_complete and not states:
             return ""
         complete = "true" if self.is_complete else "false"
-        found = ",".join(text for text in states.values() if text is not None)
+        updated = ",".join(text for text in states.values() if text is not None)
         gone = json_text([name for name, text in states.items() if text is None])
         self.is_complete, self.changed = False, {}
-        return f'"IsComplete":{complete},"{kind}":[{found}],"Gone":{gone}}}'
+        return f'"IsComplete":{complete},"{kind}":[{updated}],"Gone":{gone}}}'
 
 
 class Reader:
-    """One connection. ``watched`` is the cluster whose servers it gets, by id or name; "" for none."""
+    """One client connection. ``watched`` is the id or name of the cluster whose servers it gets, or ""."""
 
     def __init__(self, watched: str) -> None:
         self.watched = watched
-        self.clusters, self.servers = _News(), _News()
+        self.clusters, self.servers = _PendingChanges(), _PendingChanges()
         self.events: deque[Event] = deque()
         self.recoveries: dict[str, str] = {}
         self.missed = False
@@ -87,46 +87,46 @@ class Reader:
 
     def add_events(self, events: Iterable[Event]) -> None:
         self.events.extend(events)
-        if len(self.events) > _EVENTS_WAITING:
+        if len(self.events) > _PENDING_EVENTS_MAX:
             self.events.clear()
             self.missed = True
 
 
 @dataclass(slots=True)
-class _Watched:
-    """The servers of a cluster that somebody looks at."""
+class _WatchedCluster:
+    """The server states of a cluster that at least one reader is watching."""
 
     name: str = ""
-    lasting: dict[str, str] = field(default_factory=dict)
-    """By name, without what moves with each transaction."""
-    whole: dict[str, str] = field(default_factory=dict)
+    stable: dict[str, str] = field(default_factory=dict)
+    """JSON by server name, without the fields that change with every transaction."""
+    full: dict[str, str] = field(default_factory=dict)
 
 
 class Broadcast:
-    """Of one application. Works only while there are readers."""
+    """Distributes updates to all readers of one application. It runs only while readers are connected."""
 
     def __init__(self, node: Node, overviews: Overviews) -> None:
         self._node, self._overviews = node, overviews
         self._readers: set[Reader] = set()
         self._lock = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
-        self._shown: Overview | None = None
+        self._overview: Overview | None = None
         self._clusters: dict[str, str] = {}
-        self._watched: dict[str, _Watched] = {}
-        self._following: asyncio.Task[None] | None = None
-        """Of recoveries: the store may hang."""
+        self._watched: dict[str, _WatchedCluster] = {}
+        self._recoveries_task: asyncio.Task[None] | None = None
+        """Recoveries are updated in a separate task, because the store may hang."""
         self._recoveries: dict[str, str] = {}
-        """By UID: those that run, as they were sent last."""
+        """The JSON last sent for each running recovery, by UID."""
         self._seq = node.events.last_seq
-        self._reading: asyncio.Task[None] | None = None
-        self._registered: tuple[float, Registered] = (0.0, Registered({}, {}))
+        self._tags_and_pools_task: asyncio.Task[None] | None = None
+        self._tags_and_pools: tuple[float, Registered] = (0.0, Registered({}, {}))
 
     @property
     def is_full(self) -> bool:
         return len(self._readers) >= READERS_MAX
 
     async def read(self, cluster: Cluster | None, last_id: str) -> AsyncIterator[bytes]:
-        """The events for one reader, until it leaves. ``last_id`` is of the last one that it has, or ""."""
+        """Yield events until the reader disconnects. ``last_id`` is the last event id it received, or ""."""
         reader = Reader((cluster.id or cluster.name) if cluster is not None else "")
         async with self._lock:
             self._readers.add(reader)
@@ -135,22 +135,22 @@ class Broadcast:
             except BaseException:
                 self._readers.discard(reader)
                 raise
-        reader.events.clear()  # they may be old: nobody read them
+        reader.events.clear()  # these may be old, because no updates run without readers
         reader.missed = False
-        self._catch_up(reader, last_id)
+        self._replay_missed_events(reader, last_id)
         if self._task is None or self._task.done():
             self._task = asyncio.ensure_future(self._run())
         try:
             yield f"retry: {_RETRY_MS}\n\n".encode()
             while True:
-                yield self._take(reader)
+                yield self._drain(reader)
                 with suppress(asyncio.TimeoutError):
-                    await wait_for(reader.wake.wait(), _STANDING_SECONDS)
+                    await wait_for(reader.wake.wait(), _STATUS_INTERVAL_SECONDS)
                 reader.wake.clear()
         finally:
             self._readers.discard(reader)
 
-    def _catch_up(self, reader: Reader, last_id: str) -> None:
+    def _replay_missed_events(self, reader: Reader, last_id: str) -> None:
         if not last_id:
             return
         events = self._node.events
@@ -160,28 +160,28 @@ class Broadcast:
         else:
             reader.missed = True
 
-    def _take(self, reader: Reader) -> bytes:
-        """All that is new for it, and how things stand."""
-        found = []
+    def _drain(self, reader: Reader) -> bytes:
+        """Return the reader's pending updates, followed by the overall status, as server-sent events."""
+        frames = []
         if reader.missed:
             reader.missed = False
-            found.append("event: reset\ndata: {}\n\n")
+            frames.append("event: reset\ndata: {}\n\n")
         if data := reader.clusters.take(self._clusters, "Clusters"):
-            found.append(f"event: clusters\ndata: {{{data}\n\n")
+            frames.append(f"event: clusters\ndata: {{{data}\n\n")
         watched = self._watched.get(reader.watched)
-        if watched is not None and (data := reader.servers.take(watched.whole, "Servers")):
-            found.append(f'event: servers\ndata: {{"ClusterName":{json_text(watched.name)},{data}\n\n')
+        if watched is not None and (data := reader.servers.take(watched.full, "Servers")):
+            frames.append(f'event: servers\ndata: {{"ClusterName":{json_text(watched.name)},{data}\n\n')
         recoveries, reader.recoveries = reader.recoveries, {}
-        found += [f"event: recovery\ndata: {text}\n\n" for text in recoveries.values()]
+        frames += [f"event: recovery\ndata: {text}\n\n" for text in recoveries.values()]
         while reader.events:
             event = reader.events.popleft()
-            found.append(f"event: event\nid: {event.seq}\ndata: {json_text(event_to_wire(event))}\n\n")
-        assert self._shown is not None, "it is updated before the first event"
-        standing = json_text(standing_to_wire(self._node, self._shown))
-        found.append(f"event: standing\nid: {self._seq}\ndata: {standing}\n\n")
-        return "".join(found).encode("utf-8", "replace")
+            frames.append(f"event: event\nid: {event.seq}\ndata: {json_text(event_to_wire(event))}\n\n")
+        assert self._overview is not None, "the overview is updated before the first event"
+        standing = json_text(standing_to_wire(self._node, self._overview))
+        frames.append(f"event: standing\nid: {self._seq}\ndata: {standing}\n\n")
+        return "".join(frames).encode("utf-8", "replace")
 
-    # what is new
+    # change detection
 
     async def _run(self) -> None:
         while self._readers:
@@ -190,71 +190,71 @@ class Broadcast:
                 async with self._lock:
                     await self._update()
             except Exception:
-                _log.exception("the page's events could not be made")
-            await asyncio.sleep(max(_PAUSE_SECONDS, _SHARE * (time.monotonic() - began)))
+                _log.exception("could not update the web UI event stream")
+            await asyncio.sleep(max(_PAUSE_SECONDS, _PAUSE_FACTOR * (time.monotonic() - began)))
 
     async def _update(self) -> None:
-        shown = await self._overviews.of(self._node)
-        is_new = shown is not self._shown
-        self._shown = shown
-        news = self._node.events.since(self._seq)
+        overview = await self._overviews.of(self._node)
+        is_new = overview is not self._overview
+        self._overview = overview
+        new_events = self._node.events.since(self._seq)
         self._seq = self._node.events.last_seq
         readers = tuple(self._readers)
-        if news:
+        if new_events:
             for reader in readers:
-                reader.add_events(news)
+                reader.add_events(new_events)
                 reader.wake.set()
         if is_new:
-            present = {line.cluster.name: json_text(cluster_state_to_wire(line)) for line in shown.lines}
-            changes = _changes(self._clusters, present)
+            present = {line.cluster.name: json_text(cluster_state_to_wire(line)) for line in overview.lines}
+            changes = _diff_states(self._clusters, present)
             self._clusters = present
             if changes:
                 for reader in readers:
                     reader.clusters.add(changes)
                     reader.wake.set()
-        await self._update_servers(shown, readers, is_new=is_new)
-        if self._following is None or self._following.done():
-            self._following = asyncio.ensure_future(self._update_recoveries(shown, readers))
+        await self._update_servers(overview, readers, is_new=is_new)
+        if self._recoveries_task is None or self._recoveries_task.done():
+            self._recoveries_task = asyncio.ensure_future(self._update_recoveries(overview, readers))
 
-    async def _update_servers(self, shown: Overview, readers: Iterable[Reader], *, is_new: bool) -> None:
+    async def _update_servers(self, overview: Overview, readers: Iterable[Reader], *, is_new: bool) -> None:
         by_watched: dict[str, list[Reader]] = {}
         for reader in readers:
             if reader.watched:
                 by_watched.setdefault(reader.watched, []).append(reader)
-        self._watched = {name: self._watched.get(name, _Watched()) for name in by_watched}
-        if by_watched and (self._reading is None or self._reading.done()):
-            self._reading = asyncio.ensure_future(self._read_registered())
-            await asyncio.wait({self._reading}, timeout=_PATIENCE_SECONDS)
-        registered = self._registered[1]
+        self._watched = {name: self._watched.get(name, _WatchedCluster()) for name in by_watched}
+        if by_watched and (self._tags_and_pools_task is None or self._tags_and_pools_task.done()):
+            self._tags_and_pools_task = asyncio.ensure_future(self._refresh_tags_and_pools())
+            await asyncio.wait({self._tags_and_pools_task}, timeout=_STORE_TIMEOUT_SECONDS)
+        registered = self._tags_and_pools[1]
         for name, watching in by_watched.items():
             watched = self._watched[name]
             if not is_new and watched.name:
                 continue
-            line = next((one for one in shown.lines if name in (one.cluster.id, one.cluster.name)), None)
+            line = next((row for row in overview.lines if name in (row.cluster.id, row.cluster.name)), None)
             watched.name = line.cluster.name if line is not None else name
             states: list[Any] = list(server_states_to_wire(line, self._node, registered)) if line else []
-            lasting, watched.whole = {}, {}
+            stable, watched.full = {}, {}
             for state in states:
                 key, moving = state["InstanceKey"], json_text(state.pop("Moving"))
-                named = f"{key['Hostname']}:{key['Port']}"
-                lasting[named] = text = json_text(state)
-                watched.whole[named] = f'{text[:-1]},"Moving":{moving}}}'
-            changes = _changes(watched.lasting, lasting)
-            watched.lasting = lasting
+                server_name = f"{key['Hostname']}:{key['Port']}"
+                stable[server_name] = text = json_text(state)
+                watched.full[server_name] = f'{text[:-1]},"Moving":{moving}}}'
+            changes = _diff_states(watched.stable, stable)
+            watched.stable = stable
             for reader in watching if changes else ():
-                reader.servers.add({key: watched.whole.get(key) for key in changes})
+                reader.servers.add({key: watched.full.get(key) for key in changes})
                 reader.wake.set()
 
-    async def _update_recoveries(self, shown: Overview, readers: Iterable[Reader]) -> None:
-        """Those that run, at each step; and once more when they have ended."""
+    async def _update_recoveries(self, overview: Overview, readers: Iterable[Reader]) -> None:
+        """Send the timeline of each running recovery after every step, and once more when it ends."""
         store = self._node.store
-        running = {one.uid: one for one in shown.holding.recoveries if one.is_running}
+        running = {recovery.uid: recovery for recovery in overview.holding.recoveries if recovery.is_running}
         with suppress(StoreError):
             for uid in self._recoveries.keys() - running.keys():
-                found = await store.recoveries.page(RecoveryFilter(uid=uid), now=utc_now())
-                running |= {one.uid: one for one in found}
+                stored = await store.recoveries.page(RecoveryFilter(uid=uid), now=utc_now())
+                running |= {recovery.uid: recovery for recovery in stored}
             for uid, recovery in running.items():
-                timeline = named(await timeline_from(store, recovery, shown.names))
+                timeline = named(await timeline_from(store, recovery, overview.names))
                 text = json_text({"UID": uid, "Timeline": timeline})
                 if self._recoveries.get(uid) != text:
                     for reader in readers:
@@ -265,16 +265,16 @@ class Broadcast:
                 else:
                     self._recoveries.pop(uid, None)
 
-    async def _read_registered(self) -> None:
-        read_at, registered = self._registered
-        if time.monotonic() - read_at > _REGISTERED_SECONDS:
+    async def _refresh_tags_and_pools(self) -> None:
+        read_at, registered = self._tags_and_pools
+        if time.monotonic() - read_at > _TAGS_AND_POOLS_TTL_SECONDS:
             store = self._node.store
             with suppress(StoreError):
                 registered = Registered.of(await store.tags.tags(), await store.pools.members(utc_now()))
-            self._registered = time.monotonic(), registered
+            self._tags_and_pools = time.monotonic(), registered
 
 
-def _changes(before: Mapping[str, str], present: Mapping[str, str]) -> dict[str, str | None]:
+def _diff_states(before: Mapping[str, str], present: Mapping[str, str]) -> dict[str, str | None]:
     changed: dict[str, str | None] = {
         name: text for name, text in present.items() if before.get(name) != text
     }

@@ -1,5 +1,5 @@
-"""What ``/metrics`` says, in the terms of ``prometheus_client``: made of the node's caches at each scrape.
+"""Builds the ``prometheus_client`` metric families for ``/metrics`` from the node's caches on each scrape.
 
-Whatever gateway serves it, the same series come out, except those about its own requests. The number of
-series is bounded; docs/monitoring.md has the limits.
+All gateways report the same series, except for their own request metrics. The number of series is bounded;
+see docs/monitoring.md for the limits.
 """

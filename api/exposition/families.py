@@ -1,4 +1,4 @@
-"""Metric families from plain values, and their text."""
+"""Builds Prometheus metric families from plain values and renders them in the text format."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ __all__ = ["CONTENT_TYPE", "counter", "gauge", "gauges", "histogram", "summary",
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 Labels = TypeVar("Labels", bound=str | tuple[str, ...])
-"""Values of the labels; a single one needs no tuple."""
+"""The label values of one series. A single value does not need a tuple."""
 
 
-def _values(labels: str | tuple[str, ...]) -> tuple[str, ...]:
+def _as_tuple(labels: str | tuple[str, ...]) -> tuple[str, ...]:
     return (labels,) if isinstance(labels, str) else labels
 
 
@@ -35,16 +35,16 @@ def gauge(name: str, meaning: str, value: float) -> Metric:
 
 
 def gauges(name: str, meaning: str, names: str | tuple[str, ...], values: Mapping[Labels, float]) -> Metric:
-    family = GaugeMetricFamily(name, meaning, labels=_values(names))
+    family = GaugeMetricFamily(name, meaning, labels=_as_tuple(names))
     for labels, value in values.items():
-        family.add_metric(_values(labels), value)
+        family.add_metric(_as_tuple(labels), value)
     return family
 
 
 def counter(name: str, meaning: str, names: str | tuple[str, ...], values: Mapping[Labels, float]) -> Metric:
-    family = CounterMetricFamily(name, meaning, labels=_values(names))
+    family = CounterMetricFamily(name, meaning, labels=_as_tuple(names))
     for labels, value in values.items():
-        family.add_metric(_values(labels), value)
+        family.add_metric(_as_tuple(labels), value)
     return family
 
 
@@ -63,7 +63,7 @@ def summary(
     return family
 
 
-class _Families(Collector):
+class _StaticCollector(Collector):
     def __init__(self, families: Iterable[Metric]) -> None:
         self._families = families
 
@@ -72,4 +72,4 @@ class _Families(Collector):
 
 
 def text_of(families: Iterable[Metric]) -> bytes:
-    return generate_latest(_Families(families))
+    return generate_latest(_StaticCollector(families))

@@ -1,4 +1,4 @@
-"""Counts the requests that this gateway answers, by route and status."""
+"""Counts the requests served by this gateway, by route and HTTP status."""
 
 from __future__ import annotations
 
@@ -19,14 +19,13 @@ __all__ = ["RequestCounter", "RequestTotals", "request_families"]
 
 _BOUNDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0)
 _API = "/api/"
-_WAITING = frozenset({"/events", "/v2/stream"})
-"""Requests for these routes last long on purpose."""
+_LONG_LIVED_ROUTES = frozenset({"/events", "/v2/stream"})
+"""Long-polling and streaming routes, which are excluded from the duration histogram."""
 
 
 @dataclass(slots=True)
 class RequestTotals:
-    """By the path of the route, with its parameters by name, and by status. A route that does not exist is
-    "": so there are no more than the application has."""
+    """Request counts by route template and status. Unknown routes count as "", which bounds the series."""
 
     requests: Counter[tuple[str, str]] = field(default_factory=Counter)
     seconds: Histogram = field(default_factory=lambda: Histogram(_BOUNDS))
@@ -41,7 +40,7 @@ class RequestCounter:
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return
-        began, status = time.perf_counter(), 500  # of a request that crashes
+        began, status = time.perf_counter(), 500  # stays 500 if the handler crashes
 
         async def send_noting_status(message: Message) -> None:
             nonlocal status
@@ -52,14 +51,14 @@ class RequestCounter:
         try:
             await self._app(scope, receive, send_noting_status)
         finally:
-            route = _name_of(scope)
+            route = _route_label(scope)
             self._totals.requests[route, str(status)] += 1
-            if route not in _WAITING:
+            if route not in _LONG_LIVED_ROUTES:
                 self._totals.seconds.add(time.perf_counter() - began)
 
 
-def _name_of(scope: Scope) -> str:
-    """Without what is before the paths of the API, which not every version of FastAPI has here."""
+def _route_label(scope: Scope) -> str:
+    """Return the route's path template without the API prefix, which only some FastAPI versions include."""
     path: str = getattr(scope.get("route"), "path_format", "")
     return "/" + path.partition(_API)[2] if _API in path else path
 
@@ -67,7 +66,7 @@ def _name_of(scope: Scope) -> str:
 def request_families(totals: RequestTotals) -> Iterator[Metric]:
     from api.exposition.families import counter, histogram
 
-    meaning = "Requests that this gateway answered."
-    yield counter("orchestray_api_requests_total", meaning, ("route", "status"), totals.requests)
-    meaning = "Time that it took, without requests that wait for events."
-    yield histogram("orchestray_api_request_duration_seconds", meaning, totals.seconds)
+    help_text = "Number of requests served by this gateway."
+    yield counter("orchestray_api_requests_total", help_text, ("route", "status"), totals.requests)
+    help_text = "Request duration, excluding requests that wait for events."
+    yield histogram("orchestray_api_request_duration_seconds", help_text, totals.seconds)

@@ -1,5 +1,5 @@
-"""The routes of the HTTP API, a module for each subject; `call`, `routing` and `descriptions` serve them all.
+"""The HTTP API routes, one module per subject. `call`, `routing` and `descriptions` are shared helpers.
 
-Paths are written as in orchestrator's code (``instance/:host/:port``). A module has a router for reads and
-one for changes; permission to change is checked in one place, for the whole router.
+Paths use orchestrator's notation (``instance/:host/:port``). Each module has separate routers for reads and
+for changes, so that write permission is checked once for a whole router.
 """

@@ -1,7 +1,7 @@
-"""The `Call` that each handler gets: its request, the node, and replies in the forms of the API.
+"""Defines `Call`, which gives each route handler the request, the node, and helpers to build responses.
 
-A handler returns a `Response`, or raises `BadRequestError` or a `NodeError`, which become the ``ERROR``
-envelope.
+A handler either returns a `Response` or raises `BadRequestError` or a `NodeError`. These errors are converted
+to an ``ERROR`` envelope.
 """
 
 from __future__ import annotations
@@ -45,26 +45,26 @@ _NUMBER = re.compile(r"[0-9]{1,18}")
 
 
 class BadRequestError(Exception):
-    """The request is invalid; the text goes into the ``ERROR`` envelope."""
+    """The request is invalid. The message is returned in an ``ERROR`` envelope."""
 
 
 class UnauthorizedError(Exception):
-    """The caller may not do that; the text starts with ``Unauthorized``."""
+    """The caller lacks permission for the request. The message starts with ``Unauthorized``."""
 
 
 class TooManyChangesError(Exception):
-    """The caller has to wait."""
+    """The caller has exceeded the rate limit for changes."""
 
 
 @dataclass(slots=True)
 class Api:
-    """The state of the application."""
+    """The application state shared by all requests."""
 
     node: Node
     url_prefix: str = ""
-    """``/prefix``, or empty."""
+    """The URL prefix in the form ``/prefix``, or "" if there is none."""
     message_prefix: str = ""
-    """Put before every message of an envelope (PrependMessagesWithOrcIdentity)."""
+    """The text prepended to every envelope message (PrependMessagesWithOrcIdentity)."""
     cache: SnapshotCache = field(default_factory=SnapshotCache)
     texts: InstanceJsonCache = field(default_factory=InstanceJsonCache)
     outlooks: Outlooks = field(default_factory=Outlooks)
@@ -73,7 +73,7 @@ class Api:
     files: WebFiles = field(init=False)
     recovery_lines: RecoveryLines = field(default_factory=RecoveryLines)
     served: list[tuple[str, APIRouter]] = field(default_factory=list)
-    """The routers, each with the prefix of its paths."""
+    """The registered routers, each with its path prefix."""
     requests: RequestTotals = field(default_factory=RequestTotals)
     change_rate: ChangeRate = field(default_factory=ChangeRate)
     waiting: int = 0
@@ -86,7 +86,7 @@ class Api:
 
 
 class Call:
-    """One request, with the node and its settings at the time of the request."""
+    """The context of one request, including the node and its settings at the time of the request."""
 
     def __init__(self, request: Request) -> None:
         api: Api = request.app.state.api
@@ -97,7 +97,7 @@ class Call:
 
     @cached_property
     def topology(self) -> Topology:
-        """The snapshot for the whole call, fetched when it is first needed."""
+        """Return the topology snapshot, which is fetched on first use and kept for the whole request."""
         return self.node.topology
 
     @property
@@ -107,26 +107,26 @@ class Call:
 
     @property
     def owner(self) -> str:
-        """The caller as audits name it."""
+        """Return the caller's name for audit records."""
         return self.caller.user or self.caller.front_host or self.node.status().hostname
 
     @property
     def address(self) -> str:
-        """Of the caller; of the last proxy, unless that is one of ``AuthProxies``."""
+        """Return the caller's address. Behind a proxy that is not in ``AuthProxies``, it is the proxy's."""
         client = self.request.client
         return self.caller.peer or (client.host if client else "")
 
     @property
     def by(self) -> str:
-        """Who sent the request and from where, for the audit."""
+        """Return the caller's user name and address, for the audit log."""
         return " from ".join(part for part in (self.caller.user, self.address) if part)
 
     def param(self, name: str) -> str:
-        """A path parameter that not all paths of the handler have; empty if this path does not."""
+        """Return an optional path parameter, or "" if the matched path does not have it."""
         return str(self.request.path_params.get(name, ""))
 
     def query(self, name: str) -> str:
-        """A parameter of the query, which the route must declare; empty if it is missing."""
+        """Return a query parameter, or "" if it is missing. The route must declare the parameter."""
         description = DESCRIPTIONS.get(self.request.scope["endpoint"])
         assert description is None or name in description.query, f"{name} is not declared"
         return self.request.query_params.get(name, "")
@@ -138,26 +138,26 @@ class Call:
         return envelope("ERROR", self.api.message_prefix + message, details)
 
     def cached(self, key: Hashable, build: Callable[[], Any]) -> Response:
-        """A reply that is made once for this snapshot, analysis and settings, and depends on nothing else."""
+        """Return a cached response. It must depend only on the topology snapshot, analysis and settings."""
         made_of = (self.topology, self.node.analysis, self.settings)
         return cached(self.request, self.api.cache.get(made_of, key, build))
 
     def cached_ok(self, key: Hashable, message: str, build: Callable[[], Any]) -> Response:
-        """As `cached`, in an envelope; the message must be the same for the same key."""
+        """Return a cached response in an ``OK`` envelope. A given key must always have the same message."""
         message = self.api.message_prefix + message
         return self.cached(key, lambda: enveloped("OK", message, build()))
 
-    def instances(self, found: Iterable[Instance]) -> JsonText:
-        """A list of instances of this snapshot, as JSON."""
+    def instances(self, instances: Iterable[Instance]) -> JsonText:
+        """Serialise instances from the current snapshot as a JSON list."""
         texts = self.api.texts.of(self.topology)
-        return JsonText(f"[{','.join(map(texts.__getitem__, (one.key for one in found)))}]")
+        return JsonText(f"[{','.join(map(texts.__getitem__, (instance.key for instance in instances)))}]")
 
-    def wire(self, found: Instance) -> dict[str, Any]:
-        """An instance that was read for this call, and may be newer than that of the snapshot."""
-        return instance_to_wire(found, self.node.topology.now)
+    def wire(self, instance: Instance) -> dict[str, Any]:
+        """Convert a freshly read instance, which may be newer than the snapshot, to its API format."""
+        return instance_to_wire(instance, self.node.topology.now)
 
-    def instance(self, found: Instance) -> JsonText:
-        return JsonText(self.api.texts.of(self.topology)[found.key])
+    def instance(self, instance: Instance) -> JsonText:
+        return JsonText(self.api.texts.of(self.topology)[instance.key])
 
     @property
     def _is_forwarded(self) -> bool:
@@ -165,22 +165,20 @@ class Call:
         return description is not None and description.is_forwarded
 
     def key(self, host: str, port: str, *, whole: bool = False) -> InstanceKey:
-        """The instance for ``:host/:port``.
+        """Resolve the ``:host/:port`` path parameters to an instance key.
 
-        Reads accept a part of the host name. ``whole`` names are needed for changes: always for those that
-        the acting node carries out.
-
-        Raises BadRequestError if the port is not one.
+        Reads accept a partial host name. Changes require the full name: ``whole`` enforces this, and it is
+        always enforced for routes that run on the leader. Raises BadRequestError if the port is invalid.
         """
         if not _NUMBER.fullmatch(port) or not 1 <= int(port) <= 65535:
             raise BadRequestError(f"Invalid port: {port}")
-        if host.startswith("[") and host.endswith("]"):  # an IPv6 address as it is written before a port
+        if host.startswith("[") and host.endswith("]"):  # a bracketed IPv6 address
             host = host[1:-1]
         find_key = short_name_key if whole or self._is_forwarded else partial_name_key
         return find_key(self.topology, InstanceKey(host, int(port)))
 
     def cluster(self, hint: str) -> Cluster:
-        """The cluster for ``:clusterHint``. Raises BadRequestError if there is none."""
+        """Find the cluster for a ``:clusterHint``. Raises BadRequestError if no cluster matches."""
         default_port = self.settings.DefaultInstancePort
         cluster = find_cluster(self.topology, hint, default_port, exactly=self._is_forwarded)
         if cluster is None:
@@ -188,7 +186,7 @@ class Call:
         return cluster
 
     def cluster_of(self, host: str, port: str) -> Cluster:
-        """The cluster of the instance for ``:host/:port``."""
+        """Return the cluster that contains the instance at ``:host/:port``."""
         key = self.key(host, port)
         cluster = self.topology.cluster_of(key)
         if cluster is None:
@@ -203,14 +201,14 @@ class Call:
 
     @staticmethod
     def number(text: str, what: str) -> int:
-        """The number in a path; ``what`` it is, for the error. Raises BadRequestError if it is not one."""
+        """Parse a numeric path parameter. Raises BadRequestError, mentioning ``what``, if it is invalid."""
         if not _NUMBER.fullmatch(text):
             raise BadRequestError(f"Not {what}: {text}")
         return int(text)
 
     @staticmethod
     def page(text: str) -> int:
-        """A page number; 0, the first page, if the text is not a number."""
+        """Parse a page number. Return 0, the first page, if the text is not a number."""
         return int(text) if _NUMBER.fullmatch(text) else 0
 
     def why_not_change(self) -> str:
@@ -226,8 +224,8 @@ class Call:
         )
 
 
-async def _call(request: Request) -> Call:
-    return Call(request)  # FastAPI would run a class as dependency in a thread
+async def _create_call(request: Request) -> Call:
+    return Call(request)  # FastAPI would run a class dependency in a thread
 
 
-ToCall = Annotated[Call, Depends(_call)]
+ToCall = Annotated[Call, Depends(_create_call)]

@@ -1,4 +1,4 @@
-"""Routes about clusters, their masters, and topologies as text."""
+"""Routes for clusters, their masters, and text renderings of their topologies."""
 
 from __future__ import annotations
 
@@ -38,13 +38,13 @@ class Render(Protocol):
 
 @route(reads, "clusters", reply=Bare(list[str]))
 async def clusters(call: ToCall) -> Response:
-    """Names of all clusters."""
+    """List the names of all clusters."""
     return call.cached("clusters", lambda: [cluster.name for cluster in call.topology.clusters])
 
 
 @route(reads, "clusters-info", reply=Bare(list[ClusterInfo]))
 async def clusters_info(call: ToCall) -> Response:
-    """All clusters."""
+    """Return summary information for all clusters."""
     return call.cached(
         "clusters-info",
         lambda: [cluster_to_wire(cluster, call.settings) for cluster in call.topology.clusters],
@@ -53,54 +53,54 @@ async def clusters_info(call: ToCall) -> Response:
 
 @route(reads, "cluster-info/:hint", reply=Bare(ClusterInfo))
 async def cluster_info(call: ToCall, hint: str) -> Response:
-    """A cluster."""
+    """Return summary information for a cluster."""
     return bare(cluster_to_wire(call.cluster(hint), call.settings))
 
 
 @route(reads, "cluster-info/alias/:alias", reply=Bare(ClusterInfo))
 async def cluster_info_by_alias(call: ToCall, alias: str) -> Response:
-    """A cluster."""
+    """Return summary information for the cluster with this alias."""
     return bare(cluster_to_wire(call.cluster_by_alias(alias), call.settings))
 
 
 @route(reads, "cluster/:hint", reply=Bare(list_of(INSTANCE_TYPE)))
 async def cluster_by_hint(call: ToCall, hint: str) -> Response:
-    """The instances of a cluster."""
-    return _members(call, call.cluster(hint))
+    """List the instances of a cluster."""
+    return _members_reply(call, call.cluster(hint))
 
 
 @route(reads, "cluster/alias/:alias", reply=Bare(list_of(INSTANCE_TYPE)))
 async def cluster_by_alias(call: ToCall, alias: str) -> Response:
-    """The instances of a cluster."""
-    return _members(call, call.cluster_by_alias(alias))
+    """List the instances of the cluster with this alias."""
+    return _members_reply(call, call.cluster_by_alias(alias))
 
 
 @route(reads, "cluster/instance/:host/:port", reply=Bare(list_of(INSTANCE_TYPE)))
 async def cluster_by_instance(call: ToCall, host: str, port: str) -> Response:
-    """The instances of the cluster that an instance is in."""
-    return _members(call, call.cluster_of(host, port))
+    """List all instances in the same cluster as the given instance."""
+    return _members_reply(call, call.cluster_of(host, port))
 
 
 @route(reads, "masters", reply=Bare(list_of(INSTANCE_TYPE)))
 async def masters(call: ToCall) -> Response:
-    """One writeable master for each cluster that has one, by cluster name."""
+    """List one writable master for each cluster that has one, sorted by cluster name."""
 
     def build() -> JsonText:
         by_name = sorted(call.topology.clusters, key=lambda cluster: cluster.name)
-        found = (_writeable_master(call, cluster) for cluster in by_name)
-        return call.instances(master for master in found if master is not None)
+        writable = (_writable_master(call, cluster) for cluster in by_name)
+        return call.instances(master for master in writable if master is not None)
 
     return call.cached("masters", build)
 
 
 @route(reads, "master/:hint", reply=Bare(INSTANCE_TYPE))
 async def master(call: ToCall, hint: str) -> Response:
-    """A cluster's master."""
+    """Return the master of a cluster."""
     cluster = call.cluster(hint)
-    found = call.topology.instances.get(cluster.master_key)
-    if found is None:
+    instance = call.topology.instances.get(cluster.master_key)
+    if instance is None:
         raise BadRequestError(f"No masters found for cluster {cluster.name}")
-    return bare(call.instance(found))
+    return bare(call.instance(instance))
 
 
 @route(
@@ -110,40 +110,40 @@ async def master(call: ToCall, hint: str) -> Response:
     reply=Bare(list_of(INSTANCE_TYPE)),
 )
 async def osc_replicas(call: ToCall, hint: str) -> Response:
-    """Control replicas: an online schema change is throttled by their lag."""
+    """List the control replicas whose lag should throttle an online schema change."""
     ignored = call.settings.OSCIgnoreHostnameFilters
     members = call.topology.instances_of(call.cluster(hint))
-    found = control_replicas(members, partial(endpoint_matches, ignored))
-    return bare(call.instances(found))
+    replicas = control_replicas(members, partial(endpoint_matches, ignored))
+    return bare(call.instances(replicas))
 
 
 @route(reads, "topology/:hint", reply=Enveloped(str))
 async def topology(call: ToCall, hint: str) -> Response:
-    """A cluster as a tree in text."""
-    return _text(call, call.cluster(hint), topology_text)
+    """Show a cluster as a text tree."""
+    return _topology_reply(call, call.cluster(hint), topology_text)
 
 
 @route(reads, "topology/:host/:port", reply=Enveloped(str))
 async def topology_of_instance(call: ToCall, host: str, port: str) -> Response:
-    """The cluster of an instance as a tree in text."""
-    return _text(call, call.cluster_of(host, port), topology_text)
+    """Show an instance's cluster as a text tree."""
+    return _topology_reply(call, call.cluster_of(host, port), topology_text)
 
 
 @route(reads, "topology-tabulated/:hint", reply=Enveloped(str))
 async def tabulated(call: ToCall, hint: str) -> Response:
-    """A cluster as a tree in text, with columns."""
-    return _text(call, call.cluster(hint), topology_tabulated)
+    """Show a cluster as a text tree with aligned columns."""
+    return _topology_reply(call, call.cluster(hint), topology_tabulated)
 
 
 @route(reads, "topology-tabulated/:host/:port", reply=Enveloped(str))
 async def tabulated_of_instance(call: ToCall, host: str, port: str) -> Response:
-    """A cluster as a tree in text, with columns."""
-    return _text(call, call.cluster_of(host, port), topology_tabulated)
+    """Show an instance's cluster as a text tree with aligned columns."""
+    return _topology_reply(call, call.cluster_of(host, port), topology_tabulated)
 
 
 @route(changes, "snapshot-topologies", reply=Enveloped(str))
 async def snapshot(call: ToCall) -> Response:
-    """Write the current tree of every cluster to the audit; returns the time that it took."""
+    """Write the current topology of every cluster to the audit log, and return the elapsed time."""
     began = time.monotonic()
     for request in snapshots_of(call.topology, call.settings, by=call.by):
         await call.node.register(request)
@@ -159,14 +159,14 @@ async def forget_cluster(call: ToCall, hint: str) -> Response:
     return call.ok(f"Cluster forgotten: {cluster.name}")
 
 
-def _members(call: Call, cluster: Cluster) -> Response:
+def _members_reply(call: Call, cluster: Cluster) -> Response:
     return call.cached(
         ("cluster", cluster.name),
         lambda: call.instances(call.topology.instances_of(cluster)),
     )
 
 
-def _text(call: Call, cluster: Cluster, render: Render) -> Response:
+def _topology_reply(call: Call, cluster: Cluster, render: Render) -> Response:
     policy = render_policy(call.settings)
     return call.cached_ok(
         (render.__name__, cluster.name),
@@ -175,8 +175,8 @@ def _text(call: Call, cluster: Cluster, render: Render) -> Response:
     )
 
 
-def _writeable_master(call: Call, cluster: Cluster) -> Instance | None:
-    """Its top if that is writeable, else a writeable co-master."""
+def _writable_master(call: Call, cluster: Cluster) -> Instance | None:
+    """Return the cluster's top-level server if it is writable, or else a writable co-master."""
     members = call.topology.instances_of(cluster)
     tops = [member for member in members if member.replication_depth == 0 or member.is_co_master]
     tops.sort(key=lambda member: (member.key != cluster.master_key, member.replication_depth, member.key))

@@ -1,4 +1,4 @@
-"""``/debug/metrics``: those of orchestrator's counters and gauges that mean something here, as JSON."""
+"""``/debug/metrics`` returns, as JSON, the orchestrator counters and gauges that apply to orchestray."""
 
 from __future__ import annotations
 
@@ -25,18 +25,18 @@ _FAILURES = {
     "dead_intermediate_master": "DeadIntermediateMaster",
     "dead_replication_group_member": "DeadReplicationGroupMember",
 }
-"""With what their codes begin."""
+"""Maps each counter name to the prefix of the analysis codes that it counts."""
 
 
 @route(reads, "debug/metrics")
 async def counters(call: ToCall) -> Response:
     status, totals, servers = call.node.status(), call.node.measured.totals, call.topology.instances.values()
     polls = totals.polls.total()
-    found = {
+    values = {
         "discoveries.attempt": polls,
         "discoveries.fail": polls - totals.polls[CheckOutcome.OK.value],
-        "discoveries.dead_instances": sum(not one.is_last_check_valid for one in servers),
-        "discoveries.recent_count": sum(one.is_up_to_date for one in servers),
+        "discoveries.dead_instances": sum(not server.is_last_check_valid for server in servers),
+        "discoveries.recent_count": sum(server.is_up_to_date for server in servers),
         "instance.access_denied": totals.polls[CheckOutcome.DENIED.value],
         "instance.read_topology": polls,
         "elect.is_elected": int(status.is_leader),
@@ -45,16 +45,16 @@ async def counters(call: ToCall) -> Response:
         "raft.is_leader": int(status.is_leader),
     }
     for name, code in _FAILURES.items():
-        succeeded, failed = (_ended(totals, code, result) for result in (SUCCEEDED, FAILED))
+        succeeded, failed = (_count_recoveries(totals, code, result) for result in (SUCCEEDED, FAILED))
         counts = {"start": succeeded + failed, "success": succeeded, "fail": failed}
-        found |= {f"recover.{name}.{what}": count for what, count in counts.items()}
+        values |= {f"recover.{name}.{suffix}": count for suffix, count in counts.items()}
     with contextlib.suppress(StoreError):
         holding = await call.node.store.recoveries.holding(utc_now())
-        found["recover.pending"] = sum(one.is_running and one.recovery_type != OPERATION for one in holding)
-    return bare(found)
+        values["recover.pending"] = sum(row.is_running and row.recovery_type != OPERATION for row in holding)
+    return bare(values)
 
 
-def _ended(totals: Totals, code: str, result: str) -> int:
+def _count_recoveries(totals: Totals, code: str, result: str) -> int:
     return sum(
-        count for (kind, how), count in totals.recoveries.items() if kind.startswith(code) and how == result
+        n for (kind, outcome), n in totals.recoveries.items() if kind.startswith(code) and outcome == result
     )

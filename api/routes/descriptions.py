@@ -1,7 +1,7 @@
-"""Descriptions of the parameters and replies of routes, for ``/api/openapi.json``.
+"""Describes the parameters and responses of routes for ``/api/openapi.json``.
 
-A route is described where it is registered (``api.routes.routing.route``), with the types that its reply is
-written from.
+Each route is described where it is registered (``api.routes.routing.route``), using the same types that its
+response is serialised from.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ __all__ = [
 
 @dataclass(frozen=True, slots=True)
 class Parameter:
-    """One parameter of a path or a query. ``schema`` is JSON schema."""
+    """A path or query parameter. ``schema`` is its JSON Schema."""
 
     description: str
     schema: Mapping[str, Any] = field(default_factory=lambda: {"type": "string"})
@@ -34,19 +34,19 @@ class Parameter:
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """The reply with status 200, and those with ``other`` statuses that are not errors.
+    """Describes a route's 200 response and, in ``other``, its non-error responses with other statuses.
 
-    ``type`` is the type of the whole reply, or of ``Details`` in an envelope.
+    ``type`` is the type of the whole response or, if the response has an envelope, of its ``Details``.
     """
 
     type: Any
     is_enveloped: bool
     other: Mapping[int, Any] = field(default_factory=dict)
     always_refused: bool = False
-    """The route replies only with errors."""
+    """Whether the route always returns an error."""
 
 
-def Bare(kind: Any, other: Mapping[int, Any] | None = None) -> Reply:  # noqa: N802 - read as a word
+def Bare(kind: Any, other: Mapping[int, Any] | None = None) -> Reply:  # noqa: N802 - used like a class
     return Reply(kind, False, other or {})
 
 
@@ -55,7 +55,7 @@ def Enveloped(kind: Any) -> Reply:  # noqa: N802
 
 
 def list_of(kind: Any) -> Any:
-    """``list[kind]``, for a type that is made at run time."""
+    """Return ``list[kind]`` for a type that is created at run time."""
     return list[kind]
 
 
@@ -63,24 +63,24 @@ def mapping_of(kind: Any) -> Any:
     return dict[str, kind]
 
 
-TEXT = Parameter("a text")
+TEXT = Parameter("a string")
 _PORT = {"type": "integer", "minimum": 1, "maximum": 65535}
 _PAGE = {"type": "integer", "minimum": 0}
 _SECONDS = {"type": "integer", "minimum": 0}
-_HOST = "host name or address; to read, a part that only one known instance has is enough"
-_HINT = "a cluster: its name, its alias, or host:port of a member"
+_HOST = "host name or address; reads also accept a partial name that matches exactly one known instance"
+_HINT = "cluster name, cluster alias, or host:port of a cluster member"
 
 _PATH_PARAMETERS: Mapping[str, Parameter] = {
     "host": Parameter(_HOST),
     "port": Parameter("port of the instance", _PORT),
     "new_host": Parameter("host of the server that was promoted"),
     "new_port": Parameter("port of the server that was promoted", _PORT),
-    "below_host": Parameter("host of the instance that is to be above"),
-    "below_port": Parameter("port of the instance that is to be above", _PORT),
-    "candidate_host": Parameter("host of the replica that is wanted as the new master"),
-    "candidate_port": Parameter("port of the replica that is wanted as the new master", _PORT),
-    "designated_host": Parameter("host of the replica that is wanted as the new master"),
-    "designated_port": Parameter("port of the replica that is wanted as the new master", _PORT),
+    "below_host": Parameter("host of the new replication source"),
+    "below_port": Parameter("port of the new replication source", _PORT),
+    "candidate_host": Parameter("host of the replica to promote"),
+    "candidate_port": Parameter("port of the replica to promote", _PORT),
+    "designated_host": Parameter("host of the replica to promote"),
+    "designated_port": Parameter("port of the replica to promote", _PORT),
     "sibling_host": Parameter("host of a replica of the same master"),
     "sibling_port": Parameter("port of a replica of the same master", _PORT),
     "donor_host": Parameter("host of the server whose data is copied"),
@@ -90,7 +90,7 @@ _PATH_PARAMETERS: Mapping[str, Parameter] = {
     "cluster_name": Parameter("name of a cluster: host:port of its master"),
     "alias": Parameter("alias of a cluster"),
     "text": Parameter("text to search for"),
-    "page": Parameter("number of the page, from 0; 20 entries each", _PAGE),
+    "page": Parameter("page number, starting at 0; 20 entries per page", _PAGE),
     "number": Parameter("id of the entry", {"type": "integer", "minimum": 1}),
     "uid": Parameter("UID of the recovery"),
     "recovery_id": Parameter("id of the recovery", {"type": "integer", "minimum": 1}),
@@ -98,54 +98,52 @@ _PATH_PARAMETERS: Mapping[str, Parameter] = {
         "promotion rule", {"type": "string", "enum": ["prefer", "neutral", "prefer_not", "must_not"]}
     ),
     "status_code": Parameter(
-        "HTTP status for a node that does not lead; 404 if it is none",
+        "HTTP status to return if this node is not the leader; 404 if missing or invalid",
         {"type": "integer", "minimum": 200, "maximum": 599},
     ),
-    "seconds": Parameter("of how long ago, at most", _SECONDS),
+    "seconds": Parameter("how many seconds to look back", _SECONDS),
     "queue": Parameter("DEFAULT or DEADINSTANCES", {"type": "string", "enum": ["DEFAULT", "DEADINSTANCES"]}),
     "node": Parameter("a raft member, as in RaftNodes"),
     "addr": Parameter("address of a raft member"),
     "token": Parameter("token of the report"),
     "raft_bind": Parameter("RaftBind of the member"),
     "raft_advertise": Parameter("RaftAdvertise of the member"),
-    "owner": Parameter("the person or program that does it"),
-    "reason": Parameter("the reason"),
+    "owner": Parameter("person or program responsible for the change"),
+    "reason": Parameter("reason for the change"),
     "duration": Parameter("number and unit: 30s, 10m, 2h, 1d, 1w"),
-    "maintenance_key": Parameter("number of the maintenance", {"type": "integer", "minimum": 1}),
-    "hostgroup": Parameter("a hostgroup of ProxySQL", {"type": "integer", "minimum": 0}),
+    "maintenance_key": Parameter("id of the maintenance entry", {"type": "integer", "minimum": 1}),
+    "hostgroup": Parameter("ProxySQL hostgroup id", {"type": "integer", "minimum": 0}),
     "pool": Parameter("name of a pool"),
     "tag_name": Parameter("name of a tag"),
     "tag_value": Parameter("value of a tag"),
     "attribute": Parameter("name of an attribute"),
-    "value": Parameter("its value"),
+    "value": Parameter("value of the attribute"),
     "virtual_name": Parameter("host name to use in place of the resolved one"),
     "log_file": Parameter("name of a binary log file"),
-    "log_pos": Parameter("position in it", {"type": "integer", "minimum": 0}),
-    "coordinates": Parameter("place in a binary log, file:position"),
+    "log_pos": Parameter("position in the binary log file", {"type": "integer", "minimum": 0}),
+    "coordinates": Parameter("binary log coordinates, as file:position"),
     "process": Parameter("id of the connection", {"type": "integer", "minimum": 1}),
     "command": Parameter("name of the command"),
-    "target_host": Parameter("host that is filled"),
-    "source_host": Parameter("host that it is filled from"),
+    "target_host": Parameter("host to seed"),
+    "source_host": Parameter("host to seed from"),
     "seed_id": Parameter("id of the seed", {"type": "integer", "minimum": 1}),
 }
 
 
 def path_parameter(name: str) -> Parameter:
-    """The description of a parameter, the same in all paths. Raises KeyError if it is missing above."""
+    """Return a path parameter's description, which all routes share. Raises KeyError for an unknown name."""
     return _PATH_PARAMETERS[name]
 
 
 @dataclass(frozen=True, slots=True)
 class Description:
-    """The description of one handler."""
-
     reply: Reply
     query: Mapping[str, Parameter]
     changes: bool
-    """The caller needs permission to change something."""
+    """Whether the caller needs write permission."""
     is_forwarded: bool
-    """A node that does not act forwards the request to the acting one."""
+    """Whether other nodes forward the request to the leader."""
 
 
 DESCRIPTIONS: dict[Callable[..., Any], Description] = {}
-"""By handler; filled by ``api.routes.routing.route``."""
+"""The description of each handler, filled in by ``api.routes.routing.route``."""

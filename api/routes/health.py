@@ -1,6 +1,6 @@
-"""``/health/…``: the checks of Kubernetes and load balancers, with the texts of orchestrator 4.
+"""``/health/…`` serves checks for Kubernetes and load balancers, with the same responses as orchestrator 4.
 
-They need no password, and their replies are a word each. ``/api/health`` has the reasons.
+These routes need no password and return only a short status. ``/api/health`` gives the details.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ PATHS = ("/health/live", "/health/ready", "/health/leader")
 
 @route(reads, "health/live")
 async def live(_call: ToCall) -> Response:
-    """Whether this process serves."""
+    """Report that this process is serving requests."""
     return bare({"status": "alive"})
 
 
 @route(reads, "health/ready")
 async def ready(call: ToCall) -> Response:
-    """Whether this node works and knows a node that acts."""
+    """Report whether this node is healthy and knows a leader."""
     is_ready = call.node.status().healthy
     return bare({"status": "ready" if is_ready else "not ready"}, 200 if is_ready else 503)
 
 
 @route(reads, "health/leader")
 async def leader(call: ToCall) -> Response:
-    """Whether this node acts."""
-    leads = call.node.status().is_leader
-    return bare({"status": "leader" if leads else "not leader"}, 200 if leads else 503)
+    """Report whether this node is the leader."""
+    is_leader = call.node.status().is_leader
+    return bare({"status": "leader" if is_leader else "not leader"}, 200 if is_leader else 503)

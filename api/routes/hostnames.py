@@ -1,4 +1,4 @@
-"""Routes about the cache of resolved host names."""
+"""Routes for the host name resolution cache."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ here = changing_router(here=True)
 
 @route(reads, "hostname-resolve-cache", reply=Enveloped(mapping_of(Resolved)))
 async def hostname_resolve_cache(call: ToCall) -> Response:
-    """Host names, the names that they resolve to, and when that expires (nanoseconds since 1970)."""
-    found = await call.node.hostname_resolves()
-    details = {host: {"Object": name, "Expiration": until} for host, (name, until) in found.items()}
+    """List the cached host names with their resolved names and expiry times (Unix time in nanoseconds)."""
+    entries = await call.node.hostname_resolves()
+    details = {host: {"Object": name, "Expiration": until} for host, (name, until) in entries.items()}
     return call.ok("Cache retrieved", details)
 
 
 @route(here, "reset-hostname-resolve-cache", reply=Enveloped(None))
 async def reset_hostname_resolve_cache(call: ToCall) -> Response:
-    """Clear the cache of resolved host names of this node."""
+    """Clear this node's host name resolution cache."""
     await call.node.reset_hostname_resolves()
     return call.ok("Hostname cache cleared")

@@ -1,4 +1,4 @@
-"""The route behind ``orchestray import``."""
+"""The route used by ``orchestray import``."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ class Imported(TypedDict):
 
 @route(changes, "import", reply=Enveloped(Imported))
 async def import_rows(call: ToCall) -> Response:
-    """Add rows of orchestrator's tables. POST them as JSON: lists of rows by table, each value a text."""
+    """Import rows from orchestrator's tables. POST a JSON list of rows per table, with string values."""
     try:
         tables = TypeAdapter(Tables).validate_json(
             await read_body(call.request.receive, call.request.headers)
         )
     except ValidationError:
         raise BadRequestError(
-            "The body has no rows of orchestrator's tables: use `orchestray import`"
+            "The request body does not contain orchestrator table rows: use `orchestray import`"
         ) from None
     added, unreadable = await call.node.register(Import(tables=tables, by=call.by))
     return call.ok(f"Imported {sum(added.values())} rows", Imported(Added=added, Unreadable=unreadable))

@@ -1,4 +1,4 @@
-"""Routes about servers: lists, searches, discovery."""
+"""Routes that list, search, discover and forget servers."""
 
 from __future__ import annotations
 
@@ -35,32 +35,32 @@ changes = changing_router()
 here = changing_router(here=True, audits=False)
 
 _WAIT_SECONDS, _PAUSE_SECONDS = 60.0, 0.2
-"""For a replica that is to execute up to a position."""
+"""The timeout and polling interval of ``master-pos-wait``."""
 
 
-def _where(call: Call, fits: Callable[[Instance], bool]) -> list[Instance]:
-    return [instance for instance in call.topology.instances.values() if fits(instance)]
+def _filter_instances(call: Call, matches: Callable[[Instance], bool]) -> list[Instance]:
+    return [instance for instance in call.topology.instances.values() if matches(instance)]
 
 
 @route(reads, "all-instances", reply=Bare(list_of(INSTANCE_TYPE)))
 async def all_instances(call: ToCall) -> Response:
-    """All known instances, by host, then port."""
+    """List all known instances, sorted by host and port."""
     return call.cached("all-instances", lambda: call.instances(call.topology.instances.values()))
 
 
 @route(reads, "instance/:host/:port", reply=Bare(INSTANCE_TYPE))
 async def instance(call: ToCall, host: str, port: str) -> Response:
-    """One instance."""
+    """Return one instance."""
     key = call.key(host, port)
-    found = call.topology.instances.get(key)
-    if found is None:
+    server = call.topology.instances.get(key)
+    if server is None:
         raise BadRequestError(f"Cannot read instance: {key}")
-    return bare(call.instance(found))
+    return bare(call.instance(server))
 
 
 @route(reads, "instance-replicas/:host/:port", reply=Bare(list_of(INSTANCE_TYPE)))
 async def instance_replicas(call: ToCall, host: str, port: str) -> Response:
-    """The known direct replicas of an instance."""
+    """List the known direct replicas of an instance."""
     return bare(call.instances(call.topology.replicas_of(call.key(host, port))))
 
 
@@ -69,15 +69,15 @@ async def instance_replicas(call: ToCall, host: str, port: str) -> Response:
     "search/:text",
     "search",
     reply=Bare(list_of(INSTANCE_TYPE)),
-    query={"s": Parameter("text to search for; empty: all")},
+    query={"s": Parameter("text to search for; if empty, all instances match")},
 )
 async def search(call: ToCall) -> Response:
-    """Instances that have the text in their names, version or cluster, or as server id or port."""
+    """Search instances by part of their name, version or cluster, or by exact server id or port."""
     # orchestrator-client ends the text with an encoded newline.
     text = (call.param("text") or call.query("s")).strip()
     folded = text.casefold()
 
-    def fits(candidate: Instance) -> bool:
+    def matches(candidate: Instance) -> bool:
         texts = (
             str(candidate.key),
             candidate.cluster_name,
@@ -90,44 +90,44 @@ async def search(call: ToCall) -> Response:
             str(candidate.key.port),
         )
 
-    def order(found: Instance) -> tuple[int, int, str, InstanceKey]:
-        return found.replication_depth, -len(found.replicas), found.cluster_name, found.key
+    def sort_key(server: Instance) -> tuple[int, int, str, InstanceKey]:
+        return server.replication_depth, -len(server.replicas), server.cluster_name, server.key
 
-    def found() -> JsonText:
-        return call.instances(sorted(_where(call, fits), key=order))
+    def build_results() -> JsonText:
+        return call.instances(sorted(_filter_instances(call, matches), key=sort_key))
 
-    return bare(found()) if folded else call.cached("search", found)
+    return bare(build_results()) if folded else call.cached("search", build_results)
 
 
 @route(reads, "problems", "problems/:cluster_name", reply=Bare(list_of(INSTANCE_TYPE)))
 async def problems(call: ToCall) -> Response:
-    """Instances with problems, except downtimed and ignored ones."""
+    """List the instances that have problems, except downtimed and ignored instances."""
     pattern = call.param("cluster_name")
     ignored = call.settings.ProblemIgnoreHostnameFilters
 
-    def fits(candidate: Instance) -> bool:
+    def matches(candidate: Instance) -> bool:
         return (
-            (bool(candidate.problems) or _is_behind(candidate, call.settings))
+            (bool(candidate.problems) or _is_lagging(candidate, call.settings))
             and not candidate.is_downtimed
             and not endpoint_matches(ignored, candidate.key)
-            and (not pattern or _is_like(candidate.cluster_name, pattern))
+            and (not pattern or _matches_like_pattern(candidate.cluster_name, pattern))
         )
 
-    return bare(call.instances(_where(call, fits)))
+    return bare(call.instances(_filter_instances(call, matches)))
 
 
 @route(reads, "downtimed", "downtimed/:hint", reply=Bare(list_of(INSTANCE_TYPE)))
 async def downtimed(call: ToCall) -> Response:
-    """Downtimed instances, of one cluster or all."""
+    """List the downtimed instances in one cluster or in all clusters."""
     cluster = call.cluster(call.param("hint")) if call.param("hint") else None
 
-    def fits(candidate: Instance) -> bool:
+    def matches(candidate: Instance) -> bool:
         return candidate.is_downtimed and (cluster is None or candidate.cluster_name == cluster.name)
 
-    def order(found: Instance) -> tuple[str, int, InstanceKey]:
-        return found.cluster_name, found.replication_depth, found.key
+    def sort_key(server: Instance) -> tuple[str, int, InstanceKey]:
+        return server.cluster_name, server.replication_depth, server.key
 
-    return bare(call.instances(sorted(_where(call, fits), key=order)))
+    return bare(call.instances(sorted(_filter_instances(call, matches), key=sort_key)))
 
 
 _LOOKUPS = Lookups("resolve-api", threads=4)
@@ -143,7 +143,7 @@ async def _connect(host: str, port: int) -> asyncio.StreamWriter:
 
 @route(reads, "resolve/:host/:port", reply=Enveloped(Key))
 async def resolve(call: ToCall, host: str, port: str) -> Response:
-    """Resolve the name and open a TCP connection."""
+    """Resolve the host name and test a TCP connection to the instance."""
     key = call.key(host, port)
     limit_seconds = call.settings.MySQLConnectTimeoutSeconds
     try:
@@ -160,18 +160,18 @@ async def resolve(call: ToCall, host: str, port: str) -> Response:
 
 @route(here, "bulk-instances", reply=Bare(list[Key]))
 async def bulk_instances(call: ToCall) -> Response:
-    """Keys of all known instances."""
+    """List the keys of all known instances."""
     return call.cached("bulk-instances", lambda: [key_to_wire(key) for key in call.topology.instances])
 
 
 @route(changes, "discover/:host/:port", reply=Enveloped(INSTANCE_TYPE | None))
 async def discover(call: ToCall, host: str, port: str) -> Response:
-    """Probe a server and poll it from now on."""
+    """Probe a server and start polling it."""
     key = call.key(host, port)
-    found = await call.node.discover(key)
-    if found is None:
-        return call.ok(f"Instance {key} was not discovered: a filter of the configuration excludes it")
-    return call.ok(f"Instance discovered: {found.key}", call.wire(found))
+    server = await call.node.discover(key)
+    if server is None:
+        return call.ok(f"Instance {key} was not discovered: it is excluded by a configured filter")
+    return call.ok(f"Instance discovered: {server.key}", call.wire(server))
 
 
 @route(changes, "async-discover/:host/:port", reply=Enveloped(None))
@@ -192,20 +192,20 @@ async def refresh(call: ToCall, host: str, port: str) -> Response:
 
 @route(here, "master-pos-wait/:host/:port/:coordinates", reply=Enveloped(INSTANCE_TYPE))
 async def master_pos_wait(call: ToCall, host: str, port: str, coordinates: str) -> Response:
-    """Wait until a replica has executed its source's binary log up to ``file:position``, a minute at most."""
+    """Wait up to a minute for a replica to apply its source's binary log up to ``file:position``."""
     key = call.key(host, port, whole=True)
     deadline = time.monotonic() + _WAIT_SECONDS
     try:
-        place = BinlogCoordinates.parse(coordinates)
+        target = BinlogCoordinates.parse(coordinates)
         while True:
             await call.node.refresh(key)
-            found = call.node.topology.instances[key]
-            if not found.is_replica:
+            replica = call.node.topology.instances[key]
+            if not replica.is_replica:
                 raise BadRequestError(f"instance is not a replica: {key}")
-            if found.exec_coordinates >= place:
-                return call.ok(f"{key} has executed up to {found.exec_coordinates}", call.wire(found))
+            if replica.exec_coordinates >= target:
+                return call.ok(f"{key} has executed up to {replica.exec_coordinates}", call.wire(replica))
             if time.monotonic() > deadline:
-                raise BadRequestError(f"{key} has executed only up to {found.exec_coordinates}")
+                raise BadRequestError(f"{key} has executed only up to {replica.exec_coordinates}")
             await asyncio.sleep(_PAUSE_SECONDS)
     except (InvalidCoordinatesError, IncomparableCoordinatesError) as error:
         raise BadRequestError(str(error)) from None
@@ -221,30 +221,30 @@ async def forget(call: ToCall, host: str, port: str) -> Response:
     return call.ok(f"Instance forgotten: {key}", key_to_wire(key))
 
 
-def _is_behind(instance: Instance, settings: Settings) -> bool:
-    """Whether ``Seconds_Behind_Source`` is too high, whatever the lag that ReplicationLagQuery measures."""
+def _is_lagging(instance: Instance, settings: Settings) -> bool:
+    """Return whether ``Seconds_Behind_Source`` is too high, regardless of ReplicationLagQuery's result."""
     behind = instance.seconds_behind_master
     if behind is None:
         return False
     return abs(behind - instance.sql_delay_seconds) > settings.ReasonableReplicationLagSeconds
 
 
-def _is_like(text: str, pattern: str) -> bool:
-    """SQL's LIKE: ``%`` is any text, ``_`` any one character; case does not count."""
+def _matches_like_pattern(text: str, pattern: str) -> bool:
+    """Evaluate a case-insensitive SQL LIKE: ``%`` matches any string, and ``_`` any single character."""
     text, pattern = text.casefold(), pattern.casefold()
-    at = place = 0
-    # The place after the last % of the pattern, and the end of the text that it matches so far; 0: no % yet.
-    after_any = resumes_at = 0
-    while at < len(text):
-        wanted = pattern[place] if place < len(pattern) else ""
-        if wanted == "%":
-            place += 1
-            after_any, resumes_at = place, at
-        elif wanted and wanted in ("_", text[at]):
-            place, at = place + 1, at + 1
-        elif after_any:
+    text_pos = pattern_pos = 0
+    # For backtracking: the pattern index after the last % (0 if none yet), and where that %'s match ends.
+    after_wildcard = resumes_at = 0
+    while text_pos < len(text):
+        symbol = pattern[pattern_pos] if pattern_pos < len(pattern) else ""
+        if symbol == "%":
+            pattern_pos += 1
+            after_wildcard, resumes_at = pattern_pos, text_pos
+        elif symbol and symbol in ("_", text[text_pos]):
+            pattern_pos, text_pos = pattern_pos + 1, text_pos + 1
+        elif after_wildcard:
             resumes_at += 1
-            place, at = after_any, resumes_at
+            pattern_pos, text_pos = after_wildcard, resumes_at
         else:
             return False
-    return not pattern[place:].strip("%")
+    return not pattern[pattern_pos:].strip("%")

@@ -1,4 +1,4 @@
-"""The masters in key-value stores."""
+"""Routes that publish cluster masters to key-value stores."""
 
 from __future__ import annotations
 
@@ -28,5 +28,5 @@ async def submit(call: ToCall, hint: str) -> Response:
 
 async def _submit(call: Call, cluster_ids: tuple[str, ...]) -> Response:
     pairs = await call.node.submit_masters(cluster_ids)
-    found = [KVPair(Key=key, Value=value) for key, value in pairs.items()]
-    return call.ok(f"Submitted {len(found)} masters", found)
+    submitted = [KVPair(Key=key, Value=value) for key, value in pairs.items()]
+    return call.ok(f"Submitted {len(submitted)} masters", submitted)

@@ -1,4 +1,4 @@
-"""The login of ``AuthenticationMethod`` ``token``: a public token is exchanged for a cookie, once."""
+"""The login route for ``AuthenticationMethod`` ``token``. It exchanges a single-use token for a cookie."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ async def log_in(call: ToCall) -> Response:
     key = await call.node.forwarding_secret()
     token = token_of(key, public)
     if token is None:
-        raise _refused("is not one of this setup")
+        raise _token_error("was not issued by this installation")
     if time.time() - token.made_at > settings.AccessTokenUseExpirySeconds:
-        raise _refused(
+        raise _token_error(
             f"is older than {settings.AccessTokenUseExpirySeconds} s (AccessTokenUseExpirySeconds)"
         )
-    if not await wins_election(call.node):  # the acting node knows whether it was used
-        there = await forward_change(call.request, call.node, call.api.url_prefix)
-        if there.status_code != reply.status_code:
-            return there
+    if not await wins_election(call.node):  # only the leader knows whether the token has been used
+        leader_reply = await forward_change(call.request, call.node, call.api.url_prefix)
+        if leader_reply.status_code != reply.status_code:
+            return leader_reply
     elif not await call.node.register(UseToken(token_id=token.id, by=f"{token.owner} from {call.address}")):
-        raise _refused("was used already")
+        raise _token_error("has already been used")
     reply.set_cookie(
         COOKIE,
         cookie_for(key, public),
@@ -49,5 +49,5 @@ async def log_in(call: ToCall) -> Response:
     return reply
 
 
-def _refused(why: str) -> UnauthorizedError:
-    return UnauthorizedError(f"Unauthorized: this token {why}; `orchestray access-token` makes a new one")
+def _token_error(reason: str) -> UnauthorizedError:
+    return UnauthorizedError(f"Unauthorized: this token {reason}; get a new one: `orchestray access-token`")

@@ -1,7 +1,7 @@
-"""Routes with measurements of this node: polls, queries of the store, writes of instances.
+"""Routes that report this node's measurements of polls, store queries and instance writes.
 
-There is no queue of polls, as each server has its own probe: ``Active`` is the number of polls that ran in a
-second, and ``Queued`` is always 0. Polls do not wait for the store, which is written later.
+Each server has its own probe, so there is no poll queue: ``Active`` is the number of polls that ran in a
+given second, and ``Queued`` is always 0. Polls do not wait for the store, which is written asynchronously.
 """
 
 from __future__ import annotations
@@ -39,27 +39,27 @@ _QUEUES: dict[str, Callable[[CheckSample], bool]] = {
 _SECONDS_MAX = 24 * 3600
 
 
-def _since(call: Call) -> tuple[float, int]:
-    """The begin of the period, and its length in seconds."""
+def _requested_period(call: Call) -> tuple[float, int]:
+    """Return the start time of the requested period and its length in seconds."""
     seconds = min(call.number(call.param("seconds"), "a number of seconds"), _SECONDS_MAX)
     return time.time() - seconds, seconds
 
 
-def _checks(call: Call) -> list[CheckSample]:
-    since, _ = _since(call)
+def _recent_checks(call: Call) -> list[CheckSample]:
+    since, _ = _requested_period(call)
     return [check for check in call.node.measured.checks if check.at >= since]
 
 
 @route(reads, "discovery-metrics-raw/:seconds", reply=Bare(list[json_types.DiscoveryMetric]))
 async def checks(call: ToCall) -> Response:
-    """Every poll of the last seconds."""
-    return bare([check_to_wire(check) for check in _checks(call)])
+    """List all polls in the last ``seconds`` seconds."""
+    return bare([check_to_wire(check) for check in _recent_checks(call)])
 
 
 @route(reads, "discovery-metrics-aggregated/:seconds", reply=Bare(json_types.AggregatedDiscoveryMetrics))
 async def checks_aggregated(call: ToCall) -> Response:
-    """Statistics of the polls of the last seconds."""
-    return bare(checks_to_wire(_checks(call)))
+    """Return statistics on the polls in the last ``seconds`` seconds."""
+    return bare(checks_to_wire(_recent_checks(call)))
 
 
 @route(
@@ -69,8 +69,8 @@ async def checks_aggregated(call: ToCall) -> Response:
     reply=Bare(list[json_types.QueueMetric]),
 )
 async def queue(call: ToCall) -> Response:
-    """The number of polls in each of the last seconds; DEADINSTANCES: of those that failed."""
-    return bare([{"Active": count, "Queued": 0} for count in _counts(call)])
+    """List the number of polls in each second of the period. DEADINSTANCES counts only failed polls."""
+    return bare([{"Active": count, "Queued": 0} for count in _polls_per_second(call)])
 
 
 @route(
@@ -80,44 +80,44 @@ async def queue(call: ToCall) -> Response:
     reply=Bare(json_types.AggregatedQueueMetrics),
 )
 async def queue_aggregated(call: ToCall) -> Response:
-    """Statistics of the number of polls per second."""
-    return bare(queue_to_wire(_counts(call)))
+    """Return statistics on the number of polls per second."""
+    return bare(queue_to_wire(_polls_per_second(call)))
 
 
-def _counts(call: Call) -> Sequence[int]:
+def _polls_per_second(call: Call) -> Sequence[int]:
     name = call.param("queue") or "DEFAULT"
     if name not in _QUEUES:
-        raise BadRequestError(f"No queue has the name {name}: there are {' and '.join(_QUEUES)}")
-    _, seconds = _since(call)
+        raise BadRequestError(f"Unknown queue {name}: the queues are {' and '.join(_QUEUES)}")
+    _, seconds = _requested_period(call)
     kept = min(seconds, call.settings.DiscoveryCollectionRetentionSeconds)
-    fits = _QUEUES[name] if call.param("queue") else lambda _check: True
-    return concurrent_checks([check for check in call.node.measured.checks if fits(check)], time.time(), kept)
+    keep = _QUEUES[name] if call.param("queue") else lambda _check: True
+    return concurrent_checks([check for check in call.node.measured.checks if keep(check)], time.time(), kept)
 
 
 @route(reads, "backend-query-metrics-raw/:seconds", reply=Bare(list[json_types.BackendMetric]))
 async def queries(call: ToCall) -> Response:
-    """Every transaction in the store in the last seconds."""
-    since, _ = _since(call)
-    return bare([query_to_wire(one) for one in call.node.measured.queries if one.at >= since])
+    """List all store transactions in the last ``seconds`` seconds."""
+    since, _ = _requested_period(call)
+    return bare([query_to_wire(query) for query in call.node.measured.queries if query.at >= since])
 
 
 @route(reads, "backend-query-metrics-aggregated/:seconds", reply=Bare(json_types.AggregatedBackendMetrics))
 async def queries_aggregated(call: ToCall) -> Response:
-    """Statistics of the transactions in the store."""
-    since, _ = _since(call)
-    return bare(queries_to_wire([one for one in call.node.measured.queries if one.at >= since]))
+    """Return statistics on store transactions."""
+    since, _ = _requested_period(call)
+    return bare(queries_to_wire([query for query in call.node.measured.queries if query.at >= since]))
 
 
 @route(reads, "write-buffer-metrics-raw/:seconds", reply=Bare(list[json_types.WriteMetric]))
 async def flushes(call: ToCall) -> Response:
-    """Every write of instances to the store in the last seconds."""
-    since, _ = _since(call)
-    return bare([flush_to_wire(one) for one in call.node.measured.flushes if one.at >= since])
+    """List all writes of instances to the store in the last ``seconds`` seconds."""
+    since, _ = _requested_period(call)
+    return bare([flush_to_wire(flush) for flush in call.node.measured.flushes if flush.at >= since])
 
 
 @route(reads, "write-buffer-metrics-aggregated/:seconds", reply=Bare(json_types.AggregatedWriteMetrics))
 async def flushes_aggregated(call: ToCall) -> Response:
-    """Statistics of the writes of instances."""
-    since, _ = _since(call)
-    found = [one for one in call.node.measured.flushes if one.at >= since]
-    return bare(flushes_to_wire(found, call.settings))
+    """Return statistics on the writes of instances to the store."""
+    since, _ = _requested_period(call)
+    recent = [flush for flush in call.node.measured.flushes if flush.at >= since]
+    return bare(flushes_to_wire(recent, call.settings))

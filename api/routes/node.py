@@ -1,4 +1,4 @@
-"""Routes about this node itself: health, leadership, configuration."""
+"""Routes for this node's health, leadership and configuration."""
 
 from __future__ import annotations
 
@@ -23,17 +23,17 @@ here = changing_router(here=True)
 
 _STATUS_CODE = re.compile("[2-5][0-9]{2}")
 _BODILESS = frozenset({204, 205, 304})
-"""Status codes with which no body may be sent."""
+"""HTTP status codes that do not allow a response body."""
 _CHECK = Bare(Literal["OK"], other={404: Literal["Not leader"]})
 _SECRET_HEADERS = frozenset({"authorization", "proxy-authorization", "cookie"})
 
 
 async def status(call: ToCall) -> Response:
-    """The health of this node, and the other nodes."""
-    now = call.node.status()
-    details = status_to_wire(now, call.node.configuration_warnings)
-    if not now.healthy:
-        return call.error(f"Application node is unhealthy: {now.error}", details)
+    """Report this node's health and list the other nodes."""
+    node_status = call.node.status()
+    details = status_to_wire(node_status, call.node.configuration_warnings)
+    if not node_status.healthy:
+        return call.error(f"Application node is unhealthy: {node_status.error}", details)
     return call.ok("Application node is healthy", details)
 
 
@@ -43,13 +43,13 @@ route(reads, "health", reply=STATUS)(status)
 
 @route(reads, "lb-check", "_ping", reply=Bare(Literal["OK"]))
 async def lb_check(call: ToCall) -> Response:
-    """Whether this node replies at all."""
+    """Return OK, to show that this node is reachable."""
     return bare("OK")
 
 
 @route(reads, "routed-leader-check", reply=_CHECK)
 async def routed_leader_check(call: ToCall) -> Response:
-    """Whether this node leads or reaches the leader."""
+    """Report whether this node is the leader or can reach the leader."""
     if call.node.status().is_leader or await acting_node_is_reached(call.node, call.api.url_prefix):
         return bare("OK")
     return bare("Not leader", 404)
@@ -62,7 +62,7 @@ async def routed_leader_check(call: ToCall) -> Response:
     reply=_CHECK,
 )
 async def leader_check(call: ToCall) -> Response:
-    """Whether this node leads."""
+    """Report whether this node is the leader."""
     if call.node.status().is_leader:
         return bare("OK")
     wanted = call.param("status_code")
@@ -74,17 +74,17 @@ async def leader_check(call: ToCall) -> Response:
 
 @route(reads, "headers", reply=Bare(mapping_of(list[str])))
 async def headers(call: ToCall) -> Response:
-    """The headers of the request, without the credentials of the caller."""
-    found: dict[str, list[str]] = {}
+    """Echo the request headers, with the caller's credentials masked."""
+    echoed: dict[str, list[str]] = {}
     for name, value in call.request.headers.items():
         if name != "host":
             shown = "***" if name in _SECRET_HEADERS else value
-            found.setdefault(_canonical(name), []).append(shown)
-    return bare(found)
+            echoed.setdefault(_canonical_header_name(name), []).append(shown)
+    return bare(echoed)
 
 
-def _canonical(name: str) -> str:
-    """The name of a header as orchestrator writes it: each word begins with a capital letter."""
+def _canonical_header_name(name: str) -> str:
+    """Capitalize each word of a header name, as orchestrator does."""
     return "-".join(word.capitalize() for word in name.split("-"))
 
 
@@ -92,31 +92,31 @@ def _canonical(name: str) -> str:
     here,
     "reload-configuration",
     reply=Enveloped(str),
-    query={"config": Parameter("a further file, read after the others")},
+    query={"config": Parameter("an additional configuration file, read after the others")},
 )
 async def reload_configuration(call: ToCall) -> Response:
-    """Read the configuration files again."""
+    """Reload the configuration files."""
     extra_path = call.query("config")
     pending = await call.node.reload_configuration(extra_path)
-    after_restart = f"; not before a restart: {', '.join(pending)}" if pending else ""
+    after_restart = f"; restart required for: {', '.join(pending)}" if pending else ""
     return call.ok(f"Config reloaded{after_restart}", extra_path)
 
 
 @route(changes, "reelect", reply=Enveloped(None))
 async def reelect(call: ToCall) -> Response:
-    """Have a new election: the leader resigns."""
+    """Make the leader resign, which starts a new election."""
     await call.node.reelect()
     return call.ok("Set re-elections")
 
 
 @route(here, "grab-election", reply=Enveloped(None))
 async def grab_election(call: ToCall) -> Response:
-    """Make this node the leader: the acting node resigns first, so that never two act."""
+    """Make this node the leader. The current leader resigns first, so there are never two leaders."""
     status = call.node.status()
     if status.raft is not None:
-        raise BadRequestError("grab-election: not with raft; use raft-yield, or reelect")
+        raise BadRequestError("grab-election: not supported with raft; use raft-yield or reelect")
     if not status.is_leader:
         await have_acting_node_resign(call.request, call.node, call.api.url_prefix)
         if not await call.node.stand():
-            raise BadRequestError("This node was not elected: another one was, or the store does not work")
+            raise BadRequestError("This node was not elected: another node won, or the store is unavailable")
     return call.ok("Node grabbed as leader")

@@ -1,7 +1,7 @@
-"""``GET /api/openapi.json``: every route with its parameters and replies, made from the routes themselves.
+"""``GET /api/openapi.json`` returns an OpenAPI document generated from the registered routes.
 
-The schemas of replies are made from the types and tables that replies are written from (``api.wire``). The
-document is made at the first request, in a thread, because that takes half a second.
+Response schemas come from the same types and tables that serialise the responses (``api.wire``). Generating
+the document takes half a second, so it is done in a thread on the first request.
 """
 
 from __future__ import annotations
@@ -28,17 +28,17 @@ __all__ = ["document", "reads"]
 reads = reading_router()
 
 Served = Sequence[tuple[str, APIRouter]]
-"""Routers, each with the prefix of its paths."""
+"""A list of routers, each with its path prefix."""
 Handler = Callable[..., Any]
 
-_WRITES = "The caller needs permission to change something."
+_WRITE_NOTE = "Requires write permission."
 _JSON = "application/json"
 _PARAMETER = re.compile(r"{([a-z_]+)(?::segment)?}")
 
 
 @route(reads, "openapi.json", reply=Bare(dict[str, Any]))
 async def openapi(call: ToCall) -> Response:
-    """This description, as OpenAPI 3.1."""
+    """Return this API description in OpenAPI 3.1 format."""
     app: FastAPI = call.request.app
     if app.openapi_schema is None:
         app.openapi_schema = await asyncio.to_thread(document, call.api.served, call.api.url_prefix)
@@ -46,10 +46,10 @@ async def openapi(call: ToCall) -> Response:
 
 
 def document(served: Served, url_prefix: str = "") -> dict[str, Any]:
-    """The whole document. Raises KeyError if a route below ``/api`` is not described."""
-    routes = list(_routes(served, url_prefix))
-    types = {id(kind): kind for *_, description in routes for kind in _types(description.reply)}
-    schemas, components = _schemas(types)
+    """Build the OpenAPI document. Raises KeyError if a route under ``/api`` has no description."""
+    routes = list(_api_routes(served, url_prefix))
+    types = {id(kind): kind for *_, description in routes for kind in _reply_types(description.reply)}
+    schemas, components = _build_schemas(types)
     paths = {
         path: {"get": _operation(path.removeprefix(f"{url_prefix}/api/"), handler, description, schemas)}
         for path, handler, description in routes
@@ -59,8 +59,8 @@ def document(served: Served, url_prefix: str = "") -> dict[str, Any]:
         "info": {
             "title": "orchestray",
             "version": VERSION,
-            "description": "High availability of MySQL and MariaDB. Routes that change something accept GET, "
-            "and POST with the header X-Orchestray.",
+            "description": "High availability for MySQL and MariaDB. Routes that make changes accept GET, "
+            "or POST with the X-Orchestray header.",
         },
         "paths": paths,
         "components": {"schemas": {"Error": _ERROR, **components}},
@@ -76,32 +76,32 @@ _ERROR = {
 }
 
 
-def _routes(served: Served, url_prefix: str) -> Iterator[tuple[str, Handler, Description]]:
-    """Path, handler and description of all below ``/api``, in the order in which they are served."""
+def _api_routes(served: Served, url_prefix: str) -> Iterator[tuple[str, Handler, Description]]:
+    """Yield the path, handler and description of each route under ``/api``, in matching order."""
     seen = set()
     for prefix, router in served:
-        for one in router.routes:
-            assert isinstance(one, APIRoute)
-            path = _PARAMETER.sub(r"{\1}", f"{prefix}{one.path}")
+        for api_route in router.routes:
+            assert isinstance(api_route, APIRoute)
+            path = _PARAMETER.sub(r"{\1}", f"{prefix}{api_route.path}")
             if path.startswith(f"{url_prefix}/api/") and path not in seen:
                 seen.add(path)
-                yield path, one.endpoint, DESCRIPTIONS[one.endpoint]
+                yield path, api_route.endpoint, DESCRIPTIONS[api_route.endpoint]
 
 
-def _types(reply: Reply) -> Iterable[Any]:
+def _reply_types(reply: Reply) -> Iterable[Any]:
     return [reply.type, *reply.other.values()]
 
 
-def _schemas(types: Mapping[int, Any]) -> tuple[dict[int, Any], dict[str, Any]]:
-    """JSON schema by id of the type, and what they refer to."""
+def _build_schemas(types: Mapping[int, Any]) -> tuple[dict[int, Any], dict[str, Any]]:
+    """Return the JSON Schema of each type, keyed by the type's id, and the components they refer to."""
     mode: Literal["serialization"] = "serialization"
     inputs = [(key, mode, TypeAdapter(kind)) for key, kind in types.items()]
-    made, definitions = TypeAdapter.json_schemas(
+    schemas, definitions = TypeAdapter.json_schemas(
         inputs,
         ref_template=_ref("{model}")["$ref"],
     )
     components = definitions.get("$defs", {})
-    if "TopologyRecovery" in components:  # its type has only `dict` for the analysis
+    if "TopologyRecovery" in components:  # its Python type declares the analysis only as `dict`
         components["TopologyRecovery"]["properties"]["AnalysisEntry"] = _ref("ReplicationAnalysis")
     for component in components.values():
         component.pop("title", None)
@@ -109,36 +109,36 @@ def _schemas(types: Mapping[int, Any]) -> tuple[dict[int, Any], dict[str, Any]]:
             inner.pop("title", None)
         if "properties" in component:
             component["additionalProperties"] = False
-    return {key: schema for (key, _), schema in made.items()}, components
+    return {key: schema for (key, _), schema in schemas.items()}, components
 
 
-def _operation(words: str, handler: Handler, description: Description, schemas: Mapping[int, Any]) -> Any:
+def _operation(path: str, handler: Handler, description: Description, schemas: Mapping[int, Any]) -> Any:
     text = getdoc(handler) or ""
-    names = _PARAMETER.findall(words)
+    names = _PARAMETER.findall(path)
     reply = description.reply
     replies: dict[str, Any] = {
-        "200": _content(
-            "OK", _enveloped(schemas[id(reply.type)]) if reply.is_enveloped else schemas[id(reply.type)]
+        "200": _response_object(
+            "OK", _envelope_schema(schemas[id(reply.type)]) if reply.is_enveloped else schemas[id(reply.type)]
         ),
-        "500": _content("An error", _ref("Error")),
+        "500": _response_object("An error", _ref("Error")),
     }
     if reply.always_refused:
         del replies["200"]
     for status, kind in reply.other.items():
-        replies[str(status)] = _content("The check fails", schemas[id(kind)])
+        replies[str(status)] = _response_object("The check failed", schemas[id(kind)])
     if names and "404" not in replies:
         replies["404"] = {
             "description": "No such route: a segment is empty or contains / # ?",
             "content": {"text/plain": {"schema": {"type": "string"}}},
         }
     return {
-        "operationId": re.sub(r"[^a-z0-9]+", "-", words).strip("-"),
-        "summary": text.partition("\n")[0] or words.partition("/")[0],
-        "description": "\n\n".join(filter(None, (text, _WRITES if description.changes else ""))),
+        "operationId": re.sub(r"[^a-z0-9]+", "-", path).strip("-"),
+        "summary": text.partition("\n")[0] or path.partition("/")[0],
+        "description": "\n\n".join(filter(None, (text, _WRITE_NOTE if description.changes else ""))),
         "tags": [handler.__module__.rpartition(".")[2]],
         "parameters": [
-            *(_parameter("path", name, path_parameter(name)) for name in names),
-            *(_parameter("query", name, parameter) for name, parameter in description.query.items()),
+            *(_parameter_object("path", name, path_parameter(name)) for name in names),
+            *(_parameter_object("query", name, parameter) for name, parameter in description.query.items()),
         ],
         "responses": replies,
     }
@@ -148,7 +148,7 @@ def _ref(name: str) -> dict[str, str]:
     return {"$ref": f"#/components/schemas/{name}"}
 
 
-def _enveloped(details: Any) -> Any:
+def _envelope_schema(details: Any) -> Any:
     return {
         "type": "object",
         "properties": {"Code": {"const": "OK"}, "Message": {"type": "string"}, "Details": details},
@@ -157,11 +157,11 @@ def _enveloped(details: Any) -> Any:
     }
 
 
-def _content(text: str, schema: Any) -> Any:
+def _response_object(text: str, schema: Any) -> Any:
     return {"description": text, "content": {_JSON: {"schema": schema}}}
 
 
-def _parameter(place: str, name: str, parameter: Any) -> Any:
+def _parameter_object(place: str, name: str, parameter: Any) -> Any:
     return {
         "name": name,
         "in": place,

@@ -1,6 +1,6 @@
-"""Routes that explain recoveries, before and after: what would happen now, and what was decided and done.
+"""Routes that predict the outcome of a failover and explain past recoveries.
 
-Nothing is changed, and no server is queried.
+They change nothing and do not query any MySQL server.
 """
 
 from __future__ import annotations
@@ -33,58 +33,58 @@ reads = reading_router()
 
 @route(reads, "v2/clusters", reply=Bare(list[ClusterOutlook]))
 async def clusters(call: ToCall) -> Response:
-    """All clusters, each with what would happen if its master died now."""
+    """List all clusters, each with the predicted outcome if its master died now."""
     holding = await holding_of(call.node)
-    supposed = await call.api.outlooks.all_of(call.topology, call.settings)
-    found = [cluster_outlook_to_wire(hindrances(one, call.settings, holding)) for one in supposed]
-    return bare(found)
+    cases = await call.api.outlooks.all_of(call.topology, call.settings)
+    outlooks = [cluster_outlook_to_wire(hindrances(case, call.settings, holding)) for case in cases]
+    return bare(outlooks)
 
 
 @route(
     reads,
     "v2/clusters/:hint/rehearsal",
     reply=Bare(Rehearsal),
-    query={"dead": Parameter("host:port of others that are supposed dead too, with commas between them")},
+    query={"dead": Parameter("comma-separated host:port of other servers to treat as dead")},
 )
 async def rehearsal(call: ToCall, hint: str) -> Response:
-    """What would happen if the master of a cluster died now: analysis, candidates, steps, loss."""
+    """Simulate the failure of a cluster's master, and return the analysis, candidates, steps and loss."""
     cluster = call.cluster(hint)
-    topology = without(call.topology, _keys(call, call.query("dead")))
+    topology = without(call.topology, _parse_dead_keys(call, call.query("dead")))
     if len(cluster.instance_keys) <= MANY_SERVERS:
-        supposed = suppose_death(cluster, topology, call.settings)
+        scenario = suppose_death(cluster, topology, call.settings)
     else:
-        supposed = await asyncio.to_thread(suppose_death, cluster, topology, call.settings)
-    known = await call.api.overviews.of(call.node)
-    outlook = hindrances(supposed, call.settings, known.holding)
-    return bare(rehearsal_to_wire(outlook, topology, known.names))
+        scenario = await asyncio.to_thread(suppose_death, cluster, topology, call.settings)
+    overview = await call.api.overviews.of(call.node)
+    outlook = hindrances(scenario, call.settings, overview.holding)
+    return bare(rehearsal_to_wire(outlook, topology, overview.names))
 
 
-def _keys(call: Call, texts: str) -> list[InstanceKey]:
-    found = []
+def _parse_dead_keys(call: Call, texts: str) -> list[InstanceKey]:
+    keys = []
     for text in filter(None, texts.split(",")):
         host, port = host_and_port(text)
         key = call.key(host, port or str(call.settings.DefaultInstancePort))
         if key not in call.topology.instances:
-            raise BadRequestError(f"dead: {text} is not known")
-        found.append(key)
-    return found
+            raise BadRequestError(f"dead: {text} is not a known instance")
+        keys.append(key)
+    return keys
 
 
 @route(reads, "v2/recoveries/:uid", reply=Bare(RecoveryExplanation))
 async def recovery(call: ToCall, uid: str) -> Response:
-    """What a recovery decided, on what, and how each step went."""
+    """Explain a recovery: its decisions, the evidence for them, and the result of each step."""
     store = call.node.store
-    found = await store.recoveries.page(RecoveryFilter(uid=uid), now=utc_now())
-    if not found:
+    matches = await store.recoveries.page(RecoveryFilter(uid=uid), now=utc_now())
+    if not matches:
         raise BadRequestError(f"No recovery has the UID {uid}: see audit-recovery")
     try:
         journal = await store.journal.entries(uid)
         explained = record_from(journal)
     except (ValueError, KeyError, TypeError) as error:
-        raise BadRequestError(f"The record of {uid} is of another version: {error!r}") from None
+        raise BadRequestError(f"The record of {uid} was written by another version: {error!r}") from None
     messages = await store.journal.steps(uid)
     names = (await call.api.overviews.of(call.node)).names
     timeline = timeline_of(
-        found[0], explained, journal, messages, names, sequel=sequel_of(found[0], call.topology, names)
+        matches[0], explained, journal, messages, names, sequel=sequel_of(matches[0], call.topology, names)
     )
-    return bare(explanation_to_wire(found[0], explained, messages, timeline))
+    return bare(explanation_to_wire(matches[0], explained, messages, timeline))

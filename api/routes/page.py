@@ -1,4 +1,4 @@
-"""What the web page reads: one reply for each view, made from the snapshot of this node."""
+"""Routes for the web UI. Each returns the data for one view, built from this node's topology snapshot."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ reads = reading_router()
 
 @route(reads, "v2/session", reply=Bare(sessions.Session))
 async def session(call: ToCall) -> Response:
-    """Who the caller is, what they may do, and how the page shows things."""
+    """Return the caller's identity and permissions, and the display settings of the web UI."""
     why_not = call.why_not_change().removeprefix("Unauthorized: ")
     if why_not == "Unauthorized":
         why_not = why_read_only(call.settings, call.caller)
-    found: sessions.Session = {
+    details: sessions.Session = {
         "User": call.caller.user,
         "MayChange": not why_not,
         "WhyNot": why_not,
@@ -43,25 +43,25 @@ async def session(call: ToCall) -> Response:
         "IsAuditKept": call.settings.AuditToBackendDB,
         "Message": call.settings.WebMessage,
     }
-    return bare(found)
+    return bare(details)
 
 
 @route(reads, "v2/overview", reply=Bare(clusters.Overview))
 async def overview(call: ToCall) -> Response:
-    """All clusters, each with its state and with what would happen if its master died now."""
-    found = await call.api.overviews.of(call.node)
-    states = list(map(cluster_state_to_wire, found.lines))
-    return bare({"Standing": standing_to_wire(call.node, found), "Clusters": states})
+    """List all clusters, each with its state and the predicted outcome if its master died now."""
+    current = await call.api.overviews.of(call.node)
+    states = list(map(cluster_state_to_wire, current.lines))
+    return bare({"Standing": standing_to_wire(call.node, current), "Clusters": states})
 
 
 @route(reads, "v2/clusters/:hint/tree", reply=Bare(trees.Tree))
 async def tree(call: ToCall, hint: str) -> Response:
-    """The servers of a cluster, each with its state, source and settings."""
+    """List the servers of a cluster, each with its state, source and settings."""
     cluster = call.cluster(hint)
-    found = await call.api.overviews.of(call.node)
-    line = found.line_of(cluster)
+    current = await call.api.overviews.of(call.node)
+    line = current.line_of(cluster)
     if line is None:
-        raise BadRequestError(f"{cluster.name} has changed at this moment: try again")
+        raise BadRequestError(f"Cluster {cluster.name} has just changed: try again")
     servers = server_states_to_wire(line, call.node, await registered(call))
     return bare({"Cluster": cluster_state_to_wire(line), "Servers": servers})
 

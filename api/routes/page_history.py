@@ -1,4 +1,4 @@
-"""What the web page reads about the past, about moves, and about the nodes."""
+"""Routes that give the web UI its history, the possible targets of a move, and the list of nodes."""
 
 from __future__ import annotations
 
@@ -30,18 +30,18 @@ _TIME = {"type": "string", "format": "date-time"}
     reads,
     "v2/targets/:host/:port",
     reply=Bare(trees.Targets),
-    query={"replicas": Parameter("true: where its replicas can be moved to")},
+    query={"replicas": Parameter("true: list the targets for the server's replicas instead")},
 )
 async def targets(call: ToCall, host: str, port: str) -> Response:
-    """Where a server can be moved to within its cluster, or the reasons why not."""
+    """List the targets in its cluster that a server can be moved to, and why the others are ruled out."""
     key = call.key(host, port)
-    found = await call.api.overviews.of(call.node)
+    overview = await call.api.overviews.of(call.node)
     cluster, server = call.topology.cluster_of(key), call.topology.instances.get(key)
-    line = found.line_of(cluster) if cluster is not None else None
+    line = overview.line_of(cluster) if cluster is not None else None
     if server is None or line is None:
         raise BadRequestError(f"Cannot read instance: {key}")
     replicas = call.query("replicas") == "true"
-    possible = await targets_of(server, line, call.settings, found.names, replicas=replicas)
+    possible = await targets_of(server, line, call.settings, overview.names, replicas=replicas)
     return bare({"InstanceKey": named(key), "Targets": named(possible)})
 
 
@@ -50,18 +50,18 @@ async def targets(call: ToCall, host: str, port: str) -> Response:
     "v2/recoveries",
     reply=Bare(timelines.Recoveries),
     query={
-        "page": Parameter("number of the page, from 0", {"type": "integer", "minimum": 0}),
-        "cluster": Parameter("a cluster: its name, alias or id"),
+        "page": Parameter("page number, starting at 0", {"type": "integer", "minimum": 0}),
+        "cluster": Parameter("cluster name, alias or id"),
     },
 )
 async def recoveries(call: ToCall) -> Response:
-    """Recoveries and planned takeovers, each in a sentence, with the time without writes and the loss."""
+    """List recoveries and planned takeovers, each with a summary, its write outage and any data loss."""
     hint = call.query("cluster")
-    which = RecoveryFilter(cluster_id=call.cluster(hint).id) if hint else RecoveryFilter()
+    criteria = RecoveryFilter(cluster_id=call.cluster(hint).id) if hint else RecoveryFilter()
     store, names = call.node.store, (await call.api.overviews.of(call.node)).names
-    found = await store.recoveries.page(which, page=call.page(call.query("page")), now=utc_now())
-    lines = [await call.api.recovery_lines.of(store, one, call.topology, names) for one in found]
-    return bare({"Recoveries": named(lines), "IsLast": len(found) < PAGE_SIZE})
+    records = await store.recoveries.page(criteria, page=call.page(call.query("page")), now=utc_now())
+    lines = [await call.api.recovery_lines.of(store, record, call.topology, names) for record in records]
+    return bare({"Recoveries": named(lines), "IsLast": len(records) < PAGE_SIZE})
 
 
 @route(
@@ -69,45 +69,45 @@ async def recoveries(call: ToCall) -> Response:
     "v2/audit",
     reply=Bare(history.History),
     query={
-        "text": Parameter("only entries that have this text, or a server or cluster with it in its name"),
-        "kind": Parameter("only this kind", {"type": "string", "enum": list(KINDS)}),
-        "cluster": Parameter("a cluster: its name, alias or id"),
-        "from": Parameter("the earliest time, 2026-11-22T20:46:24Z", _TIME),
-        "until": Parameter("the latest time", _TIME),
-        "before": Parameter("`Before` of the page that this one follows"),
+        "text": Parameter("only entries whose text, server name or cluster name contains this string"),
+        "kind": Parameter("only entries of this kind", {"type": "string", "enum": list(KINDS)}),
+        "cluster": Parameter("cluster name, alias or id"),
+        "from": Parameter("start of the time range, such as 2026-11-22T20:46:24Z", _TIME),
+        "until": Parameter("end of the time range", _TIME),
+        "before": Parameter("the `Before` value of the previous page"),
     },
 )
 async def audit(call: ToCall) -> Response:
-    """What happened, the newest first: changes, findings, recoveries, elections."""
+    """List changes, detected problems, recoveries and elections, newest first."""
     kind, hint = call.query("kind"), call.query("cluster")
     if kind and kind not in KINDS:
         raise BadRequestError(f"kind must be one of {', '.join(KINDS)}, not {kind}")
     cluster = call.cluster(hint) if hint else None
-    which = HistoryFilter(
+    criteria = HistoryFilter(
         text=call.query("text"),
-        since=_time(call.query("from"), "from"),
-        until=_time(call.query("until"), "until"),
+        since=_parse_time(call.query("from"), "from"),
+        until=_parse_time(call.query("until"), "until"),
         servers=cluster.instance_keys if cluster is not None else None,
         cluster_id=cluster.id if cluster is not None else "",
     )
     before = call.query("before")
-    _time(before.partition("+")[0], "before")
-    which = filter_of(which, kind, before)
-    rows = await call.node.store.audit.history(which)
+    _parse_time(before.partition("+")[0], "before")
+    criteria = filter_of(criteria, kind, before)
+    rows = await call.node.store.audit.history(criteria)
     names = (await call.api.overviews.of(call.node)).names
-    return bare(named(history_of(rows, call.topology, names, which)))
+    return bare(named(history_of(rows, call.topology, names, criteria)))
 
 
-def _time(text: str, what: str) -> str:
+def _parse_time(text: str, parameter: str) -> str:
     try:
         return checked(text.replace(" ", "T").removesuffix("Z") + "Z") if text else ""
     except ValueError as error:
-        raise BadRequestError(f"{what}: {error}") from None
+        raise BadRequestError(f"{parameter}: {error}") from None
 
 
 @route(reads, "v2/nodes", reply=Bare(nodes.Nodes))
 async def all_nodes(call: ToCall) -> Response:
-    """The nodes of the setup, how well this one polls the servers, and who acted in the last 7 days."""
-    which = filter_of(HistoryFilter(since=shifted(utc_now(), -_WEEK_SECONDS)), "node", "")
-    terms = terms_of(await call.node.store.audit.history(which))
+    """List the orchestray nodes, this node's polling health, and the leaders of the last 7 days."""
+    criteria = filter_of(HistoryFilter(since=shifted(utc_now(), -_WEEK_SECONDS)), "node", "")
+    terms = terms_of(await call.node.store.audit.history(criteria))
     return bare(named(nodes_of(call.node, terms)))

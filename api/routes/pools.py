@@ -1,4 +1,4 @@
-"""Routes about pools of servers. Those of orchestrator need permission to change something, as there."""
+"""Routes for server pools. Those inherited from orchestrator require write permission, as they do there."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ here = changing_router(here=True, audits=False)
     changes,
     "submit-pool-instances/:pool",
     reply=Enveloped(str),
-    query={"instances": Parameter("host:port of all its members, with commas between them")},
+    query={"instances": Parameter("comma-separated host:port of all pool members")},
 )
 async def submit(call: ToCall, pool: str) -> Response:
-    """Set all members of a pool."""
+    """Replace the member list of a pool."""
     texts = [text for text in call.query("instances").split(",") if text.strip()]
-    members = tuple(_member(call, text) for text in texts)
+    members = tuple(_parse_member(call, text) for text in texts)
     await call.node.register(SubmitPool(pool=pool, members=members, by=call.by))
     return call.ok(f"Applied {pool} pool instances", pool)
 
@@ -47,10 +47,10 @@ async def submit(call: ToCall, pool: str) -> Response:
     reply=Enveloped(mapping_of(list[Key])),
 )
 async def of_cluster(call: ToCall, cluster_name: str) -> Response:
-    """Members of pools that are in a cluster, by pool."""
+    """List the pool members in a cluster, grouped by pool."""
     cluster = call.topology.cluster_by_name(cluster_name)
     pools: dict[str, list[object]] = {}
-    for member in await _members(call, cluster) if cluster else ():
+    for member in await _pool_members(call, cluster) if cluster else ():
         pools.setdefault(member.pool, []).append(key_to_wire(member.key))
     return call.ok(f"Cluster pool instances for {cluster_name}", pools)
 
@@ -62,10 +62,10 @@ async def of_cluster(call: ToCall, cluster_name: str) -> Response:
     reply=Enveloped(list_of(INSTANCE_TYPE)),
 )
 async def heuristic_instances(call: ToCall, hint: str) -> Response:
-    """Instances of a cluster that are in a pool, or in any, and reply to polls."""
+    """List a cluster's reachable instances that are in the given pool, or in any pool."""
     cluster = call.cluster(hint)
-    found = await _qualified(call, cluster)
-    return call.ok(f"Heuristic pool instances for cluster {cluster.name}", call.instances(found))
+    instances = await _reachable_members(call, cluster)
+    return call.ok(f"Heuristic pool instances for cluster {cluster.name}", call.instances(instances))
 
 
 @route(
@@ -75,25 +75,25 @@ async def heuristic_instances(call: ToCall, hint: str) -> Response:
     reply=Enveloped(int),
 )
 async def heuristic_lag(call: ToCall, hint: str) -> Response:
-    """The greatest lag of these instances, in seconds; an unknown one counts as 0."""
+    """Return the maximum lag of a cluster's reachable pool members, in seconds. Unknown lag counts as 0."""
     cluster = call.cluster(hint)
-    found = await _qualified(call, cluster)
-    if not found:
+    instances = await _reachable_members(call, cluster)
+    if not instances:
         raise BadRequestError(f"No instances found in the pools of cluster {cluster.name}")
-    lag_seconds = max(one.replication_lag_seconds or 0 for one in found)
+    lag_seconds = max(instance.replication_lag_seconds or 0 for instance in instances)
     return call.ok(f"Heuristic pool lag for cluster {cluster.name}: {lag_seconds}", lag_seconds)
 
 
 @route(reads, "v2/pools", reply=Bare(mapping_of(list[Key])))
 async def every(call: ToCall) -> Response:
-    """All pools, each with all its members."""
+    """List all pools and their members."""
     pools: dict[str, list[object]] = {}
     for member in await call.node.store.pools.members(utc_now()):
         pools.setdefault(member.pool, []).append(key_to_wire(member.key))
     return bare(pools)
 
 
-def _member(call: Call, text: str) -> InstanceKey:
+def _parse_member(call: Call, text: str) -> InstanceKey:
     try:
         key = InstanceKey.parse(text, call.settings.DefaultInstancePort)
     except InvalidInstanceKeyError as error:
@@ -102,16 +102,16 @@ def _member(call: Call, text: str) -> InstanceKey:
     return find_key(call.topology, key)
 
 
-async def _members(call: Call, cluster: Cluster) -> list[PoolMember]:
-    """The members in this cluster, of one pool if the path names one; by pool, then server."""
+async def _pool_members(call: Call, cluster: Cluster) -> list[PoolMember]:
+    """Return the cluster's pool members, sorted by pool and server. A pool in the path limits the result."""
     members = await call.node.store.pools.members(utc_now(), call.param("pool"))
     known = frozenset(cluster.instance_keys)
     return [member for member in members if member.key in known]
 
 
-async def _qualified(call: Call, cluster: Cluster) -> list[Instance]:
-    """Pooled instances whose last poll succeeded, without binlog servers; by name."""
-    pooled = {member.key for member in await _members(call, cluster)}
+async def _reachable_members(call: Call, cluster: Cluster) -> list[Instance]:
+    """Return the pooled instances whose last poll succeeded, except binlog servers, sorted by name."""
+    pooled = {member.key for member in await _pool_members(call, cluster)}
     return [
         instance
         for instance in call.topology.instances_of(cluster)

@@ -1,4 +1,4 @@
-"""Requested operations that run or have ended, and their cancellation. orchestrator has no such routes."""
+"""Routes that show the progress of operations and cancel them. orchestrator has no such routes."""
 
 from __future__ import annotations
 
@@ -17,27 +17,27 @@ __all__ = ["changes", "reads"]
 reads = reading_router()
 changes = changing_router()
 
-_PAGE = Parameter("number of the page, from 0; 20 operations each", {"type": "integer", "minimum": 0})
+_PAGE = Parameter("page number, starting at 0; 20 operations per page", {"type": "integer", "minimum": 0})
 
 
 @route(reads, "operations", reply=Bare(list[Operation]), query={"page": _PAGE})
 async def operations(call: ToCall) -> Response:
-    """Operations that run or have ended, with the progress of each, newest first."""
-    found = await call.node.store.operations.page(page=call.page(call.query("page")), now=utc_now())
-    return bare([operation_to_wire(progress_of(one)) for one in found])
+    """List running and finished operations with their progress, newest first."""
+    records = await call.node.store.operations.page(page=call.page(call.query("page")), now=utc_now())
+    return bare([operation_to_wire(progress_of(record)) for record in records])
 
 
 @route(reads, "operations/:uid", reply=Bare(Operation))
 async def operation(call: ToCall, uid: str) -> Response:
-    """One operation, and how far it has come."""
-    found = await call.node.store.operations.page(uid=uid, now=utc_now())
-    if not found:
+    """Return one operation and its progress."""
+    records = await call.node.store.operations.page(uid=uid, now=utc_now())
+    if not records:
         raise BadRequestError(f"No operation has the uid {uid}")
-    return bare(operation_to_wire(progress_of(found[0])))
+    return bare(operation_to_wire(progress_of(records[0])))
 
 
 @route(changes, "cancel-operation/:uid", reply=Enveloped(str))
 async def cancel_operation(call: ToCall, uid: str) -> Response:
-    """End an operation before its next step. What it has done is put back, up to the switch of a takeover."""
+    """Cancel an operation before its next step and roll it back, unless a takeover has already switched."""
     await call.node.cancel_operation(uid, caller=call.owner)
-    return call.ok("The operation ends before its next step, and puts back what it has done", uid)
+    return call.ok("The operation will stop before its next step and roll back its changes", uid)

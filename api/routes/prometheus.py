@@ -1,4 +1,4 @@
-"""``/metrics``, for Prometheus. docs/monitoring.md lists what it has."""
+"""Serves ``/metrics`` for Prometheus. docs/monitoring.md lists the metrics."""
 
 from __future__ import annotations
 
@@ -19,21 +19,21 @@ reads = reading_router()
 PATHS = ("/metrics",)
 
 _STORE_SECONDS = 1.0
-"""A scrape does not wait longer for the store: it is needed most when something hangs."""
+"""The longest time that a scrape waits for the store. Metrics matter most when something is hanging."""
 
 
 @route(reads, "metrics")
 async def metrics(call: ToCall) -> Response:
-    """What this node has counted, and the state of the clusters."""
+    """Return this node's counters and the state of the clusters in Prometheus format."""
     if not call.settings.PrometheusEnabled:
         return not_found()
-    # Imported at the first scrape: a node that nobody scrapes does without.
+    # Import on the first scrape, so that a node that is never scraped does not load these modules.
     from api.exposition.clusters import cluster_families
     from api.exposition.families import CONTENT_TYPE, text_of
     from api.exposition.node import node_families
     from api.exposition.requests import request_families
 
-    outlooks = await _outlooks(call)
+    outlooks = await _failover_outlooks(call)
     families = [
         *node_families(call.node),
         *cluster_families(call.node, outlooks),
@@ -42,13 +42,13 @@ async def metrics(call: ToCall) -> Response:
     return Response(text_of(families), headers={"content-type": CONTENT_TYPE})
 
 
-async def _outlooks(call: Call) -> tuple[Outlook, ...]:
-    """Without the store: none, rather than wrong ones."""
+async def _failover_outlooks(call: Call) -> tuple[Outlook, ...]:
+    """Return the failover predictions. If the store is unavailable, return none rather than wrong ones."""
     try:
         holding = await wait_for(holding_of(call.node), _STORE_SECONDS)
     except asyncio.TimeoutError:
         return ()
     if holding.store_error:
         return ()
-    supposed = await call.api.outlooks.all_of(call.topology, call.settings)
-    return tuple(hindrances(one, call.settings, holding) for one in supposed)
+    scenarios = await call.api.outlooks.all_of(call.topology, call.settings)
+    return tuple(hindrances(scenario, call.settings, holding) for scenario in scenarios)

@@ -1,4 +1,4 @@
-"""What the configured ProxySQL have in force, read from them now."""
+"""Routes that read the current runtime server lists from the configured ProxySQL instances."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class ProxySQLServer(TypedDict):
     Weight: int
     Comment: str
     hostgroup_id: int
-    """This and the following fields are named as in ProxySQL's fork of orchestrator."""
+    """This field and the following ones use the names from ProxySQL's fork of orchestrator."""
     hostname: str
     port: int
     status: str
@@ -44,7 +44,7 @@ class ForkError(TypedDict):
 
 
 class ForkReply(TypedDict, total=False):
-    """The envelope of the fork's ``v2`` routes."""
+    """The response envelope of the ``v2`` routes in ProxySQL's fork of orchestrator."""
 
     status: str
     data: list[ProxySQLServer]
@@ -54,25 +54,25 @@ class ForkReply(TypedDict, total=False):
 
 @route(reads, "proxysql/servers", "proxysql/servers/:hostgroup", reply=Enveloped(list[ProxySQLServer]))
 async def servers(call: ToCall) -> Response:
-    """The servers of each ProxySQL; proxies that do not answer are named in the message."""
+    """List the servers of each ProxySQL instance. The message names any unreachable proxies."""
     wanted = call.number(call.param("hostgroup"), "a hostgroup") if call.param("hostgroup") else None
-    read, failures = await _read_all(call)
-    if not read:
+    by_proxy, failures = await _read_all_proxies(call)
+    if not by_proxy:
         return call.error(failures)
-    found = [row for rows in read.values() for row in rows if wanted in (None, row["HostgroupID"])]
-    return call.ok(f"Found {len(found)} servers" + (f"; warning: {failures}" if failures else ""), found)
+    matches = [row for rows in by_proxy.values() for row in rows if wanted in (None, row["HostgroupID"])]
+    return call.ok(f"Found {len(matches)} servers" + (f"; warning: {failures}" if failures else ""), matches)
 
 
 @route(reads, "v2/proxysql/servers", reply=Bare(ForkReply, {500: ForkReply, 503: ForkReply}))
 async def servers_as_fork(call: ToCall) -> Response:
-    """The servers of each ProxySQL, in the envelope of ProxySQL's fork of orchestrator."""
+    """List the servers of each ProxySQL instance, in the format of ProxySQL's fork of orchestrator."""
     try:
-        read, failures = await _read_all(call)
+        by_proxy, failures = await _read_all_proxies(call)
     except BadRequestError as error:
         return _fork_error("PROXYSQL_NOT_CONFIGURED", str(error), 503)
-    if not read:
+    if not by_proxy:
         return _fork_error("PROXYSQL_ERROR", failures, 500)
-    reply = ForkReply(status="ok", data=[row for rows in read.values() for row in rows])
+    reply = ForkReply(status="ok", data=[row for rows in by_proxy.values() for row in rows])
     return bare({**reply, "message": failures} if failures else reply)
 
 
@@ -82,24 +82,24 @@ def _fork_error(code: str, message: str, status: int) -> Response:
 
 @route(reads, "proxysql/test", reply=Enveloped(list[str]))
 async def test(call: ToCall) -> Response:
-    """Whether this node can log in to each ProxySQL."""
-    read, failures = await _read_all(call)
+    """Test whether this node can log in to each ProxySQL instance."""
+    by_proxy, failures = await _read_all_proxies(call)
     if failures:
         return call.error(failures)
-    return call.ok("ProxySQL is reached", [f"{address}: OK" for address in read])
+    return call.ok("ProxySQL is reachable", [f"{address}: OK" for address in by_proxy])
 
 
-async def _read_all(call: Call) -> tuple[dict[InstanceKey, list[ProxySQLServer]], str]:
-    """The servers by proxy, and what failed."""
+async def _read_all_proxies(call: Call) -> tuple[dict[InstanceKey, list[ProxySQLServer]], str]:
+    """Query all proxies, and return the servers of each proxy and the combined error messages."""
     proxies = all_proxies(call.settings)
     if not proxies:
         raise BadRequestError("ProxySQL is not configured: set ProxySQLAdminAddress")
-    found = await asyncio.gather(*(_read(call, address) for address in proxies))
-    read = {address: one for address, one in zip(proxies, found, strict=True) if not isinstance(one, str)}
-    return read, "; ".join(one for one in found if isinstance(one, str))
+    results = await asyncio.gather(*(_read_proxy(call, address) for address in proxies))
+    by_proxy = {key: rows for key, rows in zip(proxies, results, strict=True) if not isinstance(rows, str)}
+    return by_proxy, "; ".join(result for result in results if isinstance(result, str))
 
 
-async def _read(call: Call, address: InstanceKey) -> list[ProxySQLServer] | str:
+async def _read_proxy(call: Call, address: InstanceKey) -> list[ProxySQLServer] | str:
     with closing(ProxySQLAdmin(address, lambda: call.settings)) as admin:
         try:
             rows = await admin.servers()

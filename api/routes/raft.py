@@ -1,4 +1,4 @@
-"""Routes about the node that receives the request, as a raft member."""
+"""Routes for the raft status and membership of the node that receives the request."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ changes = changing_router()
 here = changing_router(here=True)
 
 
-def _raft(call: Call) -> MemberStatus:
-    """Raises BadRequestError without raft."""
+def _require_raft(call: Call) -> MemberStatus:
+    """Return this node's raft status. Raises BadRequestError if raft is not enabled."""
     raft = call.node.status().raft
     if raft is None:
         name = call.request.url.path.removeprefix(f"{call.api.url_prefix}/api/").partition("/")[0]
@@ -35,26 +35,26 @@ def _is_healthy(raft: MemberStatus) -> bool:
 
 @route(reads, "raft-state", reply=Bare(str))
 async def state(call: ToCall) -> Response:
-    """Leader, Follower, Candidate or Shutdown."""
-    return bare(_raft(call).state)
+    """Return this node's raft state: Leader, Follower, Candidate or Shutdown."""
+    return bare(_require_raft(call).state)
 
 
 @route(reads, "raft-leader", reply=Bare(str))
 async def leader(call: ToCall) -> Response:
-    """Raft address of the leader, or an empty text."""
-    return bare(_raft(call).leader)
+    """Return the leader's raft address, or an empty string if there is no leader."""
+    return bare(_require_raft(call).leader)
 
 
 @route(reads, "raft-peers", reply=Bare(list[str]))
 async def peers(call: ToCall) -> Response:
-    """Raft addresses of all members."""
-    return bare(list(_raft(call).peers))
+    """List the raft addresses of all members."""
+    return bare(list(_require_raft(call).peers))
 
 
 @route(reads, "raft-health", reply=Bare(Literal["healthy"]))
 async def health(call: ToCall) -> Response:
-    """Whether this node has a leader, has its state and can vote: ``healthy``, or an error."""
-    raft = _raft(call)
+    """Return ``healthy`` if this node has a leader, holds the raft state and can vote, or else an error."""
+    raft = _require_raft(call)
     if _is_healthy(raft):
         return bare("healthy")
     why = call.node.status().error or "; ".join(raft.notes)
@@ -63,8 +63,8 @@ async def health(call: ToCall) -> Response:
 
 @route(reads, "raft-status", reply=Bare(RaftStatus))
 async def status(call: ToCall) -> Response:
-    """This node as a raft member."""
-    raft = _raft(call)
+    """Return this node's raft status."""
+    raft = _require_raft(call)
     return bare(
         {
             "RaftBind": raft.bind,
@@ -81,11 +81,11 @@ async def status(call: ToCall) -> Response:
 
 @route(reads, "raft-members", reply=Bare(RaftMembers))
 async def members(call: ToCall) -> Response:
-    """All members as this node sees them, each with the reason why it cannot vote, if there is one."""
-    raft = _raft(call)
+    """List the raft members known to this node. A member that cannot vote is listed with the reason."""
+    raft = _require_raft(call)
     listed = [
-        {"Address": one.address, "IsReached": one.is_reached, "Version": one.version, "Problem": one.problem}
-        for one in raft.members
+        {"Address": row.address, "IsReached": row.is_reached, "Version": row.version, "Problem": row.problem}
+        for row in raft.members
     ]
     return bare(
         {
@@ -103,62 +103,62 @@ async def members(call: ToCall) -> Response:
 
 @route(reads, "raft-follower-health-report/:token/:raft_bind/:raft_advertise", reply=Bare(str))
 async def health_report(call: ToCall) -> Response:
-    """Refused: raft members detect failures of each other by their connections."""
-    _raft(call)
+    """Always return an error, because raft members detect failures through their connections instead."""
+    _require_raft(call)
     return call.error(
-        "Health reports are not used: raft members detect failures of each other by their connections"
+        "Health reports are not used: raft members detect each other's failures through their connections"
     )
 
 
 @route(changes, "raft-add-peer/:addr", reply=Bare(str))
 async def add_peer(call: ToCall) -> Response:
-    """Add a raft member. It votes once it runs and has a copy of the log."""
-    return await _change(call, is_member=True)
+    """Add a raft member. It can vote once it is running and has a copy of the log."""
+    return await _change_membership(call, is_member=True)
 
 
 @route(changes, "raft-remove-peer/:addr", reply=Bare(str))
 async def remove_peer(call: ToCall) -> Response:
     """Remove a raft member."""
-    return await _change(call, is_member=False)
+    return await _change_membership(call, is_member=False)
 
 
-async def _change(call: Call, *, is_member: bool) -> Response:
-    _raft(call)
+async def _change_membership(call: Call, *, is_member: bool) -> Response:
+    _require_raft(call)
     return bare(await call.node.raft_change_member(call.param("addr"), is_member))
 
 
 @route(changes, "raft-yield/:node", reply=Enveloped(None))
 async def yield_to(call: ToCall) -> Response:
-    """Hand the leadership to a member."""
-    raft = _raft(call)
-    member = _member(raft, call.param("node"), call.settings.DefaultRaftPort)
+    """Transfer leadership to a raft member."""
+    raft = _require_raft(call)
+    member = _find_member(raft, call.param("node"), call.settings.DefaultRaftPort)
     await call.node.raft_yield(member)
     return call.ok(f"Asked to yield to {member}")
 
 
 @route(changes, "raft-yield-hint/:hint", reply=Enveloped(str))
 async def yield_to_hint(call: ToCall) -> Response:
-    """Hand the leadership to the first member whose name contains the hint."""
-    raft, hint = _raft(call), call.param("hint")
-    fit = [member for member in raft.peers if hint in member]
-    if not fit:
-        raise BadRequestError(f"No name of a raft member contains {hint}: these are {', '.join(raft.peers)}")
-    if raft.advertise not in fit:
-        await call.node.raft_yield(fit[0])
+    """Transfer leadership to the first raft member whose name contains the hint."""
+    raft, hint = _require_raft(call), call.param("hint")
+    matches = [member for member in raft.peers if hint in member]
+    if not matches:
+        raise BadRequestError(f"No raft member's name contains {hint}; members: {', '.join(raft.peers)}")
+    if raft.advertise not in matches:
+        await call.node.raft_yield(matches[0])
     return call.ok("Asked to yield by hint", hint)
 
 
 @route(here, "raft-snapshot", reply=Bare(str))
 async def snapshot(call: ToCall) -> Response:
-    """Make a snapshot of the log."""
-    _raft(call)
+    """Take a snapshot of the raft log."""
+    _require_raft(call)
     await call.node.raft_snapshot()
     return bare("snapshot created")
 
 
-def _member(raft: MemberStatus, name: str, default_port: int) -> str:
-    """The member with that name, with or without its port. Raises BadRequestError."""
+def _find_member(raft: MemberStatus, name: str, default_port: int) -> str:
+    """Find a raft member by name, with or without its port. Raises BadRequestError if there is no match."""
     for member in raft.peers:
         if member in (name, f"{name}:{default_port}"):
             return member
-    raise BadRequestError(f"{name} is not a raft member: these are {', '.join(raft.peers)}")
+    raise BadRequestError(f"{name} is not a raft member; members: {', '.join(raft.peers)}")

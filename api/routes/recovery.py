@@ -1,4 +1,4 @@
-"""Routes for the analysis, for recoveries on request, and for switching automatic recoveries off."""
+"""Routes for replication analysis, manual recoveries, and enabling or disabling automatic recoveries."""
 
 from __future__ import annotations
 
@@ -31,56 +31,58 @@ __all__ = ["changes", "reads"]
 reads = reading_router()
 changes = changing_router()
 
-_SKIP = {"skipProcesses": Parameter("true: run no hooks")}
-_COMMENT = {"comment": Parameter("why; may not be blank")}
+_SKIP = {"skipProcesses": Parameter("true: do not run hooks")}
+_COMMENT = {"comment": Parameter("reason for the acknowledgement; must not be blank")}
 
-_SWITCH = {
-    "owner": Parameter("who does it; else the caller"),
-    "reason": Parameter("why"),
-    "duration": Parameter("for how long: 30m, 2h, 1d; else until they are enabled"),
+_DISABLE_PARAMS = {
+    "owner": Parameter("person or program responsible; defaults to the caller"),
+    "reason": Parameter("reason for disabling recoveries"),
+    "duration": Parameter("duration, such as 30m, 2h or 1d; by default, until recoveries are enabled again"),
 }
 
-_REPEATED_SECONDS = 60.0
-"""A request repeated within this time gets the result of the first."""
+_RETRY_WINDOW_SECONDS = 60.0
+"""A recovery request that is repeated within this time returns the result of the first request."""
 
 
 @route(reads, "replication-analysis", reply=Enveloped(list_of(ANALYSIS_TYPE)))
 async def replication_analysis(call: ToCall) -> Response:
-    """The analysis of all servers: problems and the state of replication."""
+    """Return the replication analysis of all servers, with their problems and replication state."""
     return call.cached_ok(
         "replication-analysis",
         "Analysis",
-        lambda: [_wire(call, entry) for entry in call.node.analysis],
+        lambda: [_serialize_analysis(call, entry) for entry in call.node.analysis],
     )
 
 
 @route(reads, "replication-analysis/:cluster_name", reply=Enveloped(list_of(ANALYSIS_TYPE)))
 async def replication_analysis_of_cluster(call: ToCall, cluster_name: str) -> Response:
-    """The analysis of the servers of one cluster."""
+    """Return the replication analysis of the servers in one cluster."""
     names = {cluster_name}
     names.update(cluster.name for cluster in call.topology.clusters if cluster.alias == cluster_name)
-    return _analysis(call, f" for {cluster_name}", lambda entry: entry.cluster_details.cluster_name in names)
+    return _analysis_reply(
+        call, f" for {cluster_name}", lambda row: row.cluster_details.cluster_name in names
+    )
 
 
 @route(reads, "replication-analysis/instance/:host/:port", reply=Enveloped(list_of(ANALYSIS_TYPE)))
 async def replication_analysis_of_instance(call: ToCall, host: str, port: str) -> Response:
-    """The analysis of one instance."""
+    """Return the replication analysis of one instance."""
     key = call.key(host, port)
-    return _analysis(call, f" for {key}", lambda entry: entry.analyzed_instance_key == key)
+    return _analysis_reply(call, f" for {key}", lambda entry: entry.analyzed_instance_key == key)
 
 
-def _wire(call: Call, entry: ReplicationAnalysis) -> dict[str, Any]:
+def _serialize_analysis(call: Call, entry: ReplicationAnalysis) -> dict[str, Any]:
     return analysis_to_wire(entry, time.time(), call.topology.instances.get(entry.analyzed_instance_key))
 
 
-def _analysis(call: Call, of_what: str, fits: Callable[[ReplicationAnalysis], bool]) -> Response:
-    entries = [_wire(call, entry) for entry in call.node.analysis if fits(entry)]
-    return call.ok(f"Analysis{of_what}", entries)
+def _analysis_reply(call: Call, suffix: str, matches: Callable[[ReplicationAnalysis], bool]) -> Response:
+    entries = [_serialize_analysis(call, entry) for entry in call.node.analysis if matches(entry)]
+    return call.ok(f"Analysis{suffix}", entries)
 
 
 @route(changes, "recover/:host/:port", reply=Enveloped(Key), query=_SKIP)
 async def recover(call: ToCall, host: str, port: str) -> Response:
-    """Recover from the failure of an instance; returns the promoted one."""
+    """Recover from the failure of an instance, and return the promoted server."""
     return await _recover(call, call.key(host, port), None, skip_hooks=call.query("skipProcesses") == "true")
 
 
@@ -88,7 +90,7 @@ async def recover(call: ToCall, host: str, port: str) -> Response:
 async def recover_to(
     call: ToCall, host: str, port: str, candidate_host: str, candidate_port: str
 ) -> Response:
-    """Recover from the failure of an instance by promoting a certain replica."""
+    """Recover from the failure of an instance by promoting the given replica."""
     candidate = call.key(candidate_host, candidate_port)
     skip_hooks = call.query("skipProcesses") == "true"
     return await _recover(call, call.key(host, port), candidate, skip_hooks=skip_hooks)
@@ -104,21 +106,21 @@ async def recover_lite(call: ToCall, host: str, port: str) -> Response:
 async def recover_lite_to(
     call: ToCall, host: str, port: str, candidate_host: str, candidate_port: str
 ) -> Response:
-    """Recover from the failure of an instance by promoting a certain replica, without running hooks."""
+    """Recover from the failure of an instance by promoting the given replica, without running hooks."""
     candidate = call.key(candidate_host, candidate_port)
     return await _recover(call, call.key(host, port), candidate, skip_hooks=True)
 
 
 @route(changes, "make-master/:host/:port", reply=Enveloped(INSTANCE_TYPE))
 async def make_master(call: ToCall, host: str, port: str) -> Response:
-    """Recover from the failure of a master by promoting this replica of it."""
+    """Promote the given replica to replace its failed master."""
     key = call.key(host, port)
     replica = call.topology.instances.get(key)
     if replica is None or not replica.is_replica:
         raise BadRequestError(f"instance is not a replica: {key}")
     await call.node.recover(replica.master_key, candidate=key, skip_hooks=False, caller=call.owner)
-    now = call.node.topology.instances.get(key, replica)
-    return call.ok(f"Instance {key} now made master", call.wire(now))
+    promoted = call.node.topology.instances.get(key, replica)
+    return call.ok(f"Instance {key} now made master", call.wire(promoted))
 
 
 async def _recover(
@@ -129,9 +131,9 @@ async def _recover(
     except UnknownInstanceError as error:
         return call.error(f"Recovery not attempted: {error}", key_to_wire(key))
     except RefusedError:
-        # orchestrator-client sends each request for a recovery twice, and a caller may have lost the first
-        # reply. The second time nothing is left to repair: that is a success, not an error.
-        done = await _just_recovered(call, key)
+        # orchestrator-client sends every recovery request twice, and a caller may have missed the first
+        # response. The second request finds nothing to recover, which counts as success.
+        done = await _find_recent_recovery(call, key)
         if done is None or candidate not in (None, done.successor_key):
             raise
         message = f"Recovery executed on {key} already, at {done.recovery_end_timestamp}"
@@ -139,27 +141,27 @@ async def _recover(
     return call.ok(f"Recovery executed on {key}", key_to_wire(promoted))
 
 
-async def _just_recovered(call: Call, key: InstanceKey) -> Recovery | None:
+async def _find_recent_recovery(call: Call, key: InstanceKey) -> Recovery | None:
     now = utc_now()
     recoveries = await call.node.store.recoveries.page(RecoveryFilter(instance=key), now=now)
     newest = recoveries[0] if recoveries else None
     if newest is None or not newest.is_successful:
         return None
-    return newest if newest.recovery_end_timestamp >= shifted(now, -_REPEATED_SECONDS) else None
+    return newest if newest.recovery_end_timestamp >= shifted(now, -_RETRY_WINDOW_SECONDS) else None
 
 
-# acknowledging
+# acknowledgements
 
 
 @route(changes, "ack-recovery/cluster/:hint", reply=Enveloped(str), query=_COMMENT)
 async def acknowledge_cluster(call: ToCall, hint: str) -> Response:
-    """Acknowledge the recoveries of a cluster, which unblocks further ones."""
+    """Acknowledge the recoveries of a cluster, which unblocks further recoveries."""
     return await _acknowledge_cluster(call, call.cluster(hint))
 
 
 @route(changes, "ack-recovery/cluster/alias/:alias", reply=Enveloped(str), query=_COMMENT)
 async def acknowledge_cluster_by_alias(call: ToCall, alias: str) -> Response:
-    """Acknowledge the recoveries of a cluster."""
+    """Acknowledge the recoveries of the cluster with this alias."""
     return await _acknowledge_cluster(call, call.cluster_by_alias(alias))
 
 
@@ -173,14 +175,14 @@ async def acknowledge_instance(call: ToCall, host: str, port: str) -> Response:
 
 @route(changes, "ack-recovery/:recovery_id", reply=Enveloped(str), query=_COMMENT)
 async def acknowledge_id(call: ToCall, recovery_id: str) -> Response:
-    """Acknowledge a recovery; an unknown one is not an error."""
+    """Acknowledge a recovery by id. An unknown id is not an error."""
     count = await _acknowledge(call, RecoveryFilter(id=call.number(recovery_id, "a recovery id")))
     return call.ok(f"Acknowledged {count} recoveries", recovery_id)
 
 
 @route(changes, "ack-recovery/uid/:uid", reply=Enveloped(str), query=_COMMENT)
 async def acknowledge_uid(call: ToCall, uid: str) -> Response:
-    """Acknowledge a recovery; an unknown one is not an error."""
+    """Acknowledge a recovery by UID. An unknown UID is not an error."""
     count = await _acknowledge(call, RecoveryFilter(uid=uid))
     return call.ok(f"Acknowledged {count} recoveries", uid)
 
@@ -189,21 +191,21 @@ async def acknowledge_uid(call: ToCall, uid: str) -> Response:
 async def acknowledge_all(call: ToCall) -> Response:
     """Acknowledge all recoveries."""
     count = await _acknowledge(call, RecoveryFilter())
-    return call.ok(f"Acknowledged {count} recoveries", _comment(call))
+    return call.ok(f"Acknowledged {count} recoveries", _required_comment(call))
 
 
 async def _acknowledge_cluster(call: Call, cluster: Cluster) -> Response:
-    """By the id of the cluster if it has one, as each failover changes its name."""
-    which = RecoveryFilter(cluster_id=cluster.id) if cluster.id else RecoveryFilter(cluster_name=cluster.name)
-    count = await _acknowledge(call, which)
+    """Acknowledge a cluster's recoveries by its id if it has one, because each failover changes its name."""
+    scope = RecoveryFilter(cluster_id=cluster.id) if cluster.id else RecoveryFilter(cluster_name=cluster.name)
+    count = await _acknowledge(call, scope)
     return call.ok(f"Acknowledged {count} recoveries of cluster {cluster.name}", cluster.name)
 
 
-async def _acknowledge(call: Call, which: RecoveryFilter) -> int:
-    return await call.node.acknowledge(which, comment=_comment(call), owner=call.owner)
+async def _acknowledge(call: Call, criteria: RecoveryFilter) -> int:
+    return await call.node.acknowledge(criteria, comment=_required_comment(call), owner=call.owner)
 
 
-def _comment(call: Call) -> str:
+def _required_comment(call: Call) -> str:
     comment = call.query("comment").strip()
     if not comment:
         raise BadRequestError("No acknowledge comment given")
@@ -215,7 +217,7 @@ def _comment(call: Call) -> str:
 
 @route(changes, "end-deposal/:host/:port", reply=Enveloped(Key))
 async def end_deposal(call: ToCall, host: str, port: str) -> Response:
-    """Stop making a former master read-only. orchestrator has no such route."""
+    """Stop keeping a former master read-only. orchestrator has no such route."""
     key = call.key(host, port)
     await call.node.end_deposal(key, owner=call.owner)
     return call.ok(f"{key} is no longer deposed", key_to_wire(key))
@@ -223,18 +225,18 @@ async def end_deposal(call: ToCall, host: str, port: str) -> Response:
 
 @route(changes, "follow-promotion/:host/:port/:new_host/:new_port", reply=Enveloped(Key))
 async def follow_promotion(call: ToCall, host: str, port: str, new_host: str, new_port: str) -> Response:
-    """Record a promotion by hand, and depose the old master. orchestrator has no such route."""
+    """Record a manual promotion and depose the old master. orchestrator has no such route."""
     old, new = call.key(host, port), call.key(new_host, new_port)
     await call.node.follow_promotion(old, new)
-    return call.ok(f"{new} is the master in place of {old}", key_to_wire(new))
+    return call.ok(f"{new} has replaced {old} as the master", key_to_wire(new))
 
 
-# switching automatic recoveries off and on
+# enabling and disabling automatic recoveries
 
 
 @route(reads, "automated-recovery-filters", reply=Enveloped(Filters))
 async def automated_recovery_filters(call: ToCall) -> Response:
-    """Which clusters are recovered automatically."""
+    """Return the filters that select which clusters are recovered automatically."""
     names = (
         "RecoverMasterClusterFilters",
         "RecoverIntermediateMasterClusterFilters",
@@ -246,52 +248,52 @@ async def automated_recovery_filters(call: ToCall) -> Response:
 
 @route(reads, "check-global-recoveries", reply=Enveloped(str))
 async def check_global_recoveries(call: ToCall) -> Response:
-    """Whether automatic recoveries are enabled on all clusters."""
+    """Report whether automatic recoveries are enabled globally."""
     state = "enabled" if call.node.global_recoveries_enabled else "disabled"
     return call.ok(f"Global recoveries are {state}", state)
 
 
 @route(changes, "enable-global-recoveries", reply=Enveloped(str))
 async def enable_global_recoveries(call: ToCall) -> Response:
-    """Allow automatic recoveries."""
+    """Enable automatic recoveries globally."""
     await call.node.register(SwitchRecoveriesOn(by=call.by))
     return call.ok("Enabled global recoveries", "enabled")
 
 
-@route(changes, "disable-global-recoveries", reply=Enveloped(str), query=_SWITCH)
+@route(changes, "disable-global-recoveries", reply=Enveloped(str), query=_DISABLE_PARAMS)
 async def disable_global_recoveries(call: ToCall) -> Response:
-    """Forbid automatic recoveries."""
-    await call.node.register(_off(call))
+    """Disable automatic recoveries globally."""
+    await call.node.register(_disable_request(call))
     return call.ok("Disabled global recoveries", "disabled")
 
 
 @route(changes, "enable-recoveries/:hint", reply=Enveloped(str))
 async def enable_recoveries(call: ToCall, hint: str) -> Response:
-    """Allow automatic recoveries of a cluster again. orchestrator has no such route."""
-    cluster = _identified(call, hint)
+    """Re-enable automatic recoveries for a cluster. orchestrator has no such route."""
+    cluster = _registered_cluster(call, hint)
     request = SwitchRecoveriesOn(cluster_id=cluster.id, cluster=cluster.name, by=call.by)
     was_off = await call.node.register(request)
-    text = "Enabled recoveries" if was_off else "Recoveries were enabled already"
-    return call.ok(f"{text} of cluster {cluster.name}", cluster.name)
+    text = "Enabled recoveries" if was_off else "Recoveries were already enabled"
+    return call.ok(f"{text} for cluster {cluster.name}", cluster.name)
 
 
-@route(changes, "disable-recoveries/:hint", reply=Enveloped(str), query=_SWITCH)
+@route(changes, "disable-recoveries/:hint", reply=Enveloped(str), query=_DISABLE_PARAMS)
 async def disable_recoveries(call: ToCall, hint: str) -> Response:
-    """Forbid automatic recoveries of a cluster, whoever its master is. orchestrator has no such route."""
-    cluster = _identified(call, hint)
-    await call.node.register(replace(_off(call), cluster_id=cluster.id, cluster=cluster.name))
-    return call.ok(f"Disabled recoveries of cluster {cluster.name}", cluster.name)
+    """Disable automatic recoveries for a cluster, even across master changes. Not in orchestrator."""
+    cluster = _registered_cluster(call, hint)
+    await call.node.register(replace(_disable_request(call), cluster_id=cluster.id, cluster=cluster.name))
+    return call.ok(f"Disabled recoveries for cluster {cluster.name}", cluster.name)
 
 
-def _identified(call: Call, hint: str) -> Cluster:
+def _registered_cluster(call: Call, hint: str) -> Cluster:
     cluster = call.cluster(hint)
     if not cluster.id:
         raise BadRequestError(f"Cluster {cluster.name} is not registered yet: try again in a few seconds")
     return cluster
 
 
-def _off(call: Call) -> SwitchRecoveriesOff:
-    """With what the query says about it."""
+def _disable_request(call: Call) -> SwitchRecoveriesOff:
+    """Build a request to disable recoveries from the owner, reason and duration query parameters."""
     duration = call.query("duration")
     try:
         seconds = seconds_of(duration) if duration else 0

@@ -1,6 +1,6 @@
-"""Routes of orchestrator that are refused, each with the reason and what to do instead.
+"""Unsupported orchestrator routes. Each returns an error that gives the reason and an alternative.
 
-Without them the reply would be 404, which orchestrator-client takes for a server that is down.
+Without these routes the response would be 404, which orchestrator-client interprets as the server being down.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _PAIR = ":host/:port/:below_host/:below_port"
 _ONE = ":host/:port"
 
 _PSEUDO = "Pseudo-GTID is not supported: use GTID (gtid_mode=ON, or MariaDB's own)"
-_BINLOG_SERVERS = "binlog servers are not supported: replicas replicate from a MySQL or MariaDB server"
+_BINLOG_SERVERS = "binlog servers are not supported: replicate from a MySQL or MariaDB server instead"
 _AGENTS = "Agents not served: host agents are not supported"
 _ALIASES = "reload-cluster-alias is retired: aliases follow DetectClusterAliasQuery and set-cluster-alias"
 
@@ -54,12 +54,12 @@ REFUSED: tuple[tuple[str, tuple[str, ...]], ...] = (
         ),
     ),
 )  # fmt: skip
-"""By reason: the routes that are refused for it."""
+"""The unsupported routes, grouped by their error message."""
 
 _ALWAYS_REFUSED = Reply(None, is_enveloped=True, always_refused=True)
 
 
-def _refusing(text: str) -> Callable[[ToCall], Awaitable[Response]]:
+def _make_refusal_handler(text: str) -> Callable[[ToCall], Awaitable[Response]]:
     async def refuse(call: ToCall) -> Response:
         return call.error(text)
 
@@ -68,4 +68,4 @@ def _refusing(text: str) -> Callable[[ToCall], Awaitable[Response]]:
 
 
 for _text, _paths in REFUSED:
-    route(changes, *_paths, reply=_ALWAYS_REFUSED)(_refusing(_text))
+    route(changes, *_paths, reply=_ALWAYS_REFUSED)(_make_refusal_handler(_text))

@@ -1,7 +1,7 @@
-"""Routes that register something about a server, a host or a cluster.
+"""Routes that register downtimes, maintenance, promotion rules, names and host attributes.
 
-A registration for a server that is not known takes effect when the server is discovered. orchestrator-client
-ends some texts with an encoded newline, so texts lose their surrounding blanks.
+A registration for an unknown server takes effect when the server is discovered. Surrounding whitespace is
+stripped from text parameters, because orchestrator-client appends an encoded newline to some of them.
 """
 
 from __future__ import annotations
@@ -42,14 +42,14 @@ reads = reading_router()
 changes = changing_router(audits=False)
 here = changing_router(here=True, audits=False)
 
-_WHO = {"owner": Parameter("who does it; else the caller"), "reason": Parameter("why")}
-"""Texts that may contain what no part of a path can: / # and ?."""
-_LASTING = {**_WHO, "duration": Parameter("for how long: 30m, 2h, 1d; else ten minutes")}
+_OWNER = {"owner": Parameter("defaults to the caller"), "reason": Parameter("reason for the change")}
+"""Unlike path segments, these query parameters may contain /, # and ?."""
+_DOWNTIME = {**_OWNER, "duration": Parameter("such as 30m, 2h or 1d; defaults to ten minutes")}
 _PROMOTION_RULES = ("prefer", "neutral", "prefer_not", "must_not")
 
 
-def _given(call: Call, name: str) -> str:
-    """In the path or in the query."""
+def _argument(call: Call, name: str) -> str:
+    """Return a parameter from the path or the query string, without surrounding whitespace."""
     return (call.param(name) or call.query(name)).strip()
 
 
@@ -62,11 +62,11 @@ def _given(call: Call, name: str) -> str:
     "begin-downtime/:host/:port/:owner/:reason",
     "begin-downtime/:host/:port/:owner/:reason/:duration",
     reply=Enveloped(Key),
-    query=_LASTING,
+    query=_DOWNTIME,
 )
 async def begin_downtime(call: ToCall, host: str, port: str) -> Response:
-    """Exclude an instance from problems and recoveries for some time."""
-    key, owner, reason, duration = call.key(host, port), *(_given(call, name) for name in _LASTING)
+    """Downtime an instance, which temporarily excludes it from problem reports and recoveries."""
+    key, owner, reason, duration = call.key(host, port), *(_argument(call, name) for name in _DOWNTIME)
     try:
         seconds = seconds_of(duration) if duration else 0
     except InvalidDurationError as error:
@@ -79,7 +79,7 @@ async def begin_downtime(call: ToCall, host: str, port: str) -> Response:
 
 @route(changes, "end-downtime/:host/:port", reply=Enveloped(Key))
 async def end_downtime(call: ToCall, host: str, port: str) -> Response:
-    """End a downtime."""
+    """End the downtime of an instance."""
     key = call.key(host, port)
     await call.node.register(EndDowntime(key=key, by=call.by))
     return call.ok(f"Downtime ended: {key}", key_to_wire(key))
@@ -93,22 +93,22 @@ async def end_downtime(call: ToCall, host: str, port: str) -> Response:
     "begin-maintenance/:host/:port",
     "begin-maintenance/:host/:port/:owner/:reason",
     reply=Enveloped(Key),
-    query=_WHO,
+    query=_OWNER,
 )
 async def begin_maintenance(call: ToCall, host: str, port: str) -> Response:
-    """Announce maintenance of an instance, for ten minutes."""
-    key, owner, reason = call.key(host, port), *(_given(call, name) for name in _WHO)
+    """Put an instance into maintenance for ten minutes."""
+    key, owner, reason = call.key(host, port), *(_argument(call, name) for name in _OWNER)
     number = await call.node.register(
         BeginMaintenance(key=key, owner=owner or call.owner, reason=reason, by=call.by)
     )
     if not number:
-        return call.error(f"Cannot begin maintenance for instance: {key}: it is in maintenance already", 0)
+        return call.error(f"Cannot begin maintenance for instance: {key}: it is already in maintenance", 0)
     return call.ok(f"Maintenance begun: {key}", key_to_wire(key))
 
 
 @route(changes, "end-maintenance/:host/:port", reply=Enveloped(Key))
 async def end_maintenance(call: ToCall, host: str, port: str) -> Response:
-    """End a maintenance."""
+    """Take an instance out of maintenance."""
     key = call.key(host, port)
     await call.node.register(EndMaintenance(key=key, by=call.by))
     return call.ok(f"Maintenance ended: {key}", key_to_wire(key))
@@ -116,7 +116,7 @@ async def end_maintenance(call: ToCall, host: str, port: str) -> Response:
 
 @route(changes, "end-maintenance/:maintenance_key", reply=Enveloped(int))
 async def end_maintenance_numbered(call: ToCall, maintenance_key: str) -> Response:
-    """End a maintenance by its number."""
+    """End a maintenance period by its id."""
     number = call.number(maintenance_key, "a maintenance key")
     await call.node.register(EndMaintenanceNumbered(number=number, by=call.by))
     return call.ok(f"Maintenance ended: {number}", number)
@@ -124,18 +124,18 @@ async def end_maintenance_numbered(call: ToCall, maintenance_key: str) -> Respon
 
 @route(reads, "in-maintenance/:host/:port", reply=Enveloped(str))
 async def in_maintenance(call: ToCall, host: str, port: str) -> Response:
-    """Whether an instance is in maintenance: the message is ``true`` or ``false``."""
+    """Report whether an instance is in maintenance. The message is ``true`` or ``false``."""
     key = call.key(host, port)
-    lasting = await call.node.store.registrations.maintenances(utc_now())
-    is_in = any(one.key == key for one in lasting)
-    return call.ok("true" if is_in else "false", str(key) if is_in else "")
+    entries = await call.node.store.registrations.maintenances(utc_now())
+    is_active = any(entry.key == key for entry in entries)
+    return call.ok("true" if is_active else "false", str(key) if is_active else "")
 
 
 @route(reads, "maintenance", reply=Bare(list[Maintenance]))
 async def maintenance(call: ToCall) -> Response:
-    """All instances in maintenance."""
-    lasting = await call.node.store.registrations.maintenances(utc_now())
-    return bare([maintenance_to_wire(one) for one in lasting])
+    """List all instances that are in maintenance."""
+    entries = await call.node.store.registrations.maintenances(utc_now())
+    return bare([maintenance_to_wire(entry) for entry in entries])
 
 
 # promotion rules
@@ -158,10 +158,10 @@ async def register_candidate(call: ToCall, host: str, port: str, rule: str) -> R
 
 @route(here, "bulk-promotion-rules", reply=Bare(list[CandidateDatabaseInstance]))
 async def bulk_promotion_rules(call: ToCall) -> Response:
-    """All promotion rules: registered ones, and those from `DetectPromotionRuleQuery`."""
+    """List all promotion rules, both registered and detected by `DetectPromotionRuleQuery`."""
     registered = await call.node.store.registrations.candidates(utc_now())
-    lasting = call.settings.CandidateInstanceExpireMinutes * 60.0
-    detected = detected_rules(call.topology.instances.values(), lasting)
+    expiry_seconds = call.settings.CandidateInstanceExpireMinutes * 60.0
+    detected = detected_rules(call.topology.instances.values(), expiry_seconds)
     rules = {rule.key: rule for rule in (*registered, *detected)}
     return bare([candidate_to_wire(rules[key]) for key in sorted(rules)])
 
@@ -173,10 +173,10 @@ async def bulk_promotion_rules(call: ToCall) -> Response:
     changes,
     "set-cluster-alias/:cluster_name",
     reply=Enveloped(None),
-    query={"alias": Parameter("the alias; empty: removes it")},
+    query={"alias": Parameter("the new alias; an empty value removes the alias")},
 )
 async def set_cluster_alias(call: ToCall, cluster_name: str) -> Response:
-    """Give a cluster an alias."""
+    """Set the alias of a cluster."""
     cluster, alias = call.topology.cluster_by_name(cluster_name), call.query("alias")
     if cluster is None:
         raise BadRequestError(f"No cluster has the name {cluster_name}")
@@ -192,7 +192,7 @@ async def set_cluster_alias(call: ToCall, cluster_name: str) -> Response:
 
 @route(changes, "register-hostname-unresolve/:host/:port/:virtual_name", reply=Enveloped(Key))
 async def register_unresolve(call: ToCall, host: str, port: str, virtual_name: str) -> Response:
-    """Set the name by which replicas connect to a host; warns if it does not lead to the instance."""
+    """Set the name that replicas use to connect to a host. Warn if it does not point to the instance."""
     key, virtual_name = call.key(host, port), virtual_name.strip()
     timeout = float(call.settings.MySQLConnectTimeoutSeconds)
     name = InstanceKey(virtual_name, key.port)
@@ -201,21 +201,21 @@ async def register_unresolve(call: ToCall, host: str, port: str, virtual_name: s
     message = f"Hostname unresolve registered: {key.hostname} -> {virtual_name}"
     if warning:
         message += (
-            f"; warning: {warning}. Replicas do not get this name until it does; to remove it: "
-            f"orchestray -c deregister-hostname-unresolve -i {key}"
+            f"; warning: {warning}. Replicas will not use this name until it points to the server; "
+            f"to remove it: orchestray -c deregister-hostname-unresolve -i {key}"
         )
     return call.ok(message, key_to_wire(key))
 
 
 @route(changes, "deregister-hostname-unresolve/:host/:port", reply=Enveloped(Key))
 async def deregister_unresolve(call: ToCall, host: str, port: str) -> Response:
-    """Have replicas connect to a host by its own name again."""
+    """Make replicas connect to a host by its own name again."""
     key = call.key(host, port)
     await call.node.register(DeregisterUnresolve(key=key, by=call.by))
     return call.ok(f"Hostname unresolve deregistered: {key.hostname}", key_to_wire(key))
 
 
-# attributes of hosts
+# host attributes
 
 
 @route(changes, "host-attribute/:host/:attribute/:value", reply=Bare(Literal[True]))
@@ -229,10 +229,10 @@ async def put_attribute(call: ToCall, host: str, attribute: str, value: str) -> 
     reads,
     "host-attribute/attr/:attribute",
     reply=Bare(list[HostAttributes]),
-    query={"valueMatch": Parameter("a text that must be in the value")},
+    query={"valueMatch": Parameter("substring that the value must contain")},
 )
 async def attributes_named(call: ToCall, attribute: str) -> Response:
-    """Hosts that have an attribute, with its values."""
+    """List the hosts that have an attribute, with its values."""
     wanted = call.query("valueMatch")
-    found = await call.node.store.attributes.named(attribute.strip())
-    return bare([attribute_to_wire(one) for one in found if wanted in one.value])
+    entries = await call.node.store.attributes.named(attribute.strip())
+    return bare([attribute_to_wire(entry) for entry in entries if wanted in entry.value])

@@ -1,6 +1,6 @@
-"""Registration of routes: for reads, for changes, and for changes that the acting node carries out.
+"""Registers routes for reads, for changes on the local node, and for changes that run on the leader.
 
-Path parameters are written ``:name`` and passed to the handler as texts.
+Path parameters are written as ``:name`` and are passed to the handler as strings.
 """
 
 from __future__ import annotations
@@ -34,37 +34,37 @@ _AUDITED_CHARACTERS = 1000
 
 
 class _SegmentConvertor(StringConvertor):
-    """One or more characters other than ``/``, ``#`` and ``?``, in the decoded path, as in orchestrator."""
+    """Matches a decoded path segment as orchestrator does: one or more characters other than ``/#?``."""
 
     regex = "[^/#?]+"
 
 
 register_url_convertor("segment", _SegmentConvertor())
-_WHOLE = frozenset({"path"})
-"""Parameters that are the rest of the path, with its slashes."""
+_REST_OF_PATH = frozenset({"path"})
+"""Parameters that match the rest of the path, including slashes."""
 
 
-def _converted(found: re.Match[str]) -> str:
-    return f"{{{found[1]}:{'path' if found[1] in _WHOLE else 'segment'}}}"
+def _to_starlette_parameter(match: re.Match[str]) -> str:
+    return f"{{{match[1]}:{'path' if match[1] in _REST_OF_PATH else 'segment'}}}"
 
 
-async def _may_change(call: ToCall) -> None:
+async def _authorize_change(call: ToCall) -> None:
     reason = call.why_not_change()
     if reason:
         raise UnauthorizedError(reason)
-    if call.caller.front:  # that node has counted it
+    if call.caller.front:  # the forwarding node has already counted this request
         return
     if call.request.method != "POST" and not call.settings.AllowChangesByGet:
-        raise UnauthorizedError("Unauthorized: changes are accepted by POST alone (AllowChangesByGet)")
+        raise UnauthorizedError("Unauthorized: changes require a POST request (AllowChangesByGet)")
     if call.api.change_rate.is_exceeded(call.by, call.settings.ChangesPerMinute):
         raise TooManyChangesError(
-            f"Nothing was done: more than {call.settings.ChangesPerMinute} changes a minute by {call.by} "
-            "(ChangesPerMinute)"
+            f"Nothing was done: {call.by} exceeded the limit of {call.settings.ChangesPerMinute} changes per "
+            "minute (ChangesPerMinute)"
         )
 
 
-async def _audit(call: ToCall) -> None:
-    """Before the change, after which this node may not act any more. A store that fails holds up nothing."""
+async def _audit_request(call: ToCall) -> None:
+    """Audit a change before it runs, as it may end this node's leadership. Store errors do not block it."""
     request, description = call.request, DESCRIPTIONS.get(call.request.scope["endpoint"])
     declared = description.query if description is not None else {}
     query = {name: value for name, value in request.query_params.items() if name in declared}
@@ -80,18 +80,18 @@ async def _audit(call: ToCall) -> None:
 
 
 class _ForwardedRoute(APIRoute):
-    """A route that the acting node carries out: others forward the request."""
+    """A route that runs on the leader. Other nodes forward the request."""
 
     def get_route_handler(self) -> Callable[[Request], Coroutine[Any, Any, Response]]:
-        here = super().get_route_handler()
+        local_handler = super().get_route_handler()
 
         async def handler(request: Request) -> Response:
             call = Call(request)
             if call.node.status().is_leader:
-                return await here(request)
-            await _may_change(call)
+                return await local_handler(request)
+            await _authorize_change(call)
             if await wins_election(call.node):
-                return await here(request)
+                return await local_handler(request)
             return await forward_change(request, call.node, call.api.url_prefix)
 
         return handler
@@ -102,13 +102,13 @@ def reading_router() -> APIRouter:
 
 
 def changing_router(*, here: bool = False, audits: bool = True) -> APIRouter:
-    """Refuses callers without permission to change anything, before the handler is called.
+    """Create a router that rejects callers without write permission before the handler runs.
 
-    A node that does not act forwards the request to the acting one, unless the routes are about the node
-    itself (``here``). Without ``audits`` the handlers write the audit themselves, or only read.
+    Requests are forwarded to the leader unless ``here`` is set, for routes that concern the local node. Turn
+    ``audits`` off for handlers that write their own audit entries or only read.
     """
     kind = APIRoute if here else _ForwardedRoute
-    checks = (_may_change, _audit) if audits else (_may_change,)
+    checks = (_authorize_change, _audit_request) if audits else (_authorize_change,)
     return APIRouter(dependencies=[Depends(check) for check in checks], route_class=kind)
 
 
@@ -118,13 +118,13 @@ Handler = TypeVar("Handler", bound=Callable[..., Awaitable[Response]])
 def route(
     router: APIRouter, *paths: str, reply: Reply | None = None, query: Mapping[str, Parameter] | None = None
 ) -> Callable[[Handler], Handler]:
-    """Serve the handler under each path, to ``GET`` and ``HEAD``; a change to ``POST`` too.
+    """Register a handler under each path for ``GET`` and ``HEAD``, and also ``POST`` if it makes changes.
 
-    ``reply`` and ``query`` describe its reply and the parameters of its query. Without ``reply`` the route is
-    not part of the API.
+    ``reply`` and ``query`` describe the response and the query parameters. A route without ``reply`` is not
+    part of the documented API.
     """
 
-    def serve(handler: Handler) -> Handler:
+    def register(handler: Handler) -> Handler:
         if reply is not None:
             DESCRIPTIONS[handler] = Description(
                 reply,
@@ -134,12 +134,12 @@ def route(
             )
         for path in paths:
             router.add_api_route(
-                "/" + _PARAMETER.sub(_converted, path),
+                "/" + _PARAMETER.sub(_to_starlette_parameter, path),
                 handler,
                 methods=["GET", "HEAD", "POST"] if router.dependencies else ["GET", "HEAD"],
                 response_model=None,
-                include_in_schema=False,  # in FastAPI's schema; see api.routes.openapi
+                include_in_schema=False,  # api.routes.openapi replaces FastAPI's schema
             )
         return handler
 
-    return serve
+    return register

@@ -1,4 +1,4 @@
-"""Routes about what replication allows, between two servers or on one. They change nothing."""
+"""Read-only routes for replication checks: compatibility, errant transactions and restart statements."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ here = changing_router(here=True, audits=False)
 async def can_replicate_from(
     call: ToCall, host: str, port: str, below_host: str, below_port: str
 ) -> Response:
-    """Whether an instance can replicate from another: the message is ``true``, or an error has the reason."""
-    _, source = _pair(call, host, port, below_host, below_port)
+    """Check whether an instance can replicate from another. Returns ``true``, or an error with the reason."""
+    _, source = _check_pair(call, host, port, below_host, below_port)
     return call.ok("true", key_to_wire(source.key))
 
 
@@ -34,19 +34,21 @@ async def can_replicate_from(
 async def can_replicate_from_by_gtid(
     call: ToCall, host: str, port: str, below_host: str, below_port: str
 ) -> Response:
-    """Whether an instance can replicate from another by GTID: the message is ``true`` or ``false``.
+    """Check whether an instance can replicate from another using GTID. The message is ``true`` or ``false``.
 
-    For a master, or if a rule forbids it, the reply is an error.
+    Returns an error if the instance is a master or the two servers are incompatible.
     """
-    replica, source = _pair(call, host, port, below_host, below_port)
+    replica, source = _check_pair(call, host, port, below_host, below_port)
     if not replica.is_replica:  # as in orchestrator: a master does not use GTID to replicate
         raise BadRequestError(f"Instances {replica.key}, {source.key} not GTID compatible or not using GTID")
     return call.ok("false" if why_not_replicate_by_gtid(replica, source) else "true", key_to_wire(source.key))
 
 
-def _pair(call: Call, host: str, port: str, below_host: str, below_port: str) -> tuple[Instance, Instance]:
-    """Both instances. Raises BadRequestError if one is unknown, or with the rule that forbids it."""
-    replica, source = _known(call, call.key(host, port)), _known(call, call.key(below_host, below_port))
+def _check_pair(
+    call: Call, host: str, port: str, below_host: str, below_port: str
+) -> tuple[Instance, Instance]:
+    """Return the replica and source. Raises BadRequestError if either is unknown or they are incompatible."""
+    replica, source = (_lookup(call, call.key(host, port)), _lookup(call, call.key(below_host, below_port)))
     settings = call.settings
     policy = ReplicationPolicy(
         verify_filters=settings.VerifyReplicationFilters,
@@ -59,17 +61,17 @@ def _pair(call: Call, host: str, port: str, below_host: str, below_port: str) ->
     return replica, source
 
 
-def _known(call: Call, key: InstanceKey) -> Instance:
-    found = call.topology.instances.get(key)
-    if found is None:
+def _lookup(call: Call, key: InstanceKey) -> Instance:
+    instance = call.topology.instances.get(key)
+    if instance is None:
         raise BadRequestError(f"Cannot read instance: {key}")
-    return found
+    return instance
 
 
 @route(reads, "locate-gtid-errant/:host/:port", reply=Enveloped(list[str]))
 async def locate_errant(call: ToCall, host: str, port: str) -> Response:
-    """Names of the binary logs that contain an instance's errant transactions, read from the server."""
-    key = _known(call, call.key(host, port)).key
+    """Query an instance for the names of the binary logs that contain its errant transactions."""
+    key = _lookup(call, call.key(host, port)).key
     return call.ok("located errant GTID", list(await call.node.locate_errant(key)))
 
 
@@ -78,14 +80,14 @@ async def locate_errant(call: ToCall, host: str, port: str) -> Response:
     "restart-replica-statements/:host/:port",
     "restart-slave-statements/:host/:port",
     reply=Enveloped(list[str]),
-    query={"q": Parameter("statement to be run while replication is stopped")},
+    query={"q": Parameter("statement to run while replication is stopped")},
 )
 async def restart_statements(call: ToCall, host: str, port: str) -> Response:
-    """The statements that stop the running replication threads, run ``q``, and start them again.
+    """Return the statements that stop the running replication threads, run ``q``, and restart the threads.
 
-    They are not executed.
+    The statements are not executed.
     """
-    instance = _known(call, call.key(host, port))
+    instance = _lookup(call, call.key(host, port))
     if not instance.is_replica:
         raise BadRequestError(f"instance is not a replica: {instance.key}")
     dialect, stop, start = dialect_for(instance.version), [], []
@@ -102,4 +104,4 @@ async def restart_statements(call: ToCall, host: str, port: str) -> Response:
         start.insert(0, dialect.start_applier)
     statement = call.query("q").strip().rstrip(";").rstrip()
     statements = [*stop, *([statement] if statement else []), *start]
-    return call.ok(f"statements for: {instance.key}", [f"{one};" for one in statements])
+    return call.ok(f"statements for: {instance.key}", [f"{sql};" for sql in statements])

@@ -1,4 +1,4 @@
-"""``GET /api/v2/stream``: server-sent events while the page is open. orchestrator has no such route."""
+"""``GET /api/v2/stream`` sends server-sent events to the web UI. orchestrator has no such route."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from api.routes.routing import reading_router, route
 __all__ = ["reads"]
 
 reads = reading_router()
-"""Not in the description of the API, whose replies end."""
+"""This router is left out of the OpenAPI document, which covers only finite responses."""
 
-_HEADERS = {"cache-control": "no-store", "x-accel-buffering": "no"}  # the second is for nginx
+_HEADERS = {"cache-control": "no-store", "x-accel-buffering": "no"}  # stop nginx from buffering
 
 
 @route(reads, "v2/stream")
 async def stream(call: ToCall) -> Response:
-    """How things stand, each second; clusters, servers of ``cluster``, recoveries, events as they change."""
+    """Stream the status every second, plus events and changes to clusters, recoveries and watched servers."""
     if call.api.broadcast.is_full:
-        return plain("Too many pages are open: close some\n", 503)
+        return plain("Too many pages are open: close some browser tabs and try again\n", 503)
     if call.request.method == "HEAD":
         return Response(headers=_HEADERS, media_type="text/event-stream")
     hint = call.query("cluster")

@@ -1,7 +1,7 @@
-"""Routes about tags of servers.
+"""Routes for server tags.
 
-Setting and removing them needs permission to change something, unlike in orchestrator. ``untag-all`` also
-works with the tag in its path, which fails in orchestrator.
+Unlike in orchestrator, setting and removing tags requires write permission, and ``untag-all`` also accepts
+the tag in its path.
 """
 
 from __future__ import annotations
@@ -26,19 +26,19 @@ __all__ = ["changes", "reads"]
 reads = reading_router()
 changes = changing_router(audits=False)
 
-_TAG = {"tag": Parameter("name or name=value, where the path has none")}
+_TAG = {"tag": Parameter("name or name=value, if the tag is not in the path")}
 
 
 @route(reads, "tags/:host/:port", reply=Bare(list[str]))
 async def tags(call: ToCall, host: str, port: str) -> Response:
-    """Tags of an instance, as name=value, by name."""
+    """List the tags of an instance as name=value, sorted by name."""
     return bare([tag_to_wire(tag) for tag in await call.node.store.tags.tags(call.key(host, port))])
 
 
 @route(reads, "tag-value/:host/:port", "tag-value/:host/:port/:tag_name", reply=Bare(str), query=_TAG)
 async def tag_value(call: ToCall, host: str, port: str) -> Response:
-    """The value of one tag of an instance."""
-    key, name = call.key(host, port), _term(call).name
+    """Return the value of one tag of an instance."""
+    key, name = call.key(host, port), _parse_tag(call).name
     for tag in await call.node.store.tags.tags(key):
         if tag.name == name:
             return bare(tag.value)
@@ -49,10 +49,10 @@ async def tag_value(call: ToCall, host: str, port: str) -> Response:
     reads,
     "tagged",
     reply=Bare(list[Key]),
-    query={"tag": Parameter("expressions with commas between them: a, a=b, ~a, ~a=b")},
+    query={"tag": Parameter("comma-separated expressions: a, a=b, ~a, ~a=b")},
 )
 async def tagged(call: ToCall) -> Response:
-    """Instances by their tags."""
+    """List the instances that match a tag expression."""
     try:
         terms = parse_expression(call.query("tag"))
     except InvalidTagError as error:
@@ -62,17 +62,17 @@ async def tagged(call: ToCall) -> Response:
 
 @route(reads, "topology-tags/:hint", reply=Enveloped(str))
 async def topology_with_tags(call: ToCall, hint: str) -> Response:
-    """A cluster as a tree in text, with the tags of each instance."""
-    return await _with_tags(call, call.cluster(hint))
+    """Show a cluster as a text tree, with the tags of each instance."""
+    return await _tagged_topology_reply(call, call.cluster(hint))
 
 
 @route(reads, "topology-tags/:host/:port", reply=Enveloped(str))
 async def topology_of_instance_with_tags(call: ToCall, host: str, port: str) -> Response:
-    """The cluster of an instance as a tree in text, with tags."""
-    return await _with_tags(call, call.cluster_of(host, port))
+    """Show an instance's cluster as a text tree, with the tags of each instance."""
+    return await _tagged_topology_reply(call, call.cluster_of(host, port))
 
 
-async def _with_tags(call: Call, cluster: Cluster) -> Response:
+async def _tagged_topology_reply(call: Call, cluster: Cluster) -> Response:
     lag_seconds = call.settings.ReasonableMaintenanceReplicationLagSeconds
     policy = RenderPolicy(reasonable_maintenance_replication_lag_seconds=lag_seconds)
     tags: dict[InstanceKey, list[tuple[str, str]]] = {}
@@ -84,8 +84,8 @@ async def _with_tags(call: Call, cluster: Cluster) -> Response:
 
 @route(changes, "tag/:host/:port", "tag/:host/:port/:tag_name/:tag_value", reply=Enveloped(Key), query=_TAG)
 async def tag(call: ToCall, host: str, port: str) -> Response:
-    """Set a tag of an instance."""
-    key, term = call.key(host, port), _term(call)
+    """Set a tag on an instance."""
+    key, term = call.key(host, port), _parse_tag(call)
     if term.negated:
         raise BadRequestError(f"A tag cannot begin with ~ or !: {term.name}")
     await call.node.register(PutTag(key=key, name=term.name, value=term.value or "", by=call.by))
@@ -94,25 +94,25 @@ async def tag(call: ToCall, host: str, port: str) -> Response:
 
 @route(changes, "untag/:host/:port", "untag/:host/:port/:tag_name", reply=Enveloped(list[Key]), query=_TAG)
 async def untag(call: ToCall, host: str, port: str) -> Response:
-    """Remove a tag from an instance; returns the instances that had it."""
-    return await _untag(call, _term(call), call.key(host, port))
+    """Remove a tag from an instance, and return the instances that had the tag."""
+    return await _untag(call, _parse_tag(call), call.key(host, port))
 
 
 @route(changes, "untag-all", "untag-all/:tag_name/:tag_value", reply=Enveloped(list[Key]), query=_TAG)
 async def untag_all(call: ToCall) -> Response:
-    """Remove a tag with a certain value from all instances."""
-    return await _untag(call, _term(call), NO_KEY)
+    """Remove a tag with the given value from all instances."""
+    return await _untag(call, _parse_tag(call), NO_KEY)
 
 
 async def _untag(call: Call, term: TagTerm, key: InstanceKey) -> Response:
     removed = await call.node.register(RemoveTag(term=term, key=key, by=call.by))
     return call.ok(
-        f"{term.name} removed from {len(removed)} instances", [key_to_wire(one) for one in removed]
+        f"{term.name} removed from {len(removed)} instances", [key_to_wire(untagged) for untagged in removed]
     )
 
 
-def _term(call: Call) -> TagTerm:
-    """``?tag=name[=value]``, or the name and value of the path. Raises BadRequestError."""
+def _parse_tag(call: Call) -> TagTerm:
+    """Parse the tag from the path or from ``?tag=name[=value]``. Raises BadRequestError if it is invalid."""
     name, value = call.param("tag_name"), call.param("tag_value")
     if "=" in name:
         raise BadRequestError(f"The name of a tag cannot contain =: {name}")

@@ -1,4 +1,4 @@
-"""The web page: its files, the page itself at the address of each view, and the addresses of the old page."""
+"""Routes for the web UI: static files, the page for each view, and redirects from orchestrator's URLs."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ async def home(call: ToCall) -> Response:
 
 @route(reads, "web/clusters")
 async def clusters(call: ToCall) -> Response:
-    """The page; for programs that do not ask for HTML, such as curl, a list."""
+    """Serve the web UI, or a plain-text cluster list to clients that do not request HTML, such as curl."""
     if "text/html" in call.request.headers.get("accept", ""):
-        return _page(call)
+        return _serve_index(call)
     lines = [
         f"{cluster.name}  {cluster.alias}  {len(cluster.instance_keys)} instances"
         for cluster in call.topology.clusters
@@ -36,36 +36,36 @@ async def clusters(call: ToCall) -> Response:
 
 @route(reads, "web/:path")
 async def view(call: ToCall) -> Response:
-    """A file, an address of orchestrator's page, or the page itself, which shows the view of its address."""
+    """Serve a static file, redirect an orchestrator URL, or serve the page, which selects its view by URL."""
     path = call.param("path")
-    found = call.api.files.reply(path, call.request.headers)
-    if found is not None:
-        return found
-    there = present_address(path)
-    if there.startswith(RECOVERY_BY_ID):
-        there = await _recovery_with_id(call, there.removeprefix(RECOVERY_BY_ID))
-    if there:
-        return _redirect(call, there)
-    return not_found() if _names_a_file(path) else _page(call)
+    file_reply = call.api.files.reply(path, call.request.headers)
+    if file_reply is not None:
+        return file_reply
+    target = present_address(path)
+    if target.startswith(RECOVERY_BY_ID):
+        target = await _recovery_url(call, target.removeprefix(RECOVERY_BY_ID))
+    if target:
+        return _redirect(call, target)
+    return not_found() if _is_static_file_path(path) else _serve_index(call)
 
 
-async def _recovery_with_id(call: Call, text: str) -> str:
+async def _recovery_url(call: Call, text: str) -> str:
     try:
-        which = RecoveryFilter(id=call.number(text, "an id"))
-        found = await call.node.store.recoveries.page(which, now=utc_now())
+        criteria = RecoveryFilter(id=call.number(text, "an id"))
+        matches = await call.node.store.recoveries.page(criteria, now=utc_now())
     except (BadRequestError, StoreError):
         return "recoveries"
-    return f"recovery/{found[0].uid}" if found else "recoveries"
+    return f"recovery/{matches[0].uid}" if matches else "recoveries"
 
 
-def _names_a_file(path: str) -> bool:
-    """Of the page, but there is none: an error, and not a view."""
+def _is_static_file_path(path: str) -> bool:
+    """Return whether the path looks like a static file, which gets a 404 instead of the page if missing."""
     return path.endswith((".js", ".mjs", ".css", ".svg", ".png", ".map", ".ico"))
 
 
-def _page(call: Call) -> Response:
+def _serve_index(call: Call) -> Response:
     page = call.api.files.reply("index.html", call.request.headers)
-    return page if page is not None else plain("The files of the web page are missing: install again\n", 500)
+    return page if page is not None else plain("The web UI files are missing: reinstall orchestray\n", 500)
 
 
 def _redirect(call: Call, path: str) -> Response:
