@@ -1,12 +1,12 @@
-"""The processes of a node: thin Ray shells around ``services``.
+"""The processes of a node: thin Ray actors that wrap ``services``.
 
-    topology/    knows all servers, finds problems, supervises the node
-    leader/      takes part in the election, recovers masters
+    topology/    tracks all servers, detects problems, supervises the node
+    leader/      takes part in leader election, runs failovers
     gateway/     serves the HTTP API
     probe.py     polls servers
-    clients.py   every call between actors, with its time-out
+    clients.py   declares every call between actors, with its timeout
     node.py      starts, adopts and stops the actors of a node
 
-The only code that imports Ray, and the only place of ``.remote(``. An actor's constructor does no I/O
-and never raises: an exception in it during a restart would end the actor for good.
+Only this package imports Ray or calls ``.remote(``. An actor's constructor must not do I/O or raise,
+because an exception during a restart would kill the actor permanently.
 """

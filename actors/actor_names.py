@@ -1,4 +1,4 @@
-"""Names and options of the actors. All live in the Ray namespace ``orchestray``."""
+"""Names and Ray options of the actors. All actors are in the Ray namespace ``orchestray``."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ NAMESPACE = "orchestray"
 TOPOLOGY = "topology"
 LEADER = "leader"
 GATEWAY = "gateway:head"
-LEASE_GROUP = "lease"  # the gateway's concurrency group for news of the election
+LEASE_GROUP = "lease"  # the gateway's concurrency group for election updates
 LOCKS = LEADER_LOCK, TOPOLOGY_LOCK, GATEWAY_LOCK = "leader.lock", "topology.lock", "gateway.lock"
-"""Files in the node's directory: the process that holds the lock is the actor."""
+"""Lock files in the node directory. Each is held by the process that runs the corresponding actor."""
 
 
 def head_options(name: str) -> dict[str, Any]:
-    """A singleton of the head: restarted by Ray for ever, on whichever host is the head."""
+    """Return the options for a singleton actor on the Ray head node, which Ray restarts indefinitely."""
     return {
         "name": name,
         "namespace": NAMESPACE,
@@ -45,7 +45,7 @@ def head_options(name: str) -> dict[str, Any]:
     }
 
 
-def _elsewhere(name: str, node_id: str, *, soft: bool) -> dict[str, Any]:
+def _options_for_node(name: str, node_id: str, *, soft: bool) -> dict[str, Any]:
     options = head_options(name)
     del options["resources"]
     if node_id:
@@ -56,18 +56,18 @@ def _elsewhere(name: str, node_id: str, *, soft: bool) -> dict[str, Any]:
 
 
 def probe_options(name: str, node_id: str = "") -> dict[str, Any]:
-    """A probe runs on that Ray node, and anywhere else when that is gone: Ray moves it."""
-    return _elsewhere(name, node_id, soft=True)
+    """Return the options for a probe on the given Ray node. Ray moves the probe if that node is lost."""
+    return _options_for_node(name, node_id, soft=True)
 
 
 def gateway_name(address: str) -> str:
-    """Of the gateway of a worker node; that of the head is GATEWAY."""
+    """Return the name of a worker node's gateway. The head node's gateway is named `GATEWAY`."""
     return f"gateway:{address}"
 
 
 def gateway_options(name: str, node_id: str = "") -> dict[str, Any]:
-    """A gateway runs on its own Ray node and ends with it; without ``node_id``, on the head."""
-    options = _elsewhere(name, node_id, soft=False) if node_id else head_options(name)
+    """Return the options for a gateway pinned to a Ray node (default: the head). It dies with that node."""
+    options = _options_for_node(name, node_id, soft=False) if node_id else head_options(name)
     return {**options, "max_concurrency": 1000, "concurrency_groups": {LEASE_GROUP: 1}}
 
 

@@ -1,7 +1,7 @@
-"""Every call from one actor to another, with its time-out: one client class for each actor.
+"""One client class per actor, declaring every call between actors and its timeout.
 
-A line names the actor's own method, from which the type checker knows arguments and result. The actors
-are imported for the type checker only: a probe calls Topology and must not load it.
+Each declaration refers to the actor's method, so the type checker knows the arguments and the result. The
+actors are imported only for type checking, because a probe calls Topology but must not load its code.
 """
 
 from __future__ import annotations
@@ -48,13 +48,13 @@ class TopologyClient(ActorClient["TopologyActor"]):
     view_of = _topology(lambda topology: topology.view_of, seconds=2.5)
 
     async def leading(self, acts: bool, *, seconds: float = 2.0) -> str:
-        """Also serves as a liveness call."""
+        """Report whether this node is the leader, and return Topology's run id. Also checks liveness."""
         return await self.call(lambda topology: topology.leading, seconds, acts)
 
     async def fresh_view_of(
         self, key: InstanceKey, others: tuple[InstanceKey, ...], *, heartbeat_seconds: float
     ) -> ClusterView:
-        """Topology waits for new polls of the cluster for about a heartbeat."""
+        """Return a newly polled view of the cluster. Topology waits about one heartbeat for the polls."""
         return await self.call(lambda topology: topology.fresh_view_of, 2.0 + heartbeat_seconds, key, others)
 
     # for the Leader and gateways
@@ -84,7 +84,7 @@ class LeaderClient(ActorClient["LeaderActor"]):
     fence_deposed = _leader(lambda leader: leader.fence_deposed, seconds=2.0)
     stand_by = _leader(lambda leader: leader.stand_by, seconds=2.0)
     masters = _leader(lambda leader: leader.masters, seconds=2.0)
-    agree = _leader(lambda leader: leader.agree, seconds=6.0)  # more than a proposal takes at most
+    agree = _leader(lambda leader: leader.agree, seconds=6.0)  # longer than the slowest raft proposal
 
     # for Topology and gateways
     register = _leader(lambda leader: leader.register, seconds=10.0)
@@ -106,7 +106,7 @@ class LeaderClient(ActorClient["LeaderActor"]):
 
 
 class GatewayClient(ActorClient["Gateway"]):
-    """That of the head, or by name that of a worker."""
+    """Client for the head node's gateway, or for a worker node's gateway if a name is given."""
 
     def __init__(self, name: str = GATEWAY) -> None:
         super().__init__(name)

@@ -1,8 +1,8 @@
-"""Finding, starting, calling and ending actors. The calls themselves, with their time-outs: `actors.clients`.
+"""Looks up, starts, calls and kills actors. `actors.clients` declares the calls and their timeouts.
 
-Every call has a bound, and its error says what the failure means. `UnavailableError`: nothing was done.
-`RequestUnconfirmedError`: it may have been done, so only what may be repeated is called again. An exception
-that the called method raises is raised here too.
+Every call has a timeout, and the error type describes the outcome. `UnavailableError` means that nothing was
+done. `RequestUnconfirmedError` means that the call may have run, so only idempotent calls may be retried.
+Exceptions raised by the remote method are re-raised in the caller.
 """
 
 from __future__ import annotations
@@ -43,17 +43,17 @@ __all__ = [
     "names_in_use",
 ]
 
-_GCS_SECONDS = 5.0  # finding, creating or ending an actor
+_GCS_SECONDS = 5.0  # timeout for looking up, creating or killing an actor
 _THREADS = ThreadPoolExecutor(max_workers=8, thread_name_prefix="ask-ray")
-"""Only for calls to Ray: if its head hangs, they block, and nothing else needs them."""
+"""Threads reserved for calls to Ray, so that a hung Ray head does not block any other work."""
 
 
 class NoAnswerError(RequestUnconfirmedError):
-    """The actor is there and did not answer in time: it hangs, or is busy for too long."""
+    """The actor exists but did not respond in time, because it is hung or busy."""
 
 
 class Pinged(Protocol):
-    """What every actor has."""
+    """The liveness check that every actor implements."""
 
     async def ping(self) -> str: ...
 
@@ -63,33 +63,30 @@ R = TypeVar("R")
 F = TypeVar("F")
 Actor = TypeVar("Actor", bound=Pinged)
 Method = Callable[[Actor], Callable[P, Coroutine[Any, Any, R]]]
-"""Names a method of an actor: ``lambda topology: topology.view_of``. P are its arguments, R is its result."""
+"""Selects an actor's method, e.g. ``lambda topology: topology.view_of``, with parameters P and result R."""
 
 
 class ActorClient(Generic[Actor]):
-    """An actor, by name. Its handle is looked up when first needed and after the actor died."""
+    """Client for a named actor. The handle is looked up on first use, and again after the actor dies."""
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.silent_since = 0.0
-        """Since when liveness calls are unanswered (``supervision``); 0: they are answered."""
+        """The time since which liveness checks have timed out (see ``supervision``), or 0 if they succeed."""
         self._handle: Any = None
 
     async def call(
         self, method: Method[Actor, P, R], seconds: float, /, *arguments: P.args, **named: P.kwargs
     ) -> R:
-        """Call and wait for the reply for so many seconds at most."""
-        handle = await self._found()
+        """Call a method of the actor, and wait at most ``seconds`` for the result."""
+        handle = await self._get_handle()
         try:
-            # The handle has the actor's methods; Ray wants them called by ``remote``.
+            # The handle mirrors the actor's methods, but Ray requires calling them through ``remote``.
             reference = cast(Any, method(handle)).remote(*arguments, **named)
             return cast(R, await wait_for(asyncio.wrap_future(reference.future()), seconds))
         except asyncio.TimeoutError:
             raise NoAnswerError(f"{self.name} did not respond within {seconds:g} s") from None
-        except (
-            ActorDiedError,
-            ActorUnschedulableError,
-        ):  # the latter: with its Ray node
+        except (ActorDiedError, ActorUnschedulableError):  # unschedulable: its Ray node is gone
             self._handle = None
             raise UnavailableError(f"{self.name} is not running") from None
         except (ActorUnavailableError, RayActorError):
@@ -98,13 +95,13 @@ class ActorClient(Generic[Actor]):
             cause = error.cause
             raise (cause if isinstance(cause, Exception) else RuntimeError(str(error))) from None
         except RayError as error:
-            raise RequestUnconfirmedError(f"{self.name} cannot be called: {error}") from None
+            raise RequestUnconfirmedError(f"{self.name} could not be reached: {error}") from None
 
     async def ping(self, seconds: float) -> str:
-        """The liveness call: "" if the actor works, else why it does not."""
+        """Check liveness. Return an empty string if the actor is ready, otherwise the reason."""
         return await self.call(lambda actor: actor.ping, seconds)
 
-    async def _found(self) -> Any:
+    async def _get_handle(self) -> Any:
         if self._handle is None:
             try:
                 self._handle = await ask_ray(
@@ -116,9 +113,9 @@ class ActorClient(Generic[Actor]):
 
 
 class CallsOf(Generic[Actor]):
-    """Makes the methods of a client class: ``view_of = _call(lambda topology: topology.view_of, seconds=2)``.
+    """Builds client methods, as in ``view_of = _topology(lambda topology: topology.view_of, seconds=2)``.
 
-    Arguments and result are those of the actor's method, so that the type checker compares each call with it.
+    Each client method has the signature of the actor's method, so the type checker can verify every call.
     """
 
     def __call__(
@@ -133,20 +130,20 @@ class CallsOf(Generic[Actor]):
 
 
 async def best_effort(call: Awaitable[None]) -> None:
-    """Await a call whose failure does no harm, because it is repeated or its effect found out otherwise."""
+    """Await a call and ignore NodeError. Use this if the call is repeated or its effect is detected later."""
     with contextlib.suppress(NodeError):
         await call
 
 
 def in_lease_group(method: F) -> F:
-    """Run an actor's method in the thread and event loop of `LEASE_GROUP`."""
+    """Make an actor's method run in the thread and event loop of `LEASE_GROUP`."""
     return cast(F, ray.method(concurrency_group=LEASE_GROUP)(cast(Any, method)))
 
 
 async def create(
     actor_class: Callable[P, Pinged], options: dict[str, Any], /, *arguments: P.args, **named: P.kwargs
 ) -> None:
-    """Start a named actor, or find it running. Returns before its constructor has run."""
+    """Start a named actor unless it is already running. Does not wait for the actor's constructor."""
     options = dict(options)
     groups = options.pop("concurrency_groups", None)  # Ray accepts them only with the class
     remote = ray.remote(concurrency_groups=groups)(actor_class).options(**options)
@@ -154,12 +151,12 @@ async def create(
 
 
 async def names_in_use() -> list[str]:
-    """The names of all actors of the node that live or are being started."""
+    """Return the names of this node's actors that are running or starting."""
     return [str(name) for name in await ask_ray(ray.util.list_named_actors, "list the actors")]
 
 
 async def end(name: str, *, restart: bool = False) -> None:
-    """Kill an actor; with ``restart`` Ray starts it again. One that is not there is no error."""
+    """Kill an actor if it exists. If ``restart`` is set, Ray restarts the actor."""
 
     def kill() -> None:
         try:
@@ -167,25 +164,25 @@ async def end(name: str, *, restart: bool = False) -> None:
         except ValueError:
             return
 
-    await ask_ray(kill, f"end {name}")
+    await ask_ray(kill, f"kill {name}")
 
 
 async def end_and_wait(name: str) -> None:
-    """Kill an actor for good, and wait until its name is free. Raises UnavailableError if that takes long."""
+    """Kill an actor permanently and wait until its name is released. Raises UnavailableError on timeout."""
     await end(name)
     deadline = time.monotonic() + _GCS_SECONDS
     while name in await names_in_use():
         if time.monotonic() > deadline:
-            raise UnavailableError(f"Ray did not end {name} within {_GCS_SECONDS:g} s")
+            raise UnavailableError(f"Ray did not kill {name} within {_GCS_SECONDS:g} s")
         await asyncio.sleep(0.05)
 
 
 async def ask_ray(work: Callable[[], Any], what: str) -> Any:
-    """Make a blocking call to Ray in a thread. Raises UnavailableError, or what ``work`` itself raises."""
-    loop, context = asyncio.get_running_loop(), contextvars.copy_context()  # Ray keeps the caller there
+    """Run a blocking Ray call in a thread. Raises UnavailableError, or any non-Ray error from ``work``."""
+    loop, context = asyncio.get_running_loop(), contextvars.copy_context()  # Ray tracks the caller in it
     try:
         return await wait_for(loop.run_in_executor(_THREADS, context.run, work), _GCS_SECONDS)
     except asyncio.TimeoutError:
         raise UnavailableError(f"Ray did not {what} within {_GCS_SECONDS:g} s") from None
     except RayError as error:
-        raise UnavailableError(f"Ray did not {what}: {error}") from None
+        raise UnavailableError(f"Ray failed to {what}: {error}") from None

@@ -1,7 +1,7 @@
-"""What the Leader reports to gateways about the election, and the Leader's clock as seen from other hosts.
+"""The election state that the Leader sends to gateways, and conversion of its deadlines to other hosts.
 
-Deadlines are times on the Leader's host (CLOCK_BOOTTIME). A gateway elsewhere requests the time there and
-takes the answer for the time at which it sent the request: a deadline ends somewhat early for it, never late.
+Deadlines use CLOCK_BOOTTIME on the Leader's host. A gateway on another host requests that time and assumes
+that it was read when the request was sent. A converted deadline may thus be slightly early, but never late.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from services.store.nodes import NodeRow
 __all__ = ["Clock", "ElectionMandate", "Lead", "LeaderClock", "clock_here", "lead_of"]
 
 Clock = tuple[str, float]
-"""Which boot of which host, and the seconds since it."""
+"""A clock reading: the host's boot id and the number of seconds since that boot."""
 
 
 def clock_here() -> Clock:
@@ -26,7 +26,7 @@ def clock_here() -> Clock:
 
 
 class ElectionMandate:
-    """The right to act under one term of the election."""
+    """This node's authority to change servers during one election term."""
 
     def __init__(self, election: Election, setup: str, term: int, holder: str) -> None:
         self._holder = holder
@@ -59,24 +59,27 @@ class ElectionMandate:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Lead:
-    """Who leads. ``deadline`` is on the CLOCK_BOOTTIME of the boot ``boot``; 0: this node does not lead."""
+    """The election state as seen by this node.
+
+    ``deadline`` is a CLOCK_BOOTTIME value for the boot id ``boot``, or 0 if this node is not the leader.
+    """
 
     term: int = 0
     deadline: float = 0.0
     boot: str = ""
     holder: str = ""
     holder_term: int = 0
-    """Of the node that holds the lease or leads the raft members, as far as this node knows."""
+    """The term of the lease holder or raft leader, as far as this node knows."""
     error: str = ""
     warnings: tuple[str, ...] = ()
     uri: str = ""
-    """Where other nodes reach the HTTP interface of the node that leads; empty if that is not known."""
+    """The URI at which other nodes reach the leader's HTTP API, or empty if unknown."""
     raft: MemberStatus | None = None
-    """Of the raft member; None without raft."""
+    """The status of this node's raft member, or None without raft."""
     holder_row: NodeRow | None = None
-    """What the holder of a lease in a shared store wrote of itself."""
+    """The row that the lease holder wrote about itself in a shared store."""
     others: tuple[NodeRow, ...] = ()
-    """The other nodes on a shared store that live."""
+    """The other live nodes that share the store."""
 
 
 def lead_of(
@@ -86,7 +89,7 @@ def lead_of(
     heartbeat: NodeHeartbeat | None,
     error: str,
 ) -> Lead:
-    """The state of the election now. ``heartbeat``: only with a lease in a store."""
+    """Build the current election state. ``heartbeat`` is given only if the election uses a lease."""
     node_id = holder.node_id if holder else ""
     row = heartbeat.row_of(node_id) if heartbeat else None
     uri = raft.leader_uri if raft else row.uri if row else ""
@@ -105,16 +108,16 @@ def lead_of(
 
 
 class LeaderClock:
-    """The Leader's clock as seen from this host."""
+    """Converts times from the Leader's clock to this host's clock."""
 
     def __init__(self) -> None:
         self._boot, self._ahead_seconds = boot_id(), 0.0
 
     def measured(self, sent_at: float, answer: Clock) -> None:
-        """The time was requested at ``sent_at`` of this host's clock."""
-        boot, there = answer
-        self._boot, self._ahead_seconds = boot, 0.0 if boot == boot_id() else there - sent_at
+        """Update the clock offset from the Leader's reply to a request sent at local time ``sent_at``."""
+        boot, leader_time = answer
+        self._boot, self._ahead_seconds = boot, 0.0 if boot == boot_id() else leader_time - sent_at
 
     def here(self, lead: Lead) -> float:
-        """The deadline on this host's clock, or somewhat before; 0 while that is not known."""
+        """Return the deadline in local time (possibly slightly early), or 0 if the offset is unknown."""
         return lead.deadline - self._ahead_seconds if lead.boot == self._boot else 0.0

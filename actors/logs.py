@@ -1,7 +1,7 @@
-"""How the actors log: key=value on a terminal, JSON lines elsewhere, with UTC milliseconds.
+"""Logging for actors: key=value on a terminal, otherwise JSON lines, with UTC timestamps in milliseconds.
 
-All lines of a recovery or an operation have its id as ``recovery``, which
-`services.changes.journal.store_journal` sets.
+`services.changes.journal.store_journal` adds the id of a recovery or operation to all its log lines, in the
+``recovery`` field.
 """
 
 from __future__ import annotations
@@ -15,20 +15,21 @@ from structlog.typing import EventDict
 
 __all__ = ["Repetitions", "configure_logging"]
 
-_KEPT = 200
+_TRACKED_LINES_MAX = 200
 _PERIOD_SECONDS = 60.0
 _DURATION = re.compile(r"\d+(?:\.\d+)?(?= ?m?s\b)")
 
 
 class Repetitions:
-    """Drops a warning or an error that was logged less than a minute ago; the next one has their number.
+    """Drops warnings and errors that were already logged within the last minute.
 
-    Work that fails is tried again each second or so. Texts that differ only in a duration count as the same.
+    Failed work is retried about once a second, which would flood the log. Lines that differ only in a
+    duration count as identical. The next line that is logged includes the number of dropped repeats.
     """
 
     def __init__(self) -> None:
         self._logged: dict[str, tuple[float, int]] = {}
-        """When each was logged last, and how many were dropped since."""
+        """For each line, the time it was last logged and the number of repeats dropped since then."""
 
     def __call__(self, _logger: object, method: str, line: EventDict) -> EventDict:
         if method in ("debug", "info"):
@@ -38,14 +39,14 @@ class Repetitions:
         if now - at < _PERIOD_SECONDS:
             self._logged[text] = at, dropped + 1
             raise structlog.DropEvent
-        while len(self._logged) >= _KEPT:
+        while len(self._logged) >= _TRACKED_LINES_MAX:
             del self._logged[next(iter(self._logged))]
         self._logged[text] = now, 0
         return {**line, "repeated": dropped} if dropped else line
 
 
 def configure_logging() -> None:
-    """For each actor's process; safe to call again."""
+    """Configure logging for an actor's process. Safe to call more than once."""
     terminal = sys.stderr.isatty()
     structlog.configure(
         processors=[

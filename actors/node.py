@@ -1,4 +1,4 @@
-"""Starting, adopting and stopping a node's actors in a running Ray cluster."""
+"""Starts, adopts and stops a node's actors in a running Ray cluster."""
 
 from __future__ import annotations
 
@@ -39,71 +39,70 @@ T = TypeVar("T")
 
 _SINGLETONS = (TOPOLOGY, LEADER, GATEWAY)
 _READY_SECONDS = 60.0
-_UNABLE_SECONDS = 10.0  # after an actor has reported for so long that it cannot work, ``up`` fails
-_GONE_SECONDS = 10.0
+_START_FAILURE_SECONDS = 10.0  # ``up`` fails once an actor has reported a start failure for this long
+_SHUTDOWN_SECONDS = 10.0
 
 
 class NodeNotReadyError(Exception):
-    """Not all actors work; the text names those that do not, and the reasons."""
+    """Some actors are not ready. The message names them and gives the reasons."""
 
 
 @dataclass(frozen=True, slots=True)
 class ActorState:
     name: str
-    state: str  # "" when it works
+    state: str  # empty if the actor is ready
 
 
 def connect(address: str) -> None:
     """Attach this process to a running Ray cluster. Raises ConnectionError or ValueError."""
-    # Ray puts the current folder first on the import path of this job's workers, on all hosts. So they find
-    # our packages, and not those of the same names that the caller's folder or another program has.
-    here = Path.cwd()
+    # Ray puts the current directory first on the import path of this job's workers, on all hosts. Change it
+    # so that they import our packages, not same-named ones from the caller's directory or another program.
+    original_directory = Path.cwd()
     os.chdir(Path(__file__).resolve().parents[1])
     try:
         ray.init(address=address, namespace=NAMESPACE, log_to_driver=False, logging_level="error")
     finally:
-        os.chdir(here)
+        os.chdir(original_directory)
 
 
 async def up(
     config_files: tuple[str, ...], *, strict: bool = False, ready_seconds: float = _READY_SECONDS
 ) -> tuple[str, ...]:
-    """Start the actors that do not run yet, and wait until all work: ``ready_seconds``, more on a busy host.
+    """Start any missing actors, and wait up to ``ready_seconds`` (longer on a busy host) until all are ready.
 
-    Returns sentences about the store: what was imported from orchestrator's, or that it is down.
-
-    Actors that run already keep their configuration. Raises ConfigurationError before anything is started,
-    and NodeNotReadyError if the actors cannot be started or do not work in time.
+    Running actors keep their configuration. Returns messages about the store: the data imported from
+    orchestrator's backend, or a warning that the store is down. Raises ConfigurationError before anything is
+    started, and NodeNotReadyError if the actors cannot be started or are not ready in time.
     """
     files = tuple(Path(file) for file in config_files)
     settings = load(files, strict=strict).settings
     refuse_unsupported(settings)
     imported: tuple[str, ...] = ()
-    patience = LoadAwareDeadline(ready_seconds)
-    missing = set(_SINGLETONS) - set(await _retried(names_in_use, patience))
+    deadline = LoadAwareDeadline(ready_seconds)
+    missing = set(_SINGLETONS) - set(await _retry(names_in_use, deadline))
     if missing:
         spec = NodeSpec.make(settings.node_directory(), strict)
         if len(missing) == len(_SINGLETONS):
             imported = await _prepare(spec, files, settings)
-        await _retried(partial(_create, missing, spec), patience)
-    await _await_ready(patience)
+        await _retry(partial(_create, missing, spec), deadline)
+    await _await_ready(deadline)
     return imported
 
 
-async def _retried(call: Callable[[], Awaitable[T]], patience: LoadAwareDeadline) -> T:
-    """Repeat a call to Ray until it succeeds: a head that has just been started may not answer at once."""
+async def _retry(call: Callable[[], Awaitable[T]], deadline: LoadAwareDeadline) -> T:
+    """Retry a call to Ray until the deadline, because a newly started head may not respond immediately."""
     while True:
         try:
             return await call()
         except UnavailableError:
-            if patience.is_over:
+            if deadline.is_over:
                 raise
         await asyncio.sleep(0.1)
 
 
 async def _create(names: set[str], spec: NodeSpec) -> None:
-    # Imported only when needed: after a restart of the head Ray starts the actors itself, and this process,
-    # which only waits for them, should leave the processors to them.
+    # Imported lazily. After a head restart, Ray starts the actors itself, and this process only waits for
+    # them, so it should not compete with them for CPU time.
     from actors.gateway.actor import Gateway
     from actors.leader.actor import LeaderActor
     from actors.topology.actor import TopologyActor
@@ -117,7 +116,7 @@ async def _create(names: set[str], spec: NodeSpec) -> None:
 
 
 async def _prepare(spec: NodeSpec, files: tuple[Path, ...], settings: Settings) -> tuple[str, ...]:
-    """Write the configuration and open the store before any actor is started, so that errors show at once."""
+    """Write the configuration and open the store before any actor starts, so that errors surface early."""
     from services.store.backend import backend_of
     from services.store.errors import StoreError, StoreUnavailableError
     from services.store.store import Store
@@ -125,8 +124,8 @@ async def _prepare(spec: NodeSpec, files: tuple[Path, ...], settings: Settings) 
     if holders := await asyncio.to_thread(await_predecessor, spec.folder):
         pids = ", ".join(map(str, holders))
         raise NodeNotReadyError(
-            f"another orchestray node works in {spec.folder} (processes {pids}): stop it, or give this one "
-            "its own NodeDirectory"
+            f"another orchestray node is running in {spec.folder} (processes {pids}): stop it, or give this "
+            "node its own NodeDirectory"
         )
     try:
         spec.folder.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -142,29 +141,29 @@ async def _prepare(spec: NodeSpec, files: tuple[Path, ...], settings: Settings) 
             await store.close()
     except StoreError as error:
         if isinstance(error, StoreUnavailableError) and not settings.uses_sqlite:
-            return (f"this node monitors, but cannot lead until its store works: {error}",)
+            return (f"this node is monitoring, but cannot become leader until the store is up: {error}",)
         raise NodeNotReadyError(str(error)) from None
 
 
-async def _await_ready(patience: LoadAwareDeadline) -> None:
-    unable: dict[str, LoadAwareDeadline] = {}
+async def _await_ready(deadline: LoadAwareDeadline) -> None:
+    failing: dict[str, LoadAwareDeadline] = {}
     while True:
-        troubled = [actor for actor in await _states(_SINGLETONS) if actor.state]
-        if not troubled:
+        unready = [actor for actor in await _states(_SINGLETONS) if actor.state]
+        if not unready:
             return
-        unable = {
-            actor.name: unable.get(actor.name) or LoadAwareDeadline(_UNABLE_SECONDS)
-            for actor in troubled
+        failing = {
+            actor.name: failing.get(actor.name) or LoadAwareDeadline(_START_FAILURE_SECONDS)
+            for actor in unready
             if isinstance(actor.state, StartFailure)
         }
-        over = [one.is_over for one in (patience, *unable.values())]  # a list: each must be polled often
-        if any(over):
-            raise NodeNotReadyError("; ".join(f"{actor.name} {actor.state}" for actor in troubled))
+        expired = [limit.is_over for limit in (deadline, *failing.values())]  # each needs frequent polling
+        if any(expired):
+            raise NodeNotReadyError("; ".join(f"{actor.name} {actor.state}" for actor in unready))
         await asyncio.sleep(0.1)
 
 
 async def status() -> tuple[ActorState, ...]:
-    """The states of the head's three actors and of the workers' gateways."""
+    """Return the states of the three actors on the head node and of the gateways on worker nodes."""
     workers = sorted(name for name in await names_in_use() if is_gateway(name) and name != GATEWAY)
     return await _states((*_SINGLETONS, *workers))
 
@@ -181,23 +180,23 @@ async def _state(name: str) -> ActorState:
 
 
 async def reload() -> tuple[str, ...]:
-    """Have a running node read its configuration again; returns the changed keys that need a restart.
+    """Reload the configuration of a running node, and return the changed keys that require a restart.
 
-    Raises NodeError: RefusedError if the configuration is not valid, and then nothing has changed.
+    Raises NodeError. RefusedError means that the configuration is invalid and nothing was changed.
     """
     return await GatewayClient().reload()
 
 
 async def down() -> None:
-    """Stop the actors. The Leader releases its lease, Topology writes what is not stored yet.
+    """Stop all actors. The Leader releases its lease, and Topology flushes its pending writes.
 
-    Raises NodeNotReadyError if one is left.
+    Raises NodeNotReadyError if an actor does not stop.
     """
-    # First notify all of them, so that none restarts another.
+    # Notify all actors before killing any, so that they do not restart each other.
     gateways = {GATEWAY, *(name for name in await names_in_use() if is_gateway(name))}
-    stops = (TopologyClient().stop(), LeaderClient().stop(), *(GatewayClient(one).stop() for one in gateways))
+    stops = (TopologyClient().stop(), LeaderClient().stop(), *(GatewayClient(gw).stop() for gw in gateways))
     await asyncio.gather(*map(best_effort, stops))
-    deadline = time.monotonic() + _GONE_SECONDS
+    deadline = time.monotonic() + _SHUTDOWN_SECONDS
     while True:
         left = [
             name for name in await names_in_use() if name in _SINGLETONS or is_gateway(name) or is_probe(name)
@@ -205,6 +204,6 @@ async def down() -> None:
         if not left:
             return
         if time.monotonic() > deadline:
-            raise NodeNotReadyError(f"still there: {', '.join(sorted(left))}")
+            raise NodeNotReadyError(f"these actors did not stop: {', '.join(sorted(left))}")
         await asyncio.gather(*(end(name) for name in left))
         await asyncio.sleep(0.05)

@@ -1,7 +1,7 @@
-"""Arguments of calls that are pickled faster than by Ray.
+"""Serializes large call arguments with the standard pickler, which is faster than Ray's.
 
-Ray's pickler can send functions and classes too, and looks for them in each object. For values that consist
-of thousands of objects that takes as long as pickling them.
+Ray's pickler can also send functions and classes, and checks every object for them. For a value that consists
+of thousands of objects, those checks take as long as the pickling itself.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 class Packed(Generic[T]):
-    """Arrives as the value that is in it."""
+    """A wrapper that unpickles as the value that it contains."""
 
     __slots__ = ("value",)
 
@@ -27,5 +27,5 @@ class Packed(Generic[T]):
 
 
 def packed(value: T) -> T:
-    """For an argument of a call to another actor; of no other use here."""
+    """Wrap a value for use as an argument of a remote call. The result is not usable locally."""
     return cast(T, Packed(value))

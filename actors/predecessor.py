@@ -1,4 +1,4 @@
-"""The actors of a node that ran in the same directory before, and may not have ended yet."""
+"""Waits for the actors of a previous node in the same directory to exit."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from services.host.processor_time import LoadAwareDeadline
 
 __all__ = ["await_predecessor"]
 
-_END_SECONDS = 10.0
+_EXIT_SECONDS = 10.0
 _POLL_SECONDS = 0.05
 
 
 def await_predecessor(
     node_directory: Path, is_cancelled: Callable[[], bool] = lambda: False
 ) -> tuple[int, ...]:
-    """Wait until no process holds a lock of this directory: for 10 s at most, longer on a busy host.
+    """Wait up to 10 s (longer on a busy host) until no process holds a lock in the node directory.
 
-    Returns the ids of the processes that still hold one.
+    Returns the PIDs of the processes that still hold a lock.
     """
-    patience = LoadAwareDeadline(_END_SECONDS)
+    deadline = LoadAwareDeadline(_EXIT_SECONDS)
     locks = [node_directory / name for name in LOCKS]
     while holders := tuple(holder[0] for lock in locks if (holder := holder_of(lock))):
-        if patience.is_over or is_cancelled():
+        if deadline.is_over or is_cancelled():
             return holders
         time.sleep(_POLL_SECONDS)
     return ()

@@ -1,9 +1,9 @@
-"""The probe: watches one instance, or a pack of them, and reports to the topology actor.
+"""The probe actor, which polls one or more servers and reports the results to Topology.
 
-Holds a connection per instance and nothing that is needed after it dies: Ray restarts it, and it gets its
-assignment from Topology. A call to Topology carries the reports of many polls: those without news wait for a
-moment, and while one call is under way, the newest of each instance waits. Each carries the number of the
-current assignment, so that Topology notices an outdated one.
+A probe holds one connection per server and no essential state. If it dies, Ray restarts it and it requests
+its assignment from Topology. Reports are batched: those without changes are delayed briefly, and while a call
+is in progress, only the latest report per server is queued. Each batch includes the assignment number, so
+that Topology can detect an outdated assignment.
 """
 
 from __future__ import annotations
@@ -33,18 +33,18 @@ from services.mysql.watcher import DEAD_AT_ONCE, Watcher, WatchPolicy
 __all__ = ["Assignment", "Place", "Probe"]
 
 _RETRY_SECONDS = 0.1
-_GATHER_SECONDS = 0.1
-"""Reports without news wait for others for so long."""
-_POLLED_AT_ONCE = 32
-"""More at once are reported in fewer calls, and keep a server that fails meanwhile waiting, for some ms."""
+_BATCH_SECONDS = 0.1
+"""How long a report without changes is delayed so that it can be batched with others."""
+_POLL_GROUP_SIZE = 32
+"""Larger groups need fewer report calls, but delay the report of a failing server by some milliseconds."""
 _log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """What a probe is to watch. ``deposed`` are dialled at every heartbeat until they answer.
+    """The servers that a probe must poll. Unreachable ``deposed`` servers are retried at every heartbeat.
 
-    ``number`` changes whenever anything else does; 0: not numbered.
+    ``number`` changes whenever any other field changes. It is 0 if the assignment is not numbered.
     """
 
     login: Login
@@ -56,14 +56,14 @@ class Assignment:
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a probe runs: the id of the Ray node, and the process there."""
+    """The location of a probe: its Ray node id and its PID on that node."""
 
     ray_node: str
     pid: int
 
 
 class Probe:
-    """``name`` is its name in Ray, ``label`` what the dashboard shows."""
+    """The probe actor. ``name`` is its Ray actor name, and ``label`` is shown in the Ray dashboard."""
 
     def __init__(self, name: str, label: str) -> None:
         configure_logging()
@@ -75,8 +75,8 @@ class Probe:
         self._assigned: Assignment | None = None
         self._watchers: dict[InstanceKey, Watcher] = {}
         self._reports = ReportSender()
-        self._polled_together = 1
-        self._gathering: asyncio.TimerHandle | None = None
+        self._group_size = 1
+        self._batch_timer: asyncio.TimerHandle | None = None
         self._lane = asyncio.Semaphore(DEAD_AT_ONCE)
         self._due = asyncio.Event()
         self._assigning = asyncio.Lock()
@@ -94,10 +94,7 @@ class Probe:
         return ""
 
     async def assign(self, assignment: Assignment) -> Place:
-        """Watch exactly these. What is watched already and did not change goes on undisturbed.
-
-        Returns where this is.
-        """
+        """Switch to a new assignment and return the probe's location. Unchanged watchers keep running."""
         async with self._assigning:
             await self._assign(assignment)
         return self._place
@@ -109,8 +106,8 @@ class Probe:
         if changed:
             self._lane = asyncio.Semaphore(assignment.policy.dead_at_once or DEAD_AT_ONCE)
         wanted = set(assignment.keys)
-        if wanted != set(self._watchers):  # the dashboard shows the log of each actor
-            _log.info("polls", servers=[str(key) for key in assignment.keys])
+        if wanted != set(self._watchers):  # the dashboard shows each actor's log
+            _log.info("polling servers", servers=[str(key) for key in assignment.keys])
         ended = [self._watchers.pop(key) for key in list(self._watchers) if changed or key not in wanted]
         await asyncio.gather(*(watcher.stop() for watcher in ended))
         self._reports.keep(wanted)
@@ -126,15 +123,15 @@ class Probe:
             self._watchers[key].redial(key in assignment.deposed)
 
     def _phases(self, assignment: Assignment) -> Iterator[float]:
-        """When each server is polled, within the interval: a few at once, the groups evenly spread."""
+        """Yield each server's polling phase. Servers are polled in groups spread evenly over the interval."""
         servers = len(assignment.keys)
-        groups = -(-servers // _POLLED_AT_ONCE)
-        self._polled_together = -(-servers // max(1, groups))
+        groups = -(-servers // _POLL_GROUP_SIZE)
+        self._group_size = -(-servers // max(1, groups))
         for number in range(servers):
             yield self._started_at + assignment.policy.poll * (number % groups) / groups
 
     async def poll(self, keys: list[InstanceKey], burst: bool, light: bool) -> None:
-        """Poll these at once; in a ``burst`` also again shortly after. As ``Watcher.look``."""
+        """Poll the given servers immediately. See `Watcher.check_now` for ``burst`` and ``light``."""
         for key in keys:
             if key in self._watchers:
                 self._watchers[key].check_now(burst=burst, light=light)
@@ -153,20 +150,20 @@ class Probe:
         if self._figures is not None:
             self._figures.polled(observation)
         news = self._reports.add(observation, time.monotonic())
-        # Nor is there anything to wait for once all that are polled at the same time have reported.
-        is_complete = self._reports.number_waiting >= self._polled_together
+        # There is no reason to wait once the whole polling group has reported.
+        is_complete = self._reports.number_waiting >= self._group_size
         if news is News.STATE or observation.is_awaited or is_complete:
             self._due.set()
-        elif self._gathering is None:
-            self._gathering = asyncio.get_running_loop().call_later(_GATHER_SECONDS, self._due.set)
+        elif self._batch_timer is None:
+            self._batch_timer = asyncio.get_running_loop().call_later(_BATCH_SECONDS, self._due.set)
 
     async def _send(self) -> None:
         while True:
             await self._due.wait()
             self._due.clear()
-            if self._gathering is not None:
-                self._gathering.cancel()
-                self._gathering = None
+            if self._batch_timer is not None:
+                self._batch_timer.cancel()
+                self._batch_timer = None
             reports = self._reports.take(time.monotonic())
             if not reports:
                 continue

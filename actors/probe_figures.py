@@ -1,7 +1,7 @@
-"""What Ray shows of a probe: how many servers it polls, how late it is, and how their last polls ended.
+"""Probe metrics: the number of polled servers, the polling delay, and the outcomes of the latest polls.
 
-In the metrics that Ray collects, and in the log of the actor, which the dashboard shows without any other
-program. Where Ray collects nothing, as in ``serve`` without its dashboard, neither does this.
+The values go to Ray's metrics and to the actor's log, which the dashboard shows without additional software.
+Nothing is collected if Ray's metrics are disabled, as in ``serve`` without the dashboard.
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ if TYPE_CHECKING:
 __all__ = ["PUBLISHED_SECONDS", "ProbeFigures", "are_collected"]
 
 PUBLISHED_SECONDS = 10.0
-"""As often as Ray reports by default."""
-_LOGGED_SECONDS = 600.0
-_RAYS_SWITCH = "RAY_enable_metrics_collection"
+"""The publishing interval, which matches Ray's default reporting interval."""
+_LOG_INTERVAL_SECONDS = 600.0
+_RAY_METRICS_VARIABLE = "RAY_enable_metrics_collection"
 _log = structlog.get_logger(__name__)
 
 
 def are_collected() -> bool:
-    """Whether Ray collects metrics on this node."""
-    return os.environ.get(_RAYS_SWITCH, "1").lower() not in ("0", "false")
+    """Return whether Ray collects metrics on this node."""
+    return os.environ.get(_RAY_METRICS_VARIABLE, "1").lower() not in ("0", "false")
 
 
 class ProbeFigures:
-    """Belongs to a probe; ``label`` is its only label, and there are few probes."""
+    """The metrics of one probe. ``label`` identifies the probe; there are few probes, so few series."""
 
     def __init__(self, label: str) -> None:
         self._tags = {"probe": label}
@@ -43,13 +43,13 @@ class ProbeFigures:
         self._outcomes: dict[InstanceKey, CheckOutcome] = {}
         self._interval = 0.0
         self._polls = 0
-        self._late = self._latest = 0.0
+        self._delay = self._max_delay = 0.0
         self._shown: set[str] = set()
         self._logged_at = time.monotonic()
         self._gauges: dict[str, Gauge] = {}
 
     def watches(self, keys: Collection[InstanceKey], interval: float) -> None:
-        """It polls these, this often."""
+        """Set the polling interval, and drop the data of servers that are not in ``keys``."""
         self._interval = interval
         for key in self._began.keys() - set(keys):
             del self._began[key], self._outcomes[key]
@@ -60,23 +60,23 @@ class ProbeFigures:
         self._began[key], self._outcomes[key] = began, seen.outcome
         self._polls += 1
         if outcome is not seen.outcome:
-            _log.info("met", server=str(key), outcome=seen.outcome.value, error=seen.error)
-        elif before is not None and outcome is CheckOutcome.OK:  # others are polled less often
-            self._late = max(self._late, began - before - self._interval)
+            _log.info("poll outcome changed", server=str(key), outcome=seen.outcome.value, error=seen.error)
+        elif before is not None and outcome is CheckOutcome.OK:  # failing servers are polled less often
+            self._delay = max(self._delay, began - before - self._interval)
 
     async def publish(self) -> None:
-        """Called every `PUBLISHED_SECONDS`."""
+        """Update the gauges and periodically log a summary. Called every `PUBLISHED_SECONDS`."""
         last = Counter(outcome.value for outcome in self._outcomes.values())
-        self._shown |= last.keys()  # what has ended is 0, or Ray would show its last value for ever
-        self._set("servers", "Servers that it polls.", len(self._outcomes))
-        self._set("late_seconds", "Longest delay of a poll in the last 10 s.", self._late)
+        self._shown |= last.keys()  # reset past outcomes to 0, or Ray would show their last value forever
+        self._set("servers", "Number of servers polled by the probe.", len(self._outcomes))
+        self._set("late_seconds", "Longest delay of a poll in the last 10 s.", self._delay)
         for outcome in self._shown:
-            self._set("outcomes", "Servers by how their last poll ended.", last[outcome], outcome=outcome)
-        self._latest, self._late = max(self._latest, self._late), 0.0
-        if time.monotonic() - self._logged_at >= _LOGGED_SECONDS:
-            late = f"{self._latest:.3f} s"
+            self._set("outcomes", "Number of servers by last poll outcome.", last[outcome], outcome=outcome)
+        self._max_delay, self._delay = max(self._max_delay, self._delay), 0.0
+        if time.monotonic() - self._logged_at >= _LOG_INTERVAL_SECONDS:
+            late = f"{self._max_delay:.3f} s"
             _log.info("polled", servers=len(self._outcomes), polls=self._polls, latest=late, last=dict(last))
-            self._logged_at, self._polls, self._latest = time.monotonic(), 0, 0.0
+            self._logged_at, self._polls, self._max_delay = time.monotonic(), 0, 0.0
 
     def _set(self, name: str, meaning: str, value: float, **tags: str) -> None:
         gauge = self._gauges.get(name)

@@ -1,8 +1,8 @@
-"""How many probes there are, and which server each polls.
+"""Determines the number of probes and assigns servers to them.
 
-While there are few servers, each has an actor of its own, which the dashboard shows with its processor time
-and its restarts. An actor costs 30 MiB and half a percent of a core even if it does nothing, so beyond what
-the host has room for a few of them share the servers.
+In a small fleet, each server has a dedicated probe, so the dashboard shows CPU time and restarts per server.
+Even an idle actor costs 30 MiB and 0.5% of a core, so once the host's capacity is exceeded, the servers are
+distributed over a few shared probes.
 """
 
 from __future__ import annotations
@@ -16,39 +16,39 @@ from services.model.keys import InstanceKey
 
 __all__ = ["ProbeRoom"]
 
-_OWN_PER_PROCESSOR = 4
-_MEMORY_OF_NODE = 350
-_MEMORY_PER_PROBE = 40
-_PROBES_MEMORY = 0.25
-"""The part that probes may take of the memory that the node itself leaves."""
-_UNEVEN = 1.25  # so many times the average a probe may poll
+_DEDICATED_PER_CPU = 4
+_NODE_MEMORY_MIB = 350
+_PROBE_MEMORY_MIB = 40
+_PROBE_MEMORY_SHARE = 0.25
+"""The share of memory that probes may use, after subtracting the node's own memory."""
+_MAX_IMBALANCE = 1.25  # a probe may poll up to this multiple of the average number of servers
 
 
 @dataclass(frozen=True, slots=True)
 class ProbeRoom:
-    """On one Ray node: up to ``own`` servers have actors of their own, more are shared by ``shared``."""
+    """The probe capacity of one Ray node: up to ``own`` dedicated probes, or else ``shared`` shared ones."""
 
     own: int
     shared: int
 
     @classmethod
     def of_host(cls, processors: float, memory_mib: float) -> ProbeRoom:
-        """For a host, or a container, with so much of both."""
-        fit = int((memory_mib - _MEMORY_OF_NODE) * _PROBES_MEMORY / _MEMORY_PER_PROBE)
-        own, shared = int(_OWN_PER_PROCESSOR * processors), int(processors)
+        """Return the capacity of a host or container with the given CPU count and memory."""
+        fit = int((memory_mib - _NODE_MEMORY_MIB) * _PROBE_MEMORY_SHARE / _PROBE_MEMORY_MIB)
+        own, shared = int(_DEDICATED_PER_CPU * processors), int(processors)
         return cls(own=max(1, min(own, fit)), shared=max(1, min(shared, fit)))
 
     def assignments(self, keys: Iterable[InstanceKey], hosts: int) -> dict[str, tuple[InstanceKey, ...]]:
-        """By the name of the probe, the servers that it polls.
+        """Return the servers that each probe polls, keyed by probe name.
 
-        Nearly all shared servers stay where they are when others come and go, and when this is computed anew.
+        The result is stable: nearly all servers keep their shared probe when others are added or removed.
         """
         ordered = sorted(keys)
         if len(ordered) <= self.own * hosts:
             return {f"probe:{key}": (key,) for key in ordered}
         number = self.shared * hosts
         packs: list[list[InstanceKey]] = [[] for _ in range(number)]
-        most = math.ceil(_UNEVEN * len(ordered) / number)
+        most = math.ceil(_MAX_IMBALANCE * len(ordered) / number)
         for key in ordered:
             place = crc32(str(key).encode()) % number
             while len(packs[place]) >= most:

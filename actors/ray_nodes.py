@@ -1,7 +1,4 @@
-"""The Ray nodes of the cluster, and where on them the probes go.
-
-``choose`` and ``surplus`` decide, and know nothing of Ray.
-"""
+"""Lists the Ray nodes and places probes on them. The placement functions are pure and do not call Ray."""
 
 from __future__ import annotations
 
@@ -39,7 +36,7 @@ Listed = Mapping[str, Any]
 
 @dataclass(frozen=True, slots=True, order=True)
 class RayNode:
-    """``id`` is new each time that Ray is started there, ``address`` stays."""
+    """A Ray node. Its ``id`` changes whenever Ray restarts on the host, but its ``address`` does not."""
 
     address: str
     id: str
@@ -47,44 +44,44 @@ class RayNode:
 
 
 async def ray_nodes() -> list[Listed]:
-    """As Ray lists them, with those that are dead. Raises UnavailableError."""
+    """Return Ray's node list, including dead nodes. Raises UnavailableError."""
     listed: list[Listed] = await ask_ray(ray.nodes, "list its nodes")
     return listed
 
 
 def living(listed: Iterable[Listed]) -> tuple[RayNode, ...]:
-    """The head first; of two at one address (one is not known to be dead yet) the last."""
+    """Return the live nodes, head first. If a dead node is still listed as alive, the last entry wins."""
     by_address = {
-        one["NodeManagerAddress"]: RayNode(
-            address=one["NodeManagerAddress"], id=one["NodeID"], is_head=_HEAD in one["Resources"]
+        entry["NodeManagerAddress"]: RayNode(
+            address=entry["NodeManagerAddress"], id=entry["NodeID"], is_head=_HEAD in entry["Resources"]
         )
-        for one in listed
-        if one["Alive"]
+        for entry in listed
+        if entry["Alive"]
     }
     return tuple(sorted(by_address.values(), key=lambda node: (not node.is_head, node)))
 
 
 def own_node_id() -> str:
-    """Of the Ray node on which this actor runs."""
+    """Return the id of the Ray node on which this actor runs."""
     return str(ray.get_runtime_context().get_node_id())
 
 
 def end_abandoned_raylet(listed: Iterable[Listed]) -> bool:
-    """Whether Ray has given up the Ray node on which this actor runs; its raylet is then ended.
+    """Kill the local raylet if Ray has declared this Ray node dead, and return whether that is the case.
 
-    Ray takes a raylet that hangs for dead, and fails all calls to the actors there. Their processes run on,
-    because only the raylet would end them. Once it is gone they end too, and the supervisor of Ray (systemd,
-    for example) restarts it.
+    Ray treats a hung raylet as dead and fails all calls to its actors. Their processes keep running, because
+    only the raylet would stop them. Killing the raylet makes them exit, and Ray's supervisor (for example,
+    systemd) then restarts it.
     """
     own = own_node_id()
-    if not any(one["NodeID"] == own and not one["Alive"] for one in listed):
+    if not any(entry["NodeID"] == own and not entry["Alive"] for entry in listed):
         return False
     _kill_own_raylet()
     return True
 
 
 def room_of_host() -> ProbeRoom:
-    """Of this host, or of the container in which it runs: Ray knows the limits of both."""
+    """Return the probe capacity of this host or container, based on the limits that Ray detects."""
     try:
         from ray._common.utils import get_system_memory
         from ray._private.utils import get_num_cpus
@@ -93,7 +90,7 @@ def room_of_host() -> ProbeRoom:
             get_num_cpus(override_docker_cpu_warning=True, truncate=False),
             get_system_memory(),
         )
-    except (ImportError, TypeError):  # these are private to Ray
+    except (ImportError, TypeError):  # these functions are private to Ray and may change
         processors, memory = (
             len(os.sched_getaffinity(0)),
             os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"),
@@ -108,32 +105,32 @@ def _kill_own_raylet() -> None:
 
 
 def choose(nodes: Sequence[RayNode], placed: Mapping[str, str]) -> RayNode | None:
-    """Where the next probe goes: to the emptiest node, of equals to a worker. None without nodes.
+    """Return the Ray node with the fewest probes, preferring workers on a tie, or None if there is no node.
 
-    ``placed`` has the id of the node on which each probe runs.
+    ``placed`` maps each probe name to the id of its Ray node.
     """
     load = Counter(placed.values())
     return min(nodes, key=lambda node: (load[node.id], node.is_head, node), default=None)
 
 
 def surplus(nodes: Sequence[RayNode], placed: Mapping[str, str], most: int) -> tuple[str, ...]:
-    """Which probes, at most so many, should go elsewhere: until no node has two more than another.
+    """Return up to ``most`` probes to move so that probe counts per Ray node differ by at most one.
 
-    Those whose place is not known, or no more, are Ray's to move.
+    Probes on unknown or dead Ray nodes are ignored, because Ray moves them itself.
     """
     ids = {node.id for node in nodes}
-    here = {name: place for name, place in placed.items() if place in ids}
+    placement = {name: place for name, place in placed.items() if place in ids}
     moved: list[str] = []
     while len(moved) < most:
         load = Counter({node.id: 0 for node in nodes})
-        load.update(here.values())
+        load.update(placement.values())
         if not load:
             break
         fullest, emptiest = max(load, key=load.__getitem__), min(load, key=load.__getitem__)
         if load[fullest] - load[emptiest] < 2:
             break
-        name = min(one for one, place in here.items() if place == fullest and one not in moved)
-        here[name] = emptiest
+        name = min(probe for probe, place in placement.items() if place == fullest and probe not in moved)
+        placement[name] = emptiest
         moved.append(name)
     return tuple(moved)
 

@@ -1,7 +1,7 @@
-"""What ``ray start`` of a head leaves out or puts last: ``RAY_START_HOOK=actors.ray_start.lighten``.
+"""A hook that trims ``ray start``, enabled with ``RAY_START_HOOK=actors.ray_start.lighten``.
 
-A head that was killed is back when its actors are, and all that starts beside them takes processors from
-them.
+A killed head node is back in service only when its actors are running. Other processes compete with them for
+CPU time during startup, so the hook omits those processes or lowers their priority.
 """
 
 from __future__ import annotations
@@ -22,43 +22,43 @@ _AGENT_OPTION = "--runtime_env_agent_command="
 
 
 def lighten(parameters: Any, head: bool) -> None:
-    """Called by Ray with its ``RayParams``, before it starts anything.
+    """Adjust Ray's ``RayParams``. Ray calls this hook before it starts any process.
 
-    No server for Ray clients: nothing uses it, its start takes 1.5 s of a processor, and no option of
-    ``ray start`` is without it. The dashboard and its dozen of processes come after all others.
+    The Ray client server is disabled: it is unused, takes 1.5 s of CPU time to start, and ``ray start`` has
+    no option to omit it. The dashboard and its dozen processes run at a lower priority.
     """
     try:
         _fork_workers(parameters)
         _prevent_outside_contact(parameters)
         if head:
-            _lighten_head(parameters)
+            _trim_head_processes(parameters)
     except (ImportError, AttributeError) as error:
-        print(f"orchestray: this version of Ray starts without its optimisations: {error}", file=sys.stderr)  # noqa: T201
+        print(f"orchestray: startup optimisations do not support this Ray version: {error}", file=sys.stderr)  # noqa: T201
 
 
-def _lighten_head(parameters: Any) -> None:
+def _trim_head_processes(parameters: Any) -> None:
     from ray._private import services
 
     parameters.ray_client_server_port = None
     start = services.start_api_server
 
-    def start_behind(*arguments: Any, **named: Any) -> Any:
+    def start_at_low_priority(*arguments: Any, **named: Any) -> Any:
         url, started = start(*arguments, **named)
         if started is not None:
             with contextlib.suppress(ProcessLookupError):
                 os.setpriority(os.PRIO_PROCESS, started.process.pid, _NICENESS)
         return url, started
 
-    services.start_api_server = start_behind
+    services.start_api_server = start_at_low_priority
 
 
 def _prevent_outside_contact(parameters: Any) -> None:
-    """Keep Ray's processes away from addresses that were not configured."""
+    """Prevent Ray's processes from contacting addresses that were not configured."""
     from ray._private import ray_constants, services
 
-    # On a host with a TPU, Ray would ask the cloud's metadata service about it.
+    # On a host with a TPU, Ray would query the cloud metadata service.
     parameters.resources = {"TPU": 0, **(parameters.resources or {})}
-    # To name the host in messages, `ray start` and an agent would look up the route to a public DNS server.
+    # `ray start` and an agent would look up the route to a public DNS server to name the host in messages.
     if parameters.node_ip_address:
         services.node_ip_address_from_perspective = lambda _=None: parameters.node_ip_address
     local_agent = f"{_AGENT_OPTION}/usr/bin/env {ray_constants.ENABLE_RAY_CLUSTERS_ENV_VAR}=0 "
@@ -76,10 +76,10 @@ def _prevent_outside_contact(parameters: Any) -> None:
 
 
 def _fork_workers(parameters: Any) -> None:
-    """Have worker processes started as forks of one that has imported everything: `actors.processes`."""
+    """Make Ray fork its workers from a process with all modules preloaded (see `actors.processes`)."""
     import ray
 
-    own = Path(ray.__file__).parent / "_private" / "workers" / "default_worker.py"
-    if own.exists():
-        os.environ[WORKER_VARIABLE] = str(own)  # the raylet and its children inherit it
+    default_worker = Path(ray.__file__).parent / "_private" / "workers" / "default_worker.py"
+    if default_worker.exists():
+        os.environ[WORKER_VARIABLE] = str(default_worker)  # the raylet and its children inherit it
         parameters.worker_path = str(Path(launch.__file__))

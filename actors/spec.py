@@ -1,11 +1,11 @@
-"""What every actor of a node is started with, and the configuration in force.
+"""The startup parameters shared by a node's actors, and the active configuration.
 
-What is in force are copies in the node's directory, not the files themselves: an actor that Ray restarts
-goes on with exactly what the others have, whatever became of the files meanwhile. A reload puts new copies in
-place of the old ones, at once or not at all, and that is what takes it over.
+Actors read copies of the configuration files in the node directory. A restarted actor therefore gets the same
+settings as the others, even if the original files have changed. A reload takes effect by atomically
+installing a new set of copies.
 
-    <node directory>/configuration/0/000.json …, sources, found    as the node was started
-    <node directory>/configuration/7/…                             the greatest number: in force
+    <node directory>/configuration/0/000.json …, sources, found    the configuration at node startup
+    <node directory>/configuration/7/…                             the highest number is active
 """
 
 from __future__ import annotations
@@ -33,30 +33,30 @@ __all__ = ["Configuration", "NodeSpec"]
 
 _FOLDER = "configuration"
 _SOURCES = "sources"
-_FOUND = "found"  # what the files leave open, and was found out when they were read
+_DERIVED_DEFAULTS = "found"  # defaults that were derived at load time for keys that the files do not set
 
 
 @dataclass(frozen=True, slots=True)
 class NodeSpec:
-    """Constructor argument of the head's actors. Holds no secret: each actor reads the files itself."""
+    """The constructor argument of the head's actors. It has no secrets; each actor reads the files itself."""
 
-    directory: str  # the node's, absolute
-    working_directory: str  # what relative paths of the configuration count from
+    directory: str  # absolute path of the node directory
+    working_directory: str  # base for relative paths in the configuration
     strict: bool = False
-    node_id: str = ""  # of the election: the host, the node's directory, and this boot of the host
-    token: str = ""  # of this start of the node, 64 hex digits
+    node_id: str = ""  # identity in the election: host name, node directory and boot id
+    token: str = ""  # 64 hex digits that identify this start of the node
     hostname: str = ""
 
     @classmethod
     def make(cls, directory: Path, strict: bool) -> NodeSpec:
-        """For a node whose files are named relative to where this process is."""
+        """Create the spec for a new node. Relative paths are resolved against the current directory."""
         hostname = socket.gethostname()
         return cls(
             directory=str(directory.absolute()),
             working_directory=str(Path.cwd()),
             strict=strict,
-            # With the boot, so that hosts of one name (clones, on a backend that they share) are two: only a
-            # process of the same host may take a lease for its own node's.
+            # The boot id distinguishes hosts with the same name (clones that share a backend), because only
+            # a process on the same host may treat a lease as its own node's.
             node_id=f"{hostname}:{directory.absolute()}:{boot_id()[:8]}",
             token=secrets.token_hex(32),
             hostname=hostname,
@@ -68,9 +68,9 @@ class NodeSpec:
 
 
 class Configuration:
-    """The settings in force in one actor. Raises ConfigurationError, OSError or ValueError if there are none.
+    """The active settings of one actor. Keys that require a restart keep their values from node startup.
 
-    Keys that need a restart keep the values that they had when the node was started.
+    The constructor raises ConfigurationError, OSError or ValueError if no configuration can be loaded.
     """
 
     def __init__(self, spec: NodeSpec) -> None:
@@ -79,11 +79,11 @@ class Configuration:
         self._strict = spec.strict
         first = self._read(0)
         self._started, self._derived_secret = first.settings, "RaftSecret" in first.raft_defaults
-        self.loaded = self._started_or_reloaded(self._read(self._newest()))
+        self.loaded = self._with_startup_values(self._read(self._newest()))
 
     @classmethod
     def begin(cls, spec: NodeSpec, files: tuple[Path, ...]) -> Configuration:
-        """Put the files in force for a node that is started now. Raises ConfigurationError or OSError."""
+        """Install the initial configuration of a starting node. Raises ConfigurationError or OSError."""
         shutil.rmtree(spec.folder / _FOLDER, ignore_errors=True)
         _copy([file.absolute() for file in files], spec.folder / _FOLDER / "0", spec.strict)
         return cls(spec)
@@ -93,16 +93,16 @@ class Configuration:
         return self.loaded.settings
 
     def adopt(self) -> None:
-        """Take over what another actor has put in force."""
-        self.loaded = self._started_or_reloaded(self._read(self._newest()))
+        """Load the latest configuration, which another actor may have installed."""
+        self.loaded = self._with_startup_values(self._read(self._newest()))
 
     def reload(
         self, extra: str = "", check: Callable[[Settings], None] = lambda settings: None
     ) -> tuple[str, ...]:
-        """Read the files again, and ``extra`` after them, and put them in force.
+        """Reread the configuration files, followed by the ``extra`` file, and activate the result.
 
-        Returns the keys that changed and need a restart, and those that cannot be read again. Raises
-        ConfigurationError or OSError; then nothing has changed.
+        Returns the changed keys that require a restart, and the keys that cannot be reread. Raises
+        ConfigurationError or OSError, in which case nothing is changed.
         """
         sources = list(self.loaded.sources)
         if extra and Path(extra).absolute() not in sources:
@@ -111,11 +111,11 @@ class Configuration:
         check(load(sources, strict=self._strict, raft_defaults=self.loaded.raft_defaults).settings)
         _copy(sources, self._folder / str(newest + 1), self._strict)
         loaded = self._read(newest + 1)
-        late = needs_restart(changed_keys(self._started, loaded.settings))
+        pending = needs_restart(changed_keys(self._started, loaded.settings))
         self.adopt()
-        for number in range(1, newest):  # the one before stays: an actor may just be reading it
+        for number in range(1, newest):  # keep the previous copy, which an actor may still be reading
             shutil.rmtree(self._folder / str(number), ignore_errors=True)
-        return late + tuple(
+        return pending + tuple(
             f"{name} (${{{variable}}} is read from the environment at start only; name its file in "
             "EnvironmentFile)"
             for name, variable in loaded.from_environment.items()
@@ -127,29 +127,28 @@ class Configuration:
     def _read(self, number: int) -> LoadedConfiguration:
         return _read(self._folder / str(number), self._strict)
 
-    def _started_or_reloaded(self, loaded: LoadedConfiguration) -> LoadedConfiguration:
+    def _with_startup_values(self, loaded: LoadedConfiguration) -> LoadedConfiguration:
         kept = needs_restart(changed_keys(self._started, loaded.settings))
-        if (
-            self._derived_secret and "RaftSecret" in loaded.raft_defaults
-        ):  # a new MySQL password must not change it
+        # A new MySQL password must not change a RaftSecret that was derived from the old password.
+        if self._derived_secret and "RaftSecret" in loaded.raft_defaults:
             kept += ("RaftSecret",)
         settings = replace(loaded.settings, **{name: getattr(self._started, name) for name in kept})
         return replace(loaded, settings=settings)
 
 
 def _copy(files: list[Path], target: Path, strict: bool) -> None:
-    """Copy configuration files to a folder that appears only when they are found to be good."""
+    """Copy configuration files to ``target``, which is created atomically and only if they are valid."""
     target.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     partial = target.with_name(f"{target.name}.partial")
     shutil.rmtree(partial, ignore_errors=True)
     partial.mkdir(mode=0o700)
     try:
-        loaded = load(files, strict=strict)  # whose errors name the files themselves, not copies
+        loaded = load(files, strict=strict)  # load the originals first, so that errors name them
         for number, source in enumerate(files):
             _write(partial / f"{number:03}.json", source.read_bytes())
         _write(partial / _SOURCES, json.dumps([str(file) for file in files]).encode())
-        _write(partial / _FOUND, json.dumps(dict(loaded.raft_defaults)).encode())
-        _read(partial, strict)  # once more, as a file may have changed between
+        _write(partial / _DERIVED_DEFAULTS, json.dumps(dict(loaded.raft_defaults)).encode())
+        _read(partial, strict)  # validate again, because a file may have changed in the meantime
         partial.rename(target)
     except BaseException:
         shutil.rmtree(partial, ignore_errors=True)
@@ -163,13 +162,13 @@ def _write(path: Path, content: bytes) -> None:
 
 
 def _read(folder: Path, strict: bool) -> LoadedConfiguration:
-    """Load the copies. Errors and warnings name the files that they were made of."""
+    """Load the copied configuration files. Errors and warnings refer to the original paths."""
     sources = tuple(Path(source) for source in json.loads((folder / _SOURCES).read_text()))
     copies = [folder / f"{number:03}.json" for number in range(len(sources))]
-    kept = folder / _FOUND
+    kept = folder / _DERIVED_DEFAULTS
     raft_defaults = json.loads(kept.read_text()) if kept.exists() else None
 
-    def named(text: str) -> str:
+    def with_source_paths(text: str) -> str:
         for copy, source in zip(copies, sources, strict=True):
             text = text.replace(str(copy), str(source))
         return text
@@ -177,5 +176,5 @@ def _read(folder: Path, strict: bool) -> LoadedConfiguration:
     try:
         loaded = load(copies, strict=strict, raft_defaults=raft_defaults)
     except ConfigurationError as error:
-        raise ConfigurationError([named(problem) for problem in error.problems]) from None
-    return replace(loaded, warnings=tuple(map(named, loaded.warnings)), sources=sources)
+        raise ConfigurationError([with_source_paths(problem) for problem in error.problems]) from None
+    return replace(loaded, warnings=tuple(map(with_source_paths, loaded.warnings)), sources=sources)

@@ -1,11 +1,11 @@
-"""Supervision of other actors: one that does not exist is started, one that hangs is ended.
+"""Supervises other actors: starts missing actors and kills hung ones.
 
-Ray restarts an actor whose process has died. It does not notice one that was stopped, and does not
-recreate one that it has given up: that is what this is for. An actor that is slow because it gets no
-processor time is not ended: a restart would only add to the load.
+Ray restarts an actor whose process has died, but it neither detects a stopped process nor recreates an actor
+that it has given up on. This module covers those cases. An actor that is merely starved of CPU time is not
+killed, because a restart would add to the load.
 
-A call to another actor costs both processes more than most that it is for, so those that are made each second
-anyway serve as liveness calls.
+The overhead of a remote call usually exceeds the work that it requests, so calls that are already made every
+second double as liveness checks.
 """
 
 from __future__ import annotations
@@ -27,31 +27,31 @@ from services.model.request_errors import RequestUnconfirmedError, UnavailableEr
 __all__ = ["ORPHAN_SECONDS", "LifeSigns", "LockHolder", "Started", "watch_over"]
 
 _START_SECONDS = 30.0
-_SIGN_SECONDS = 1.2
-"""Somewhat more than the time between two calls that are made each second."""
+_ACTIVITY_SECONDS = 1.2
+"""Slightly longer than the gap between two calls that are made once a second."""
 _SILENT_SECONDS = 60.0
-"""An actor that has been silent for so long is ended even if it seems to be at work."""
+"""An actor that is unresponsive for this long is killed even if it appears to be working."""
 ORPHAN_SECONDS = 10.0
-"""An actor that waits for its lock for so long ends the process that holds it: an earlier incarnation, which
-Ray, and so the rest of the node, does not know any more."""
+"""After waiting this long for its lock, an actor kills the holder. The holder is an orphaned earlier process
+of the same actor, unknown to Ray and therefore to the rest of the node."""
 
 
 class LifeSigns:
-    """Of an actor that calls, or answers, each second anyway: it needs no liveness call until that fails."""
+    """Tracks an actor's regular calls or replies. No liveness check is needed while they keep arriving."""
 
     def __init__(self) -> None:
         self._last_until = -math.inf
 
     def seen(self) -> None:
-        self._last_until = time.monotonic() + _SIGN_SECONDS
+        self._last_until = time.monotonic() + _ACTIVITY_SECONDS
 
     @property
     def left_seconds(self) -> float:
-        """Until a liveness call is due; 0 or less: it is."""
+        """The time until the next liveness check. Zero or less means that a check is due."""
         return self._last_until - time.monotonic()
 
 
-async def _always() -> bool:
+async def _assume_hung() -> bool:
     return True
 
 
@@ -61,13 +61,13 @@ async def watch_over(
     patience: float,
     start: Callable[[], Awaitable[None]],
     replace: Callable[[], Awaitable[None]],
-    is_hanging: Callable[[], Awaitable[bool]] = _always,
+    is_hanging: Callable[[], Awaitable[bool]] = _assume_hung,
     call: Callable[[float], Awaitable[object]] | None = None,
 ) -> bool:
-    """One liveness call of ``patience`` seconds, and what follows from it. Whether it was answered.
+    """Check an actor's liveness, start or replace it if necessary, and return whether it responded.
 
-    ``is_hanging`` distinguishes an actor that hangs from one that gets no processor time. ``call`` is made in
-    place of ``ping``, with the seconds that it may take.
+    ``patience`` is the timeout in seconds. ``is_hanging`` distinguishes a hung actor from one that is starved
+    of CPU time. If ``call`` is given, it is called with the timeout instead of ``ping``.
     """
     asked_at = time.monotonic()
     try:
@@ -90,7 +90,7 @@ async def watch_over(
 
 
 class LockHolder:
-    """The process of an actor of the head, known by the lock that it holds in the node's directory."""
+    """The process of an actor on the head node, identified by the lock it holds in the node directory."""
 
     def __init__(self, name: str, lock: Path, settings: Callable[[], Settings], event: ReportEvent) -> None:
         self._name = name
@@ -100,7 +100,7 @@ class LockHolder:
 
     @property
     def patience(self) -> float:
-        """So many seconds a liveness call may take."""
+        """The timeout of a liveness check, in seconds."""
         return float(self._settings().RestartLeaderAfterSeconds)
 
     async def watch(
@@ -109,27 +109,27 @@ class LockHolder:
         start: Callable[[], Awaitable[None]],
         call: Callable[[float], Awaitable[object]] | None = None,
     ) -> bool:
-        """As `watch_over`."""
+        """Run `watch_over` for the actor, killing the lock holder if it is hung."""
         return await watch_over(
             actor, patience=self.patience, start=start, replace=self.end, is_hanging=self.hangs, call=call
         )
 
     async def hangs(self) -> bool:
-        """False while no process holds the lock: the actor is only being started, on a busy machine."""
+        """Return whether the lock holder is hung. Without a holder, the actor is just slow to start."""
         holder = holder_of(self._lock)
         return holder is not None and await hangs(holder[0])
 
     async def end(self) -> None:
-        """End the process; Ray restarts the actor."""
+        """Kill the lock holder, so that Ray restarts the actor."""
         if end_holder(self._lock) is not None:
             message = f"{self._name} did not respond for {self.patience:g} s and was killed; Ray restarts it"
             self._event("supervision", message, NO_KEY, "")
 
 
 class Started:
-    """When something was last started, and whether it has worked since.
+    """Records when an actor was last started and whether it has responded since.
 
-    A call of one that is only being started waits: ending it for that would begin it all over again.
+    Calls block while an actor is starting. Killing it for that reason would only repeat the startup.
     """
 
     def __init__(self) -> None:

@@ -1,4 +1,4 @@
-"""Background tasks of an actor: none is lost to garbage collection, none dies of an exception unseen."""
+"""Runs an actor's background tasks, protecting them from garbage collection and logging their errors."""
 
 from __future__ import annotations
 
@@ -17,58 +17,60 @@ from services.host.tasks import TaskSet
 __all__ = ["Periodic", "StartFailure", "until_started"]
 
 _log = structlog.get_logger(__name__)
-_AGAIN_SECONDS = 0.5
-_START_AGAIN_SECONDS = 1.0
+_RESTART_SECONDS = 0.5
+_START_RETRY_SECONDS = 1.0
 
 
 class StartFailure(str):
-    """The state of an actor whose start has failed, as opposed to one that is still starting."""
+    """An actor state that means startup has failed, as opposed to being still in progress."""
 
     __slots__ = ()
 
 
 async def until_started(start: Callable[[], Awaitable[None]], failed: Callable[[str], None]) -> None:
-    """Try until it works; ``failed`` is called each time with the reason."""
-    _be_spared_as_ray_is()
+    """Retry ``start`` until it succeeds, and call ``failed`` with the reason after each failure."""
+    _inherit_raylet_oom_score()
     while True:
         try:
             await start()
         except Exception as error:
             _log.exception("cannot start")
             failed(StartFailure(f"cannot start: {error}"))
-            await asyncio.sleep(_START_AGAIN_SECONDS)
+            await asyncio.sleep(_START_RETRY_SECONDS)
         else:
-            _spare_the_collector()
+            _tune_garbage_collector()
             return
 
 
-def _be_spared_as_ray_is() -> None:
-    """Short of memory, the kernel first ends processes with a high ``oom_score_adj``. Ray raises that of its
-    workers to 0 at least, whatever a unit file sets (OOMScoreAdjust): go back to the raylet's."""
-    own, rays = Path("/proc/self/oom_score_adj"), Path(f"/proc/{os.getppid()}/oom_score_adj")
+def _inherit_raylet_oom_score() -> None:
+    """Lower this process's ``oom_score_adj`` to the raylet's, so that the OOM killer does not prefer it.
+
+    Ray raises the value to at least 0 for its workers, regardless of OOMScoreAdjust in the unit file.
+    """
+    own, raylet = Path("/proc/self/oom_score_adj"), Path(f"/proc/{os.getppid()}/oom_score_adj")
     with contextlib.suppress(OSError, ValueError):
-        if int(rays.read_text()) < int(own.read_text()):
-            own.write_text(rays.read_text())
+        if int(raylet.read_text()) < int(own.read_text()):
+            own.write_text(raylet.read_text())
 
 
-def _spare_the_collector() -> None:
-    """Leave out of garbage collections what exists now: it stays, and a failover should not wait for them."""
+def _tune_garbage_collector() -> None:
+    """Exclude the long-lived startup objects from garbage collection, so that it cannot delay a failover."""
     gc.collect()
     gc.freeze()
     # Polls replace many long-lived objects and make few cycles. With the default thresholds, full
-    # collections take a quarter of the processor time in a large fleet.
+    # collections take a quarter of the CPU time in a large fleet.
     gc.set_threshold(20_000, 20, 50)
 
 
 class Periodic:
-    """Belongs to one event loop."""
+    """Runs periodic and background tasks on a single event loop."""
 
     def __init__(self) -> None:
         self._stopped = False
         self._tasks = TaskSet()
 
     def every(self, seconds: float, work: Callable[[], Awaitable[None]]) -> None:
-        """Call ``work`` until ``stop``, ``seconds`` after it last ended. What it raises is logged."""
+        """Call ``work`` repeatedly until ``stop``, pausing ``seconds`` between calls. Errors are logged."""
 
         async def loop() -> None:
             while not self._stopped:
@@ -81,16 +83,16 @@ class Periodic:
         self.spawn(loop())
 
     def run(self, work: Callable[[], Awaitable[None]]) -> None:
-        """Keep ``work``, which should not end, running."""
-        self.every(_AGAIN_SECONDS, work)
+        """Run the long-lived task ``work``, and restart it if it returns or fails."""
+        self.every(_RESTART_SECONDS, work)
 
     def spawn(self, work: Coroutine[Any, Any, None], *, ignore: type[Exception] | None = None) -> None:
-        """Run ``work`` in the background, and log its errors except ``ignore``."""
-        task = self._tasks.start(self._guarded(work, ignore))
+        """Run ``work`` in the background, and log any error that is not of type ``ignore``."""
+        task = self._tasks.start(self._run_logging_errors(work, ignore))
         task.add_done_callback(lambda _: work.close())  # a task that is cancelled early never awaits it
 
     @staticmethod
-    async def _guarded(work: Coroutine[Any, Any, None], ignore: type[Exception] | None) -> None:
+    async def _run_logging_errors(work: Coroutine[Any, Any, None], ignore: type[Exception] | None) -> None:
         try:
             await work
         except Exception as error:

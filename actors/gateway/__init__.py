@@ -1,1 +1,1 @@
-"""The gateways: the HTTP API on each Ray node, served from what Topology and the Leader push."""
+"""The gateways, which serve the HTTP API on each Ray node from state pushed by Topology and the Leader."""

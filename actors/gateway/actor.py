@@ -1,11 +1,11 @@
-"""The gateway: serves the HTTP API of the node from a cache that Topology and the Leader push to it.
+"""The gateway actor, which serves the node's HTTP API from a cache that Topology and the Leader update.
 
-Holds that cache and the listening socket, nothing else: killed, it is restarted by Ray, gets a snapshot from
-Topology and serves again. It never serves before it has one, so that no client sees an empty topology that is
-not empty. Changes are handed to Topology and to the Leader.
+Its only state is that cache and the listening socket. If it is killed, Ray restarts it and it fetches a
+snapshot from Topology. It does not serve requests until then, so clients never see a falsely empty topology.
+Requests for changes are forwarded to Topology or the Leader.
 
-There is one on each Ray node. Those of workers have neither the configuration nor the store at hand: they get
-the one with the snapshot, and read the other through the gateway of the head.
+Each Ray node runs one gateway. Gateways on worker nodes cannot read the configuration or the store directly.
+They receive the configuration with the snapshot, and read the store through the head node's gateway.
 """
 
 from __future__ import annotations
@@ -46,24 +46,24 @@ from services.store.store import Store
 __all__ = ["Gateway", "listen"]
 
 APPLICATION = "api.app:create_app"
-"""Imported by name: the actors know of the API only that it makes an application of a `Node`."""
+"""The application factory, which takes a `Node`. It is loaded by name, so actors need not import the API."""
 
 _BIND_RETRY_SECONDS = 0.1
 _BACKLOG = 512
 _RAYLET_CHECK_SECONDS = 5.0
-_TICK_SECONDS = 1.0  # the replies' Date is so old at most
+_TICK_SECONDS = 1.0  # maximum age of the Date header in responses
 
 _log = structlog.get_logger(__name__)
 
 
 class Gateway:
-    """See the module. ``name`` is its name in Ray."""
+    """The gateway actor. ``name`` is its Ray actor name."""
 
     def __init__(self, spec: NodeSpec, name: str = GATEWAY) -> None:
         configure_logging()
         self._spec = spec
         self._name = name
-        self._place = name.partition(":")[2]  # "head", or the address of its Ray node
+        self._location = name.partition(":")[2]  # "head", or the address of its Ray node
         self._state = "is starting"
         self._periodic = Periodic()
         self._lock = ProcessLock(spec.folder / GATEWAY_LOCK)
@@ -73,7 +73,7 @@ class Gateway:
         self._main_task = asyncio.ensure_future(until_started(self._serve, self._failed_to_start))
 
     def __repr__(self) -> str:
-        return f"Gateway({self._place})"
+        return f"Gateway({self._location})"
 
     def _failed_to_start(self, why: str) -> None:
         self._node, self._state = None, why
@@ -87,15 +87,15 @@ class Gateway:
             await self._lock.acquire(patience=ORPHAN_SECONDS)
             settings = Configuration(self._spec).settings
             listening = await self._bind_api(settings, *settings.listen_endpoint)
-        else:  # its port is its lock
+        else:  # on a worker node, the bound port serves as the lock
             configuration = (await self._first_snapshot()).configuration
             assert configuration is not None, "the first push is complete"
             settings = configuration.settings
-            listening = await self._bind_api(settings, *listen_endpoint(settings, self._place))
+            listening = await self._bind_api(settings, *listen_endpoint(settings, self._location))
         with listening:
-            # Topology has prepared a SQLite store by the time that it gives a snapshot.
+            # By the time Topology returns a snapshot, it has initialized a SQLite store.
             snapshot = await self._first_snapshot()
-            self._node = node = await self._made(snapshot, settings)
+            self._node = node = await self._create_api_node(snapshot, settings)
             module, _, factory = APPLICATION.partition(":")
             application = getattr(importlib.import_module(module), factory)(_as_node(node))
             config = uvicorn.Config(
@@ -104,7 +104,7 @@ class Gateway:
                 log_config=None,
                 access_log=False,
                 timeout_graceful_shutdown=1,
-                proxy_headers=False,  # else any caller on this host could choose the address that it has
+                proxy_headers=False,  # otherwise any local client could spoof its address
                 **listener_options(settings),
             )
             config.load()
@@ -112,7 +112,7 @@ class Gateway:
                 follow_certificates(config.ssl, settings)
             self._server = uvicorn.Server(config)
             self._server.capture_signals = contextlib.nullcontext  # signals belong to Ray's worker
-            self._server.main_loop = partial(_until_stopped, self._server, self._stopping)
+            self._server.main_loop = partial(_wait_until_stopped, self._server, self._stopping)
             agent = await self._start_agent(node, settings)
             listening.listen(_BACKLOG)
             self._state = ""
@@ -124,18 +124,18 @@ class Gateway:
                 await node.close()
 
     async def _start_agent(self, node: Node, settings: Settings) -> asyncio.Server | None:
-        """For HAProxy; on the head alone."""
+        """Start the HAProxy agent if it is configured. It runs only on the head node."""
         if self._name != GATEWAY or not settings.HAProxyAgentAddress or settings.ObserveOnly:
             return None
         host, port = parse_listen_address(settings.HAProxyAgentAddress)
         return await HAProxyAgent(node).start(await self._bind(host, port, "HAProxyAgentAddress"))
 
-    async def _made(self, snapshot: Push, settings: Settings) -> ApiNode:
+    async def _create_api_node(self, snapshot: Push, settings: Settings) -> ApiNode:
         clock = LeaderClock()
         if self._name == GATEWAY:
             store = await Store.open_when_reached(backend_of(settings), read_only=True)
             return ApiNode(self._spec, self._name, snapshot, store, clock)
-        self._periodic.stop()  # of an earlier attempt
+        self._periodic.stop()  # stop the tasks of an earlier start attempt
         self._periodic = Periodic()
         self._periodic.run(partial(follow_leader, self._name, clock))
         self._periodic.every(_RAYLET_CHECK_SECONDS, self._watch_own_ray_node)
@@ -151,7 +151,7 @@ class Gateway:
             try:
                 snapshot = await topology.snapshot(self._name)
             except NodeError as error:
-                self._state = f"waits for the topology: {error}"
+                self._state = f"is waiting for the topology: {error}"
                 await asyncio.sleep(_BIND_RETRY_SECONDS)
             else:
                 return snapshot
@@ -168,7 +168,7 @@ class Gateway:
         return await self._bind(host, port)
 
     async def _bind(self, host: str, port: int, key: str = "ListenAddress") -> socket.socket:
-        """The listening address, as soon as it is free. Connections are accepted only when we can answer."""
+        """Bind to the address, retrying until it is free. The caller listens once it can serve requests."""
         while True:
             try:
                 return listen(host, port)
@@ -177,34 +177,34 @@ class Gateway:
                 await asyncio.sleep(_BIND_RETRY_SECONDS)
 
     async def ping(self) -> str:
-        """ "" when it serves, else why it does not."""
+        """Return an empty string if the gateway is serving requests, otherwise the reason."""
         return self._state
 
     async def hangs(self, pid: int) -> bool:
-        """For Topology on another host: whether this process of our host hangs."""
+        """Return whether a process on this host is hung. Topology calls this from another host."""
         return await hangs(pid)
 
     async def push(self, push: Push) -> int:
-        """Returns the number of the push that this gateway has then.
+        """Apply a push, and return the number of the gateway's latest applied push.
 
-        Raises UnavailableError while there is nothing to show it: the events in it are not lost.
+        Raises UnavailableError while the gateway is starting, so that the sender keeps the events.
         """
-        return self._serving().accept(push)
+        return self._require_node().accept(push)
 
     @in_lease_group
     async def lead(self, lead: Lead) -> None:
-        """Runs in its own thread: behind hundreds of HTTP requests, a renewed lease would arrive too late."""
-        self._serving().lead(lead)
+        """Update the election state. A separate thread keeps HTTP load from delaying lease renewals."""
+        self._require_node().lead(lead)
 
     async def read(self, part: str, method: str, arguments: tuple[Any, ...], named: dict[str, Any]) -> Any:
-        """For the gateways of workers: as `StoreReads`. Raises StoreError."""
-        return await getattr(getattr(self._serving().store, part), method)(*arguments, **named)
+        """Call a `StoreReads` method on behalf of a worker node's gateway. Raises StoreError."""
+        return await getattr(getattr(self._require_node().store, part), method)(*arguments, **named)
 
     async def reload(self) -> tuple[str, ...]:
-        """For ``orchestray reload``: as the API's, whatever its rules of access."""
-        return await self._serving().reload_configuration()
+        """Reload the configuration for ``orchestray reload``. The API's access rules do not apply."""
+        return await self._require_node().reload_configuration()
 
-    def _serving(self) -> ApiNode:
+    def _require_node(self) -> ApiNode:
         if self._node is None:
             raise UnavailableError(f"the gateway {self._state}")
         return self._node
@@ -217,22 +217,22 @@ class Gateway:
             await asyncio.wait({self._main_task}, timeout=2.0)
 
 
-async def _until_stopped(server: Any, stopping: asyncio.Event) -> None:
-    """As uvicorn's own loop, which wakes this process ten times a second."""
+async def _wait_until_stopped(server: Any, stopping: asyncio.Event) -> None:
+    """Wait until the server stops. This replaces uvicorn's main loop, which wakes ten times a second."""
     while not await server.on_tick(0):
         with contextlib.suppress(asyncio.TimeoutError):
             await wait_for(stopping.wait(), _TICK_SECONDS)
 
 
 def _as_node(node: ApiNode) -> Node:
-    return node  # the type checker sees here that it is one
+    return node  # makes the type checker verify that ApiNode implements Node
 
 
 def listen(host: str, port: int) -> socket.socket:
-    """A bound socket. Raises OSError."""
+    """Return a TCP socket that is bound to the address but not yet listening. Raises OSError."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    # Named, because asyncio switches Nagle's algorithm off only on sockets that are declared as TCP. With
-    # it, a reply on a kept connection waited 40 ms between its head and its body.
+    # asyncio disables Nagle's algorithm only if the protocol is explicitly IPPROTO_TCP. With Nagle's
+    # algorithm, a response on a keep-alive connection stalls for 40 ms between its headers and its body.
     listening = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

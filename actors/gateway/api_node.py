@@ -1,4 +1,4 @@
-"""The node as the HTTP API sees it: reads from the last push, changes through Topology and the Leader."""
+"""The node behind the HTTP API. Reads use the latest push; changes go to Topology or the Leader."""
 
 from __future__ import annotations
 
@@ -46,19 +46,19 @@ __all__ = ["ApiNode"]
 
 T = TypeVar("T")
 
-_SECRET_SECONDS = 5.0  # after so long it is read again
-_APPLIED_SECONDS = 0.15  # a raft leader reports ten times a second to its followers what was agreed on
-_CATCH_UP_TIMES = 3  # another push may arrive meanwhile, on which the requested one does not build
+_SECRET_SECONDS = 5.0  # how long the forwarding secret is cached
+_APPLIED_SECONDS = 0.15  # a raft leader announces its commits to followers ten times a second
+_CATCH_UP_ATTEMPTS = 3  # a concurrent push can invalidate the base of the requested one
 _log = structlog.get_logger(__name__)
 
 
 class ApiNode:
-    """`services.node.interface.Node` for the application in this process."""
+    """Implements `services.node.interface.Node` for the application in this process."""
 
     def __init__(
         self, spec: NodeSpec, name: str, snapshot: Push, store: StoreReads, clock: LeaderClock
     ) -> None:
-        """``name`` is the gateway's in Ray, ``snapshot`` a complete one."""
+        """``name`` is the gateway's Ray actor name. ``snapshot`` must be a full push."""
         shown = shown_after(snapshot, None)
         assert shown is not None, "the first push has no base"
         self._shown, self._pushed_at = shown, boottime()
@@ -67,29 +67,29 @@ class ApiNode:
         self._store = store
         self._topology = TopologyClient()
         self._leader = LeaderClient()
-        # Milliseconds since 1970: beyond the numbers of a gateway before this one.
+        # Starting at the Unix time in milliseconds keeps event numbers above those of an earlier gateway.
         self._events = EventLog(start=int(time.time() * 1000))
         self._received: deque[EventRecord] = deque(maxlen=EVENTS_KEPT)
         self._changelog = AnalysisChangelog()
         self._measured = Samples()
         self._past = Past()
         self._past.note(shown.topology.instances.values(), time.time(), utc_now())
-        if isinstance(store, Store):  # on a worker it is the head's
+        if isinstance(store, Store):  # on a worker node, the store is a proxy for the head's
             store.database.on_transaction = self._measured.query
         self._status = StatusTracker(spec, lambda: self._shown.configuration, clock)
         self._secret: tuple[float, Secret] = (-math.inf, Secret())
         self._changelog.note(shown.analysis, utc_now())
 
-    # what is pushed
+    # updates from Topology and the Leader
 
     def accept(self, push: Push) -> int:
-        """Returns the number of the push that is shown then; 0 if that is of another run of Topology."""
+        """Apply a push. Return the current push number, or 0 if the state is from another Topology run."""
         before = self._shown
         if before.run != push.run or before.number < push.number:
             shown = shown_after(push, before)
             if shown is not None:
                 self._shown, self._pushed_at = shown, boottime()
-                self._note_past(push.topology)
+                self._record_history(push.topology)
                 if shown.analysis is not before.analysis:
                     self._changelog.note(shown.analysis, utc_now())
         if push.measured is not None:
@@ -97,20 +97,20 @@ class ApiNode:
             self._measured.extend(push.measured)
             self._measured.forget_before(time.time() - self.settings.DiscoveryCollectionRetentionSeconds)
         for event in push.events:
-            if event in self._received:  # sent again, because an answer was lost
+            if event in self._received:  # resent because a reply was lost
                 continue
             self._received.append(event)
             at, kind, message, instance, cluster, recovery = event
             self._events.append(kind, message, at=at, instance=instance, cluster=cluster, recovery=recovery)
         return self._shown.number if self._shown.run == push.run else 0
 
-    def _note_past(self, news: Topology | TopologyDifference) -> None:
+    def _record_history(self, update: Topology | TopologyDifference) -> None:
         instances = self.topology.instances
-        if isinstance(news, Topology):
+        if isinstance(update, Topology):
             changed = tuple(instances.values())
         else:
-            self._past.forget(news.gone)
-            changed = (*news.new, *(instances[key] for key, _ in news.changed))
+            self._past.forget(update.gone)
+            changed = (*update.new, *(instances[key] for key, _ in update.changed))
         self._past.note(changed, time.time(), utc_now())
 
     def lead(self, lead: Lead) -> None:
@@ -174,13 +174,13 @@ class ApiNode:
     def past(self) -> Past:
         return self._past
 
-    # passing changes on
+    # request forwarding
 
     async def forwarding_secret(self) -> Secret:
         if self.settings.RaftEnabled:
             if not self.settings.RaftSecret:
                 raise UnavailableError(
-                    "nodes pass changes on to each other under RaftSecret, which is empty: set it on all"
+                    "cannot forward the request to the leader: RaftSecret is empty; set it on all nodes"
                 )
             return self.settings.RaftSecret
         read_at, secret = self._secret
@@ -188,10 +188,10 @@ class ApiNode:
             try:
                 secret = Secret(await self._store.nodes.secret())
             except StoreError as error:
-                raise UnavailableError(f"the secret that the nodes share cannot be read: {error}") from None
+                raise UnavailableError(f"cannot read the nodes' shared secret: {error}") from None
             self._secret = boottime(), secret
         if not secret:
-            raise UnavailableError("the nodes that share this store have no secret yet: ask again")
+            raise UnavailableError("the nodes' shared secret is not in the store yet: try again")
         return secret
 
     async def catch_up(self) -> None:
@@ -203,17 +203,17 @@ class ApiNode:
 
     # changes
 
-    def _must_lead(self) -> None:
-        """What is changed must be written, and only the acting node writes. Raises NotLeaderError."""
+    def _require_leader(self) -> None:
+        """Raise NotLeaderError unless this node is the leader. Only the leader can store changes."""
         if not self._status.acts:
-            holder = self.acting().node or "nobody"
-            raise NotLeaderError(f"this node does not lead, nothing was done; {holder} does")
+            holder = self.acting().node or "none"
+            raise NotLeaderError(f"this node is not the leader (leader: {holder}); nothing was done")
 
     async def discover(self, key: InstanceKey, *, background: bool = False) -> Instance | None:
-        self._must_lead()
-        found = await self._topology.discover(key, background)
+        self._require_leader()
+        instance = await self._topology.discover(key, background)
         await self._catch_up()
-        return found
+        return instance
 
     async def refresh(self, key: InstanceKey) -> None:
         await self._topology.refresh(key)
@@ -230,19 +230,19 @@ class ApiNode:
         await self._catch_up()
 
     async def forget(self, key: InstanceKey) -> None:
-        self._must_lead()
+        self._require_leader()
         await self._topology.forget([key])
         await self._catch_up()
 
     async def forget_cluster(self, cluster: Cluster) -> None:
-        self._must_lead()
+        self._require_leader()
         await self._topology.forget_cluster(cluster.name)
         await self._catch_up()
 
     async def _catch_up(self) -> None:
-        """A client that changed something finds it changed when it reads next."""
+        """Fetch the latest state from Topology, so that a client's next read reflects its own change."""
         with contextlib.suppress(NodeError):
-            for _ in range(_CATCH_UP_TIMES):
+            for _ in range(_CATCH_UP_ATTEMPTS):
                 shown = self._shown
                 push = await self._topology.snapshot(self._name, shown.run, shown.number)
                 if self.accept(push) >= push.number:
@@ -301,16 +301,16 @@ class ApiNode:
 
     async def submit_masters(self, cluster_ids: tuple[str, ...]) -> Mapping[str, str]:
         wanted = set(cluster_ids)
-        masters = tuple(one for one in masters_of(self.topology) if one.cluster_id in wanted)
+        masters = tuple(master for master in masters_of(self.topology) if master.cluster_id in wanted)
         return await self._leader.submit_masters(masters)
 
     async def raft_snapshot(self) -> None:
         await self._leader.raft_snapshot()
 
     async def reload_configuration(self, extra_path: str = "") -> tuple[str, ...]:
-        """Topology puts it in force or refuses; a Leader that is starting reads it anyway."""
-        late = await self._topology.reload(extra_path)
+        """Reload the configuration in Topology, then notify the Leader. A starting Leader reads it anyway."""
+        pending = await self._topology.reload(extra_path)
         await self._catch_up()
         with contextlib.suppress(NodeError):
             await self._leader.adopt_configuration()
-        return late
+        return pending

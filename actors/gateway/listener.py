@@ -1,7 +1,7 @@
-"""The API's listener: TLS, and the bounds on connections that uvicorn does not have.
+"""TLS for the API listener, and the connection limits that uvicorn lacks.
 
-A caller has `_WAIT_SECONDS` to send a whole request, and `_READ_SECONDS` to go on reading a reply. When there
-are too many connections, the one that we have waited for longest makes room: slow callers lock nobody out.
+A client has `_WAIT_SECONDS` to send a complete request and `_READ_SECONDS` to resume reading a response. At
+the connection limit, the longest-waiting connection is dropped, so slow clients cannot lock others out.
 """
 
 from __future__ import annotations
@@ -26,31 +26,31 @@ __all__ = ["follow_certificates", "listener_options"]
 _WAIT_SECONDS = 10.0
 _READ_SECONDS = 30
 _HEAD_BYTES = 256 * 1024
-"""All members of a pool are in one address."""
+"""The size limit for a request head. It is large because one URL lists all members of a pool."""
 _CONNECTIONS_MAX = 2000
-_FILES = 65_536
+_OPEN_FILES_MAX = 65_536
 
 
 def listener_options(settings: Settings) -> dict[str, Any]:
-    """For `uvicorn.Config`. Raises OSError or ValueError for a certificate that cannot be read."""
+    """Return options for `uvicorn.Config`. Raises OSError or ValueError if a certificate is unreadable."""
 
-    class OfThisListener(_Connection):
+    class ListenerConnection(_Connection):
         waiting: ClassVar[dict[_Connection, asyncio.TimerHandle]] = {}
-        most = min(_CONNECTIONS_MAX, _more_files() // 2)  # the store and Ray need some too
+        most = min(_CONNECTIONS_MAX, _raise_open_file_limit() // 2)  # leave some for the store and Ray
         certificate_file = settings.SSLCertFile if settings.UseMutualTLS else ""
 
-    options: dict[str, Any] = {"http": OfThisListener, "ws": "none"}
+    options: dict[str, Any] = {"http": ListenerConnection, "ws": "none"}
     options["h11_max_incomplete_event_size"] = _HEAD_BYTES
     if settings.UseSSL:
         options |= {"ssl_certfile": settings.SSLCertFile, "ssl_keyfile": settings.SSLPrivateKeyFile or None}
     if settings.UseMutualTLS:
-        # Optional here: the status check of a load balancer has none, so `ClientCertificates` decides.
+        # Load balancer health checks have no client certificate, so `ClientCertificates` enforces it instead.
         options |= {"ssl_ca_certs": settings.SSLCAFile, "ssl_cert_reqs": ssl.CERT_OPTIONAL}
     return options
 
 
 def follow_certificates(listening: ssl.SSLContext, settings: Settings) -> None:
-    """Have each handshake use the files as they are then."""
+    """Make each TLS handshake use the current contents of the certificate files."""
     files = settings.SSLCertFile, settings.SSLPrivateKeyFile, settings.SSLCAFile * settings.UseMutualTLS
 
     def make() -> ssl.SSLContext:
@@ -61,24 +61,24 @@ def follow_certificates(listening: ssl.SSLContext, settings: Settings) -> None:
         context.verify_mode = listening.verify_mode
         return context
 
-    def choose(connection: Any, _name: str | None, _context: object) -> None:
+    def select_context(connection: Any, _name: str | None, _context: object) -> None:
         connection.context = current_context("api", files, make)
 
     current_context("api", files, make)
-    listening.sni_callback = choose
+    listening.sni_callback = select_context
 
 
-def _more_files() -> int:
-    """How many this process may open. Services often start with 1024, and may raise that themselves."""
+def _raise_open_file_limit() -> int:
+    """Raise the soft limit on open files, which is often 1024 for a service, and return the new limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = max(soft, min(hard, _FILES))
+    wanted = max(soft, min(hard, _OPEN_FILES_MAX))
     resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
     return wanted
 
 
 @lru_cache(maxsize=1)
 def _own_certificate(file: str, _stamp: object) -> bytes:
-    """The first one in it; empty while the file is being replaced."""
+    """Return the first certificate in the file as DER, or empty bytes while the file is being replaced."""
     try:
         text = Path(file).read_text(encoding="ascii", errors="replace")
         begin, end = text.index(ssl.PEM_HEADER), text.index(ssl.PEM_FOOTER) + len(ssl.PEM_FOOTER)
@@ -89,25 +89,28 @@ def _own_certificate(file: str, _stamp: object) -> bytes:
 
 class _Connection(H11Protocol):
     waiting: ClassVar[dict[_Connection, asyncio.TimerHandle]]
-    """Those whose callers owe a request, or the rest of one; the oldest first."""
+    """The connections that are waiting for a request or the rest of one, oldest first."""
     most: ClassVar[int]
     certificate_file: ClassVar[str]
-    """This node's certificate, with mutual TLS."""
+    """The path of this node's certificate if mutual TLS is enabled, otherwise empty."""
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         if self.certificate_file:
-            self.app_state = {**self.app_state, **self._certified(transport)}
+            self.app_state = {**self.app_state, **self._certificate_state(transport)}
         super().connection_made(transport)
-        with contextlib.suppress(OSError):  # it is gone already
+        with contextlib.suppress(OSError):  # the client has already disconnected
             raw = transport.get_extra_info("socket")
             raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 1000 * _READ_SECONDS)
-        self._note_turn()
+        self._update_request_timer()
         if len(self.connections) > self.most:
-            next(iter(self.waiting))._give_up()
+            next(iter(self.waiting))._disconnect()
 
-    def _certified(self, transport: asyncio.Transport) -> dict[str, Any]:
-        """For the state of each request. ``units``: the organisational units of a verified certificate, None
-        without one. ``is_own``: it is this node's, as ``orchestray serve`` sends it to print the events."""
+    def _certificate_state(self, transport: asyncio.Transport) -> dict[str, Any]:
+        """Return the client certificate's details for the request state.
+
+        ``units`` holds the organizational units of a verified certificate, or None without one. ``is_own`` is
+        true for this node's own certificate, which ``orchestray serve`` presents in order to print events.
+        """
         certificate = transport.get_extra_info("peercert") or {}
         names = [pair for name in certificate.get("subject", ()) for pair in name]
         units = frozenset(value for kind, value in names if kind == "organizationalUnitName")
@@ -117,25 +120,25 @@ class _Connection(H11Protocol):
 
     def handle_events(self) -> None:
         super().handle_events()
-        self._note_turn()
+        self._update_request_timer()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._stop_waiting()
         super().connection_lost(exc)
 
-    def _note_turn(self) -> None:
+    def _update_request_timer(self) -> None:
         if self.conn.their_state not in (h11.IDLE, h11.SEND_BODY):
             self._stop_waiting()
         elif self not in self.waiting:
-            self.waiting[self] = self.loop.call_later(_WAIT_SECONDS, self._give_up)
+            self.waiting[self] = self.loop.call_later(_WAIT_SECONDS, self._disconnect)
 
     def _stop_waiting(self) -> None:
         if self in self.waiting:
             self.waiting.pop(self).cancel()
 
-    def _give_up(self) -> None:
+    def _disconnect(self) -> None:
         self._stop_waiting()
         if self.cycle is not None and self.cycle.response_started:
-            self.transport.close()  # the rest of that reply is still sent
+            self.transport.close()  # the rest of the response is still sent
         else:
-            self.transport.abort()  # with TLS, closing would wait for the caller once more
+            self.transport.abort()  # with TLS, a graceful close would wait for the client again

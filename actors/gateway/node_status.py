@@ -1,4 +1,4 @@
-"""The status of this node: whether it acts or which node does, which others live, and what is wrong."""
+"""Computes this node's status: the current leader, the other live nodes, and any health problems."""
 
 from __future__ import annotations
 
@@ -19,37 +19,37 @@ from services.version import VERSION
 
 __all__ = ["STALE_SECONDS", "StatusTracker"]
 
-STALE_SECONDS = 10.0  # without news for so long, the node is not healthy
-_LEAD_SECONDS = 3.0  # the Leader reports each second, at least
-_NO_ACTING_SECONDS = 5.0  # an election takes less, whichever it is
+STALE_SECONDS = 10.0  # the node is unhealthy after this long without an update
+_LEAD_SECONDS = 3.0  # the Leader reports at least once a second
+_NO_LEADER_SECONDS = 5.0  # longer than a lease or raft election takes
 
 
 class StatusTracker:
-    """Belongs to the gateway. Whether this node acts is computed from a deadline at each call."""
+    """Tracks the node's status for a gateway. Leadership is checked against its deadline on every call."""
 
     def __init__(
         self, spec: NodeSpec, configuration: Callable[[], LoadedConfiguration], clock: LeaderClock
     ) -> None:
-        """``configuration`` gives the one that is in force; ``clock`` is the Leader's."""
+        """``configuration`` returns the active configuration. ``clock`` converts the Leader's deadlines."""
         self._spec = spec
         self._configuration = configuration
         self._clock = clock
         self._lead = Lead()
-        self._lead_at = boottime()  # as if it had reported now: it gets time to start
-        self._acting_known_at = self._lead_at  # when an acting node was last known
-        self._has_known_acting_node = False
+        self._lead_at = boottime()  # gives the Leader actor time to start
+        self._leader_known_at = self._lead_at  # when a leader was last known
+        self._has_seen_leader = False
         self._began = self._led_since = self._led_at = utc_now()
         self._first_seen: dict[str, str] = {}
-        """By token, of the other nodes that live: since when that is known here."""
+        """The time at which this node first saw each other live node, keyed by token."""
 
     def update(self, lead: Lead) -> None:
-        """Called from another thread than the other methods, so it only replaces whole values."""
+        """Store the election state. This runs in a separate thread, so it only replaces whole values."""
         self._led_at = utc_now()
         if (lead.term, lead.holder) != (self._lead.term, self._lead.holder):
             self._led_since = self._led_at
         self._lead, self._lead_at = lead, boottime()
-        if self._knows_acting_node:
-            self._acting_known_at, self._has_known_acting_node = self._lead_at, True
+        if self._knows_leader:
+            self._leader_known_at, self._has_seen_leader = self._lead_at, True
         self._first_seen = {row.token: self._first_seen.get(row.token, self._led_at) for row in lead.others}
 
     @property
@@ -57,30 +57,30 @@ class StatusTracker:
         return boottime() < self._clock.here(self._lead)
 
     @property
-    def _leader_reports(self) -> bool:
-        """A node whose Leader is silent takes no part."""
+    def _is_leader_actor_reporting(self) -> bool:
+        """Whether the Leader actor has reported recently. If not, this node is out of the election."""
         return boottime() - self._lead_at < _LEAD_SECONDS
 
     @property
-    def _knows_acting_node(self) -> bool:
+    def _knows_leader(self) -> bool:
         raft = self._lead.raft
         if raft is not None:
             return bool(raft.leader) and raft.state != CANDIDATE
         return self.acts or self._lead.holder not in ("", self._spec.node_id)
 
-    def _no_acting_node(self, raft: MemberStatus | None) -> str:
-        """The problem that no node acts, with the reason; empty while one does or may soon."""
-        if not self._leader_reports or self._knows_acting_node:
+    def _no_leader_problem(self, raft: MemberStatus | None) -> str:
+        """Describe the lack of a leader, or return "" if there is one or an election may still be running."""
+        if not self._is_leader_actor_reporting or self._knows_leader:
             return ""
-        since = boottime() - self._acting_known_at
-        if since < _NO_ACTING_SECONDS:
+        since = boottime() - self._leader_known_at
+        if since < _NO_LEADER_SECONDS:
             return ""
         why = f" ({'; '.join(raft.notes)})" if raft and raft.notes else ""
         return f"no acting node for {since:.0f} s: a failed master would not be recovered{why}"
 
     def _why_unready(self, raft: MemberStatus) -> str:
-        """A short election is tolerated only by a member that was up to date before it."""
-        if raft.unready or self._has_known_acting_node:
+        """Return why the raft member is not ready. Brief elections are tolerated once it has had a leader."""
+        if raft.unready or self._has_seen_leader:
             return raft.unready
         return "this raft member has not found a leader since it started"
 
@@ -90,20 +90,20 @@ class StatusTracker:
         lease_seconds = self._clock.here(self._lead) - boottime()
         if lease_seconds > 0:
             return ActingNode(me=me, node=me, term=self._lead.term, lease_seconds=lease_seconds)
-        if not self._leader_reports:
+        if not self._is_leader_actor_reporting:
             return ActingNode(me=me, term=self._lead.holder_term)
         node = raft.leader if raft is not None else self._lead.holder
         return ActingNode(me=me, node=node, uri=self._lead.uri, term=self._lead.holder_term)
 
     def raft(self) -> MemberStatus | None:
-        """This node as a raft member; None without raft."""
+        """Return the status of this node's raft member, or None without raft."""
         settings = self._configuration().settings
         if not settings.RaftEnabled:
             return None
-        if self._lead.raft is not None and self._leader_reports:
+        if self._lead.raft is not None and self._is_leader_actor_reporting:
             return self._lead.raft
         config = raft_config(settings)
-        problem = "its raft member does not report: it is starting, or the host is overloaded"
+        problem = "the raft member is not reporting its status: it is starting, or the host is overloaded"
         return MemberStatus(
             bind=str(config.bind),
             advertise=config.node_id,
@@ -113,14 +113,14 @@ class StatusTracker:
         )
 
     def status(self, problems: list[str], warnings: tuple[str, ...] = ()) -> NodeStatus:
-        """``problems`` and ``warnings`` are added to those that the Leader reported."""
+        """Return the node's status, adding ``problems`` and ``warnings`` to those from the Leader."""
         silent = boottime() - self._lead_at
         if silent > STALE_SECONDS:
             problems = [*problems, f"no news from the Leader for {silent:.0f} s"]
-        if self._lead.error and not any(self._lead.error in one for one in problems):
+        if self._lead.error and not any(self._lead.error in known for known in problems):
             problems = [*problems, self._lead.error]
         raft = self.raft()
-        if not problems and (problem := self._no_acting_node(raft)):
+        if not problems and (problem := self._no_leader_problem(raft)):
             problems = [problem]
         if not problems and raft is not None and (problem := self._why_unready(raft)):
             problems = [problem]
@@ -139,8 +139,8 @@ class StatusTracker:
             app_version=VERSION,
             db_backend=backend,
             is_leader=self.acts,
-            active_node=self._active(me, raft),
-            available_nodes=(me, *self._others(raft)),
+            active_node=self._leader_identity(me, raft),
+            available_nodes=(me, *self._other_nodes(raft)),
             healthy=not problems,
             error="; ".join(problems),
             warnings=(
@@ -152,8 +152,8 @@ class StatusTracker:
             raft=raft,
         )
 
-    def _active(self, me: NodeIdentity, raft: MemberStatus | None) -> NodeIdentity:
-        """The node that acts; since when this one knows it, and when that was last confirmed."""
+    def _leader_identity(self, me: NodeIdentity, raft: MemberStatus | None) -> NodeIdentity:
+        """Return the leader's identity, with the times at which this node first and last saw it as leader."""
         if raft is not None:
             active = NodeIdentity(hostname=raft.leader)
         elif self.acts:
@@ -166,10 +166,10 @@ class StatusTracker:
             return active
         return replace(active, first_seen_active=self._led_since, last_seen_active=self._led_at)
 
-    def _others(self, raft: MemberStatus | None) -> tuple[NodeIdentity, ...]:
+    def _other_nodes(self, raft: MemberStatus | None) -> tuple[NodeIdentity, ...]:
         if raft is not None:
-            return tuple(NodeIdentity(hostname=one) for one in raft.reached if one != raft.advertise)
-        if not self._leader_reports:
+            return tuple(NodeIdentity(hostname=peer) for peer in raft.reached if peer != raft.advertise)
+        if not self._is_leader_actor_reporting:
             return ()
         return tuple(
             replace(

@@ -1,4 +1,4 @@
-"""Address, store and clock of a gateway on a worker node, which cannot read the head's files."""
+"""The listen address, store access and clock for gateways on worker nodes, which lack the head's files."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ from services.store.errors import StoreUnavailableError
 __all__ = ["follow_leader", "listen_endpoint", "reads_of_the_head"]
 
 _CLOCK_SECONDS = 1.0
-_EVERYWHERE = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - an address that is configured
-_LOCAL = frozenset({"localhost", "127.0.0.1", "::1"})
+_WILDCARD_HOSTS = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - only compared with the configured address
+_LOOPBACK_HOSTS = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 def listen_endpoint(settings: Settings, ray_address: str) -> tuple[str, int]:
-    """Where a gateway on the Ray node at ``ray_address`` listens, by the head's ``ListenAddress``.
+    """Derive the listen address of a worker node's gateway from the head's ``ListenAddress``.
 
-    As the head's where that means the same on each host; an address of the head becomes that of the Ray node.
+    Wildcard and loopback addresses are kept. Any other host is replaced with ``ray_address``.
     """
     host, port = settings.listen_endpoint
-    return (host if host in _EVERYWHERE | _LOCAL else ray_address), port
+    return (host if host in _WILDCARD_HOSTS | _LOOPBACK_HOSTS else ray_address), port
 
 
-class _Part:
+class _StorePartProxy:
     def __init__(self, head: GatewayClient, part: str) -> None:
         self._head, self._part = head, part
 
@@ -43,28 +43,28 @@ class _Part:
             try:
                 return await self._head.read(self._part, method, arguments, named)
             except NodeError as error:
-                raise StoreUnavailableError(f"the head has the store, and is not reached: {error}") from None
+                raise StoreUnavailableError(f"cannot reach the store on the head node: {error}") from None
 
         return read
 
 
-class _Reads:
+class _StoreProxy:
     def __init__(self, head: GatewayClient) -> None:
         self._head = head
 
-    def __getattr__(self, part: str) -> _Part:
+    def __getattr__(self, part: str) -> _StorePartProxy:
         if part.startswith("_"):
             raise AttributeError(part)
-        return _Part(self._head, part)
+        return _StorePartProxy(self._head, part)
 
 
 def reads_of_the_head() -> StoreReads:
-    """The store, which may be a file of the head's, read by the gateway there."""
-    return cast(StoreReads, _Reads(GatewayClient()))
+    """Return a proxy that reads the store through the head's gateway, as the store may be a file there."""
+    return cast(StoreReads, _StoreProxy(GatewayClient()))
 
 
 async def follow_leader(name: str, clock: LeaderClock) -> None:
-    """Run this for ever in the gateway ``name``: the Leader informs gateways that request its time."""
+    """Request the Leader's time forever, which also subscribes gateway ``name`` to election updates."""
     leader = LeaderClient()
     while True:
         sent_at = boottime()

@@ -1,4 +1,4 @@
-"""What Topology pushes to gateways: everything at first, then what differs from an earlier push."""
+"""The updates that Topology pushes to gateways: a full snapshot first, then incremental changes."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from services.monitoring.transport.topology_difference import TopologyDifference
 __all__ = ["Push", "Shown", "shown_after"]
 
 _Findings = Mapping[str, tuple[ReplicationAnalysis, ...]]
-"""By name of the cluster."""
+"""Findings keyed by cluster name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Push:
-    """``run`` is that of Topology, in which pushes are numbered from 1.
+    """An update for a gateway. Pushes are numbered from 1 within each ``run`` of the Topology actor.
 
-    Without ``base`` it is complete. Else it says what has changed since the push of that number, and only a
-    gateway that shows that one can use it.
+    If ``base`` is 0, the push is a full snapshot. Otherwise it holds the changes since push number ``base``,
+    and only a gateway whose state is at that number can apply it.
     """
 
     run: str
@@ -33,23 +33,23 @@ class Push:
     base: int = 0
     topology: Topology | TopologyDifference
     findings: _Findings
-    """Empty where all problems have ended."""
+    """A cluster has an empty entry if all its problems have been resolved."""
     not_acted_upon: Mapping[InstanceKey, str]
-    """Why the Leader does not recover from a finding; always all of them."""
+    """The Leader's reasons for not recovering each server. This field is never incremental."""
     configuration: LoadedConfiguration | None
-    """None: as in the base."""
+    """The configuration, or None if it is unchanged since the base push."""
     recoveries_enabled: bool
     store_error: str
     warnings: tuple[str, ...] = ()
-    """Of `services.node.health_warnings`."""
+    """The warnings from `services.node.health_warnings`."""
     events: tuple[EventRecord, ...] = ()
     measured: Samples | None = None
-    """Samples since the last one."""
+    """The samples collected since the previous push."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Shown:
-    """What a gateway shows. Parts that a push does not change stay the same objects."""
+    """The state that a gateway serves. Fields that a push does not change keep their object identity."""
 
     run: str
     number: int
@@ -64,7 +64,7 @@ class Shown:
 
 
 def shown_after(push: Push, before: Shown | None) -> Shown | None:
-    """What is shown after this push; None if it has another base."""
+    """Apply a push and return the new state, or None if the push is not based on ``before``."""
     if isinstance(push.topology, Topology):
         assert push.configuration is not None, "a complete push has the configuration"
         topology, findings, configuration = push.topology, push.findings, push.configuration
@@ -72,12 +72,12 @@ def shown_after(push: Push, before: Shown | None) -> Shown | None:
         return None
     else:
         topology = with_difference(before.topology, push.topology)
-        findings = _with_news(before.findings, push.findings)
+        findings = _merge_findings(before.findings, push.findings)
         configuration = push.configuration or before.configuration
     if before is not None and findings is before.findings and push.not_acted_upon == before.not_acted_upon:
         analysis = before.analysis
     else:
-        analysis = in_order(_explained(findings.values(), push.not_acted_upon))
+        analysis = in_order(_with_block_reasons(findings.values(), push.not_acted_upon))
     return Shown(
         run=push.run,
         number=push.number,
@@ -92,15 +92,15 @@ def shown_after(push: Push, before: Shown | None) -> Shown | None:
     )
 
 
-def _with_news(known: _Findings, pushed: _Findings) -> _Findings:
-    news = {name: found for name, found in pushed.items() if known.get(name, ()) != found}
-    return {name: found for name, found in {**known, **news}.items() if found} if news else known
+def _merge_findings(known: _Findings, pushed: _Findings) -> _Findings:
+    changed = {name: items for name, items in pushed.items() if known.get(name, ()) != items}
+    return {name: items for name, items in {**known, **changed}.items() if items} if changed else known
 
 
-def _explained(
+def _with_block_reasons(
     findings: Iterable[tuple[ReplicationAnalysis, ...]], not_acted_upon: Mapping[InstanceKey, str]
 ) -> Iterable[ReplicationAnalysis]:
-    """The findings with the Leader's reasons for not recovering from them."""
-    for one in (one for found in findings for one in found):
-        why = not_acted_upon.get(one.analyzed_instance_key) if one.actionable else None
-        yield one if why is None else one.held_back_by(why)
+    """Yield the findings, annotated with the Leader's reasons for not starting a recovery."""
+    for finding in (finding for group in findings for finding in group):
+        why = not_acted_upon.get(finding.analyzed_instance_key) if finding.actionable else None
+        yield finding if why is None else finding.held_back_by(why)

@@ -1,1 +1,1 @@
-"""The Leader: takes part in the election, and runs the recoveries."""
+"""The Leader actor, which takes part in leader election and runs recoveries."""

@@ -1,9 +1,9 @@
-"""The Leader: takes part in the election, and runs the recoveries.
+"""The Leader actor, which takes part in leader election, runs recoveries and supervises Topology.
 
-Holds the lease in the store or the raft member (see ``elections``), and the running recoveries; one per node,
-on the head, exclusive by a file lock that it holds for life. It promises: decisions about one cluster
-are strictly serial; nothing is done without a term whose deadline lies ahead; what it had begun when it died
-is completed or voided by the next term, from the journal. It supervises Topology.
+It owns the lease or the raft member (see ``elections``) and all running recoveries. Each node has one Leader,
+on the Ray head, enforced by a file lock that it holds until it exits. Decisions about a cluster are strictly
+serialized, and nothing is changed without an unexpired term. If the Leader dies during a change, the next
+term completes or voids that change from the journal.
 """
 
 from __future__ import annotations
@@ -55,11 +55,11 @@ __all__ = ["LeaderActor", "stored"]
 T = TypeVar("T")
 
 _ATTEMPTS = 3
-"""For a requested recovery: another one may be running, and end without a promotion."""
+"""The attempts for a manual recovery, because a concurrent recovery may finish without a promotion."""
 
 
 class LeaderActor:
-    """See the module. Calls made before it has started raise UnavailableError."""
+    """The Leader actor. Calls made before it has started raise UnavailableError."""
 
     def __init__(self, spec: NodeSpec) -> None:
         configure_logging()
@@ -76,7 +76,7 @@ class LeaderActor:
     def __repr__(self) -> str:
         return "Leader"
 
-    # life
+    # lifecycle
 
     def _failed_to_start(self, why: str) -> None:
         self._state = why
@@ -96,7 +96,7 @@ class LeaderActor:
         return self._state
 
     async def stop(self) -> None:
-        """Give the lease back, so that another node may act at once."""
+        """Stop the actor and release the lease, so that another node can take over immediately."""
         self._main_task.cancel()
         self._periodic.stop()
         if self._started is not None:
@@ -105,49 +105,50 @@ class LeaderActor:
             await asyncio.wait({self._main_task})
 
     async def adopt_configuration(self) -> None:
-        """Take over what Topology has put in force. While this is starting it may have been read already."""
+        """Load the configuration that Topology installed. This applies during startup too."""
         if self._configuration is not None:
             self._configuration.adopt()
         if self._started is not None:
             self._started.reloaded()
 
-    def _running(self) -> RunningLeader:
+    def _require_started(self) -> RunningLeader:
         if self._started is None:
             raise UnavailableError(f"the Leader {self._state}")
         return self._started
 
-    def _acting(self) -> RunningLeader:
-        """For changes. Raises UnavailableError or NotLeaderError."""
-        running = self._running()
+    def _require_leader(self) -> RunningLeader:
+        """Return the running Leader if this node leads. Raises UnavailableError or NotLeaderError."""
+        running = self._require_started()
         if running.election_loop.mandate() is None:
             holder = running.election.current_holder()
-            raise NotLeaderError(f"this node does not lead; {holder.node_id if holder else 'nobody'} does")
+            raise NotLeaderError(
+                f"this node is not the leader (leader: {holder.node_id if holder else 'none'})"
+            )
         return running
 
     # for Topology
 
     async def consider(self, view: ClusterView) -> NotRecovered:
-        """Recover what is to be recovered in this cluster. Idempotent: what is under way or refused is not
-        begun again.
+        """Start any recoveries that the cluster needs, and return why its other problems are not recovered.
 
-        Returns why nothing is done about the other problems there.
+        This call is idempotent: a recovery that is running or was refused is not started again.
         """
         return self._started.consider(view) if self._started is not None else ()
 
     async def fence_deposed(self, instance: Instance) -> None:
-        """As `RunningLeader.fence_deposed`."""
+        """Set a reachable deposed master read-only. See `RunningLeader.fence_deposed`."""
         if self._started is not None:
             await self._started.fence_deposed(instance)
 
     async def agree(self, command: bytes) -> Any:
-        """Have a change of the store agreed on in raft. Returns and raises as the store does."""
+        """Commit a store change through raft. The result and errors are those of the store method."""
         return await self._raft_election().propose(command)
 
     # recoveries
 
     async def recover(self, key: InstanceKey, candidate: InstanceKey | None, skip_hooks: bool) -> InstanceKey:
         """Recover a failed server on request. Raises RefusedError."""
-        running = self._acting()
+        running = self._require_leader()
         for attempt in range(_ATTEMPTS):
             fresh = attempt > 0
             view = await (running.observer.fresh_view_of(key) if fresh else self._links.topology.view_of(key))
@@ -167,8 +168,8 @@ class LeaderActor:
         raise refused
 
     async def operate(self, request: OperationRequest, dry_run: bool) -> OperationResult:
-        """Carry out a requested operation, or only plan it. Raises RefusedError."""
-        running = self._acting()
+        """Run a requested operation, or only plan it if ``dry_run`` is set. Raises RefusedError."""
+        running = self._require_leader()
         mandate = running.election_loop.mandate()
         if mandate is None:
             raise NotLeaderError("this node is no longer the leader")
@@ -183,7 +184,7 @@ class LeaderActor:
             operation = running.healing.returning.rejoin(request, mandate, dry_run=dry_run)
         else:
             operation = running.operations.run(request, mandate, view_of, dry_run=dry_run)
-        work = self._operations.start(stored(operation))  # it goes on when the caller has gone
+        work = self._operations.start(stored(operation))  # continues even if the caller disconnects
         try:
             result = await asyncio.shield(work)
         except ChangeRefusedError as error:
@@ -191,17 +192,17 @@ class LeaderActor:
         if dry_run or result.instances:
             return result
         view = await running.observer.fresh_view_of(request.key, result.plan.servers)
-        shown = {request.key, *result.plan.servers}
-        return replace(result, instances=tuple(one for one in view.instances if one.key in shown))
+        keys = {request.key, *result.plan.servers}
+        return replace(result, instances=tuple(server for server in view.instances if server.key in keys))
 
     async def cancel_operation(self, uid: str, by: str) -> None:
-        """As ``Coordinator.cancel``. Raises RefusedError."""
-        running = self._acting()
+        """Cancel a running operation (see ``Coordinator.cancel``). Raises RefusedError."""
+        running = self._require_leader()
         if not await stored(running.coordinator.cancel(uid, by)):
-            raise RefusedError(f"no operation with the uid {uid} runs")
+            raise RefusedError(f"no running operation has the uid {uid}")
 
     async def acknowledge(self, which: RecoveryFilter, comment: str, owner: str) -> int:
-        running = self._acting()
+        running = self._require_leader()
         number = await stored(
             running.store.recoveries.acknowledge(which, owner=owner, comment=comment, at=utc_now())
         )
@@ -209,31 +210,31 @@ class LeaderActor:
         return number
 
     async def stand_by(self, keys: tuple[InstanceKey, ...]) -> None:
-        """Keep idle connections to these replicas."""
-        self._periodic.spawn(self._running().coordinator.stand_by(keys))
+        """Keep idle connections open to the given replicas, ready for a failover."""
+        self._periodic.spawn(self._require_started().coordinator.stand_by(keys))
 
     # key-value stores and proxies
 
     async def masters(
         self, version: str, masters: tuple[PublishedMaster, ...] | None
     ) -> tuple[str, ...] | None:
-        """As `Publishing.reported`."""
-        return self._running().publishing.reported(version, masters)
+        """Record the current masters, and return any publishing problems. See `Publishing.reported`."""
+        return self._require_started().publishing.reported(version, masters)
 
     async def submit_masters(self, masters: tuple[PublishedMaster, ...]) -> Mapping[str, str]:
-        """Write these to the key-value stores. Raises RefusedError."""
-        if self._acting().settings.ObserveOnly:
+        """Write the given masters to the key-value stores. Raises RefusedError."""
+        if self._require_leader().settings.ObserveOnly:
             raise RefusedError(f"nothing was done: {OBSERVING}")
         try:
-            return await self._acting().publishing.key_values.submit(masters)
+            return await self._require_leader().publishing.key_values.submit(masters)
         except KeyValueError as error:
             raise RefusedError(str(error)) from None
 
     # registrations
 
     async def register(self, request: Request[T]) -> T:
-        """Carry out a request to register something. Raises RefusedError."""
-        running = self._acting()
+        """Apply a registration request, such as a downtime, to the store. Raises RefusedError."""
+        running = self._require_leader()
         context = RequestContext(running.store, running.settings)
         result = await stored(request.carry_out(context))
         if request.affects_recoveries:
@@ -246,10 +247,10 @@ class LeaderActor:
         return result
 
     async def end_deposal(self, key: InstanceKey, owner: str) -> None:
-        """Leave this former master alone from now on. Raises RefusedError."""
-        store = self._acting().store
+        """Stop fencing a deposed master. Raises RefusedError."""
+        store = self._require_leader().store
         deposed = await stored(store.clusters.deposed_masters())
-        clusters = [one.cluster_id for one in deposed if one.key == key]
+        clusters = [master.cluster_id for master in deposed if master.key == key]
         if not clusters:
             raise RefusedError(f"{key} is not deposed", key)
         for cluster_id in clusters:
@@ -262,38 +263,35 @@ class LeaderActor:
     # the election
 
     async def follow(self, gateway: str) -> Clock:
-        """For gateways of workers: as `LeaderLinks.follow`."""
+        """Subscribe a worker node's gateway to election updates, and return this host's clock."""
         return self._links.follow(gateway)
 
     async def reelect(self) -> None:
-        """Stop leading; the node that is elected next leads, perhaps this one again."""
-        await self._acting().election.stand_down()
+        """Step down and trigger a new election, which this node may win again."""
+        await self._require_leader().election.stand_down()
 
     async def stand(self) -> bool:
-        """As `ElectionLoop.stand`."""
-        return await self._running().election_loop.stand()
+        """Try to acquire the lease now, and return whether this node holds it."""
+        return await self._require_started().election_loop.stand()
 
     def _raft_election(self) -> RaftElection:
-        election = self._running().election
+        election = self._require_started().election
         if not isinstance(election, RaftElection):
-            raise UnavailableError("the Leader is not in a raft setup")
+            raise UnavailableError("raft is not enabled on this node")
         return election
 
     async def raft_yield(self, member: str) -> None:
-        """Hand the leadership over. Raises RefusedError, NotLeaderError."""
+        """Transfer leadership to another raft member. Raises RefusedError or NotLeaderError."""
         election = self._raft_election()
-        self._acting()
+        self._require_leader()
         try:
             await election.node.yield_to(member)
         except RaftError as error:
             raise RefusedError(str(error)) from None
 
     async def raft_change_member(self, address: str, is_member: bool) -> str:
-        """Add or remove a raft member. Returns its address with a port.
-
-        Raises RefusedError, NotLeaderError.
-        """
-        election, settings = self._raft_election(), self._acting().settings
+        """Add or remove a raft member, and return its host:port. Raises RefusedError or NotLeaderError."""
+        election, settings = self._raft_election(), self._require_leader().settings
         try:
             member = member_id(settings, address)
             await election.node.change_member(member, is_member=is_member)
@@ -306,10 +304,10 @@ class LeaderActor:
 
 
 async def stored(work: Awaitable[T]) -> T:
-    """What a change of the store returns. Raises UnavailableError (not made) or RequestUnconfirmedError."""
+    """Await a store call. Raises UnavailableError if it failed, or RequestUnconfirmedError on a timeout."""
     try:
         return await work
     except StoreTimeoutError as error:
-        raise RequestUnconfirmedError(f"{error}: it may have been done, or not") from None
+        raise RequestUnconfirmedError(f"{error}: the change may or may not have been applied") from None
     except StoreError as error:
         raise UnavailableError(str(error)) from None

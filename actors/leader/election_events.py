@@ -1,4 +1,4 @@
-"""Events about the election: which node acts, that none does, and problems between raft members."""
+"""Generates events for leadership changes and for problems between raft members."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ from services.host.clock import boottime
 
 __all__ = ["ElectionEvents", "acting_node"]
 
-_LASTS_SECONDS = 2.0
-"""Shorter problems are part of any election."""
+_MIN_PROBLEM_SECONDS = 2.0
+"""Problems that clear sooner than this are normal during an election and are not reported."""
 
 ElectionEvent = tuple[str, str]
-"""Kind and message of an event."""
+"""The kind and message of an event."""
 
 
 def acting_node(lead: Lead, node_id: str) -> str:
-    """The other node that acts, as far as ``node_id`` knows."""
+    """Return the leader's name if another node is known to be the leader, otherwise an empty string."""
     raft = lead.raft
     if raft is not None:
         return raft.leader if raft.is_part_of_quorum and raft.leader != raft.advertise else ""
@@ -25,7 +25,7 @@ def acting_node(lead: Lead, node_id: str) -> str:
 
 
 class ElectionEvents:
-    """``of`` is called at each step of the election and gives each event once."""
+    """Turns the election state after each step into events, and reports each event only once."""
 
     def __init__(self, node_id: str) -> None:
         self._node_id = node_id
@@ -35,9 +35,9 @@ class ElectionEvents:
         self._reported: set[str] = set()
 
     def of(self, lead: Lead) -> tuple[ElectionEvent, ...]:
-        return (*self._acting_events(lead), *self._raft_events(lead))
+        return (*self._leader_events(lead), *self._raft_events(lead))
 
-    def _acting_events(self, lead: Lead) -> list[ElectionEvent]:
+    def _leader_events(self, lead: Lead) -> list[ElectionEvent]:
         other = (acting_node(lead, self._node_id), lead.holder_term)
         before, self._term = self._term, lead.term
         if lead.term:
@@ -45,21 +45,21 @@ class ElectionEvents:
             return [("leader", f"leads with term {lead.term}")] if lead.term != before else []
         events = []
         if before:
-            why = lead.error or (f"{other[0]} does" if other[0] else "no other node has taken over yet")
-            events.append(("leader", f"does not lead any more: {why}"))
+            why = lead.error or (f"{other[0]} took over" if other[0] else "no other node has taken over yet")
+            events.append(("leader", f"is no longer the leader: {why}"))
         if other[0] and other != self._other:
-            events.append(("leader", f"{other[0]} leads, with term {other[1]}"))
+            events.append(("leader", f"{other[0]} is the leader (term {other[1]})"))
             self._other = other
         return events
 
     def _raft_events(self, lead: Lead) -> list[ElectionEvent]:
-        """A problem is identified by the text before its reason, which may change with each attempt."""
+        """Report new and resolved problems. A problem's key omits the reason, which may vary by retry."""
         now = boottime()
         notes = {note.partition(": ")[0]: note for note in (lead.raft.notes if lead.raft else lead.warnings)}
-        self._since = {what: self._since.get(what, now) for what in notes}
-        lasting = {what for what, since in self._since.items() if now - since >= _LASTS_SECONDS}
+        self._since = {key: self._since.get(key, now) for key in notes}
+        lasting = {key for key, since in self._since.items() if now - since >= _MIN_PROBLEM_SECONDS}
         kind = "raft" if lead.raft else "leader"
-        events = [(kind, notes[what]) for what in notes if what in lasting - self._reported]
-        events += [(kind, f"over: {what}") for what in sorted(self._reported - notes.keys())]
+        events = [(kind, notes[key]) for key in notes if key in lasting - self._reported]
+        events += [(kind, f"resolved: {key}") for key in sorted(self._reported - notes.keys())]
         self._reported = (self._reported & notes.keys()) | lasting
         return events

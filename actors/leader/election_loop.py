@@ -1,4 +1,4 @@
-"""Takes part in the election, and reports to gateways and Topology which node acts."""
+"""Runs this node's part in leader election, and reports the result to the gateways and Topology."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ from services.node.other_leaders import OtherLeaders
 __all__ = ["ElectionLoop"]
 
 _REPORT_SECONDS = 2.0
-_STAND_SECONDS = 1.5
+_ACQUIRE_SECONDS = 1.5
 
 
 class ElectionLoop:
-    """``elected`` is called at the start of each term of this node."""
+    """Drives the election, and calls ``elected`` whenever this node begins a term as leader."""
 
     def __init__(
         self,
@@ -41,7 +41,7 @@ class ElectionLoop:
         settings: Callable[[], Settings],
         elected: Callable[[Leadership], None],
     ) -> None:
-        """``heartbeat``: only with a lease, in a store that other nodes may share."""
+        """``heartbeat`` is given only with a lease, whose store may be shared with other nodes."""
         self.election = election
         self._heartbeat = heartbeat
         self._settings = settings
@@ -51,10 +51,10 @@ class ElectionLoop:
         self._holder = secrets.token_hex(4)
         self.other_leaders = OtherLeaders()
         self._term = 0
-        self._acts = asyncio.Event()  # set while this node acts, as of the last step
+        self._is_leader = asyncio.Event()  # reflects the last election step
 
     def mandate(self) -> Mandate | None:
-        """The right to act; None while this node does not."""
+        """Return the mandate for the current term, or None if this node is not the leader."""
         held = self.election.leadership()
         return (
             None
@@ -63,7 +63,6 @@ class ElectionLoop:
         )
 
     async def run(self) -> None:
-        """Run this for ever."""
         while True:
             await self.election.wait()
             await self.step()
@@ -71,7 +70,7 @@ class ElectionLoop:
     async def step(self) -> None:
         await self.election.step()
         held = self.election.leadership()
-        self._acts.clear() if held is None else self._acts.set()
+        self._is_leader.clear() if held is None else self._is_leader.set()
         before, self._term = self._term, held.term if held is not None else 0
         if held is not None and held.term != before:
             self._elected(held)
@@ -90,15 +89,15 @@ class ElectionLoop:
             self._links.send(gateway.lead(lead))
 
     async def report(self, seconds: float = _REPORT_SECONDS) -> None:
-        """Have Topology know whether this node acts. Also called each second: Topology may be a new one."""
+        """Send this node's leader status to Topology. Repeated every second in case Topology restarted."""
         acts = self.mandate() is not None
         self._links.events.topology_is(await self._links.topology.leading(acts, seconds=seconds))
 
     async def stand(self) -> bool:
-        """The lease may have been given back: try to take it now. Whether this node has it."""
+        """Try to acquire the lease now, as it may have been released. Return whether this node holds it."""
         if not isinstance(self.election, LeaseElection):
-            raise UnavailableError("the Leader has no lease to stand for")
+            raise UnavailableError("cannot acquire the lease: this node does not use lease-based election")
         self.election.hurry()
         with contextlib.suppress(asyncio.TimeoutError):
-            await wait_for(self._acts.wait(), _STAND_SECONDS)
+            await wait_for(self._is_leader.wait(), _ACQUIRE_SECONDS)
         return self.mandate() is not None

@@ -1,8 +1,8 @@
-"""The kind of election that the settings want, and the store whose changes are agreed on through it.
+"""Creates the configured kind of election and the matching store.
 
-Without raft that is a lease in the store, and the store itself. With raft the member lives in the Leader's
-process, so that a Leader that hangs or dies loses the lead with it; Topology reaches its log through the
-Leader (``LeaderActor.agree``).
+Without raft, the election uses a lease in the store, and the store is written directly. With raft, the member
+runs in the Leader's process, so a Leader that hangs or dies also loses leadership. Topology writes to the
+raft log through ``LeaderActor.agree``.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ async def join_election(
     store: Store,
     callbacks: RaftCallbacks,
 ) -> tuple[Election, Store]:
-    """For the Leader, which holds the node's lock. Raises RaftConfigurationError, StoreError."""
+    """Join the election. The caller must hold the node lock. Raises RaftConfigurationError or StoreError."""
     if not settings.RaftEnabled:
         lease = LeaseElection(
             store.database,
@@ -58,7 +58,7 @@ async def join_election(
 def member_views_of(
     election: Election, settings: Callable[[], Settings], disputed: Disputed
 ) -> MemberViews | None:
-    """What all raft members see of a master; None without raft."""
+    """Return an object that asks all raft members for their view of a master, or None without raft."""
     if not isinstance(election, RaftElection):
         return None
     node = election.node
@@ -70,7 +70,7 @@ def member_views_of(
 
 
 def heartbeat_of(spec: NodeSpec, settings: Settings, store: Store) -> NodeHeartbeat:
-    """This node's place among those that share the store."""
+    """Create the heartbeat that announces this node to the other nodes that share the store."""
     me = NodeRow(
         node_id=spec.node_id,
         host=spec.hostname,

@@ -1,4 +1,4 @@
-"""The Leader's connections to the other actors. They are there before it has started."""
+"""The Leader's clients for the other actors. They are available before the Leader has finished starting."""
 
 from __future__ import annotations
 
@@ -22,21 +22,21 @@ class LeaderLinks:
         self.topology = TopologyClient()
         self.events = EventQueue(self.topology)
         self._head_gateway = GatewayClient()
-        self._followers: dict[str, tuple[float, GatewayClient]] = {}  # by name, with its last call
+        self._followers: dict[str, tuple[float, GatewayClient]] = {}  # by name: time of last call, client
         self._periodic = periodic
 
     def send(self, call: Coroutine[Any, Any, None]) -> None:
-        """Make a call in the background. Its failure does no harm."""
+        """Make a call in the background, ignoring NodeError."""
         self._periodic.spawn(call, ignore=NodeError)
 
     def follow(self, gateway: str) -> Clock:
-        """A worker's gateway calls this each second to get news of the election. Returns this host's time."""
+        """Renew a worker gateway's subscription to election updates (each second), and return the clock."""
         _, client = self._followers.get(gateway, (0.0, GatewayClient(gateway)))
         self._followers[gateway] = boottime(), client
         return clock_here()
 
     def gateways(self) -> list[GatewayClient]:
-        """That of the head, and those of workers that follow."""
+        """Return the clients for the head's gateway and for all subscribed worker gateways."""
         oldest = boottime() - _FOLLOWER_SECONDS
-        self._followers = {name: one for name, one in self._followers.items() if one[0] >= oldest}
+        self._followers = {name: entry for name, entry in self._followers.items() if entry[0] >= oldest}
         return [self._head_gateway, *(client for _, client in self._followers.values())]

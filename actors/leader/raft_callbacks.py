@@ -1,5 +1,8 @@
-"""What this node's raft member needs of the rest of the node: Topology follows what was agreed on, and the
-acting member learns which servers the others discovered (``services.monitoring.discovered_servers``)."""
+"""Connects the raft member to the rest of the node.
+
+Topology is refreshed after committed changes, and the raft leader collects the servers that other members
+have discovered (see ``services.monitoring.discovered_servers``).
+"""
 
 from __future__ import annotations
 
@@ -18,10 +21,10 @@ from services.recovery.silent_master.own_view import answer_with
 
 __all__ = ["RaftCallbacks"]
 
-_ANSWER_SECONDS = 2.0
-_GATHER_SECONDS = 0.05
-_SHOWN_PARTS = frozenset({"clusters", "instances", "registrations"})
-"""What Topology reads of the store."""
+_REPLY_SECONDS = 2.0
+_BATCH_SECONDS = 0.05
+_TOPOLOGY_PARTS = frozenset({"clusters", "instances", "registrations"})
+"""The parts of the store that Topology reads."""
 
 
 class RaftCallbacks:
@@ -32,36 +35,35 @@ class RaftCallbacks:
         self._catching_up = False
 
     async def prepare(self) -> None:
-        """Before this node acts, its Topology reads what earlier terms have changed."""
+        """Make Topology read the changes of earlier terms before this node starts working as leader."""
         await best_effort(self._topology.synchronise())
 
     def applied(self, part: str) -> None:
-        """A change of this part of the store was agreed on, of this node or another."""
-        if part in _SHOWN_PARTS and not self._catching_up:
+        """Schedule a Topology refresh after a change to ``part`` of the store was committed by any node."""
+        if part in _TOPOLOGY_PARTS and not self._catching_up:
             self._catching_up = True
             self._send(self._catch_up())
 
     async def _catch_up(self) -> None:
-        await asyncio.sleep(_GATHER_SECONDS)
+        await asyncio.sleep(_BATCH_SECONDS)
         self._catching_up = False
         await self._topology.synchronise()
 
     async def answer(self, question: bytes) -> bytes:
-        """This member's answer to another's question. Raises ValueError or NodeError: then there is none."""
+        """Reply to another member's query. If this raises ValueError or NodeError, no reply is sent."""
         if question == DISCOVERED_QUERY:
             return encode_discovered(await self._topology.found_here())
         return await answer_with(login(self._settings()), question)
 
     async def learn_found(self, node: RaftNode) -> None:
-        """Query all other members for servers that only they know, and have Topology add them, which has them
-        agreed on."""
-        found: set[InstanceKey] = set()
+        """Add the servers that only other members know to Topology, which then commits them through raft."""
+        discovered: set[InstanceKey] = set()
 
-        def received(_member: str, answer: bytes) -> bool:
-            with contextlib.suppress(ValueError):  # as if it had not answered
-                found.update(decode_discovered(answer))
+        def handle_reply(_member: str, answer: bytes) -> bool:
+            with contextlib.suppress(ValueError):  # treat a malformed reply as no reply
+                discovered.update(decode_discovered(answer))
             return False
 
-        await node.query(DISCOVERED_QUERY, seconds=_ANSWER_SECONDS, on_reply=received)
-        if found:
-            await best_effort(self._topology.learn(sorted(found)))
+        await node.query(DISCOVERED_QUERY, seconds=_REPLY_SECONDS, on_reply=handle_reply)
+        if discovered:
+            await best_effort(self._topology.learn(sorted(discovered)))

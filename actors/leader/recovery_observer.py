@@ -1,4 +1,4 @@
-"""Passes on to Topology what recoveries report: events, promotions, and servers to poll."""
+"""Forwards events, promotions and poll requests from recoveries to Topology."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ __all__ = ["RecoveryObserver"]
 
 
 class RecoveryObserver:
-    """The `Observer` of the coordinator.
+    """The coordinator's `Observer`.
 
-    ``consider`` gets new views of clusters; ``promoted`` a cluster's id and its new master.
+    ``consider`` is called with each refreshed cluster view, and ``promoted`` with a cluster id and master.
     """
 
     def __init__(
@@ -46,7 +46,7 @@ class RecoveryObserver:
         self._consider(await self.fresh_view_of(key))
 
     async def fresh_view_of(self, key: InstanceKey, others: tuple[InstanceKey, ...] = ()) -> ClusterView:
-        """The server's cluster once Topology has polled it again, and ``others`` with theirs."""
+        """Poll the server's cluster and ``others`` again, and return a view that includes their clusters."""
         heartbeat_seconds = self._settings().InstanceHeartbeatMilliseconds / 1000
         return await self._topology.fresh_view_of(key, others, heartbeat_seconds=heartbeat_seconds)
 
@@ -58,5 +58,5 @@ class RecoveryObserver:
         self._send(self._topology.witnessed(master, failed))
 
     def disputed(self, master: InstanceKey, facts: tuple[str, ...]) -> None:
-        """For the views of raft members."""
+        """Report to Topology that the raft members disagree on whether a master is dead."""
         self._send(self._topology.disputed(master, facts))

@@ -1,4 +1,4 @@
-"""What the Leader has once it has started: its part in the election, the store, and the recoveries."""
+"""The state of a started Leader actor: the election, the store and the recoveries."""
 
 from __future__ import annotations
 
@@ -53,11 +53,11 @@ _FAILOVER_PACKAGES = (
 )
 _OTHER_LEADERS_SECONDS = 1.5
 _CREDENTIALS_SECONDS = 10.0
-_EXPIRE_SECONDS = 5.0  # what is over does not count any more, whether it is removed or not
+_EXPIRE_SECONDS = 5.0  # expired registrations have no effect even before they are removed
 
 
-async def _prepare(store: Store, settings: Settings, *, is_late: bool = False) -> bool:
-    """Do what must precede the election. Returns False if a MySQL backend does not work yet."""
+async def _prepare_store(store: Store, settings: Settings, *, is_late: bool = False) -> bool:
+    """Prepare the store before the election. Return False if a MySQL backend is not available yet."""
     try:
         if is_late and not settings.RaftEnabled:
             await store.imports.on_first_start(settings)
@@ -72,7 +72,7 @@ async def _prepare(store: Store, settings: Settings, *, is_late: bool = False) -
 
 
 class RunningLeader:
-    """Belongs to `LeaderActor`. Made by ``open``; ``start`` takes part in the election and begins to work."""
+    """The components of a `LeaderActor`. Create them with ``open``, then call ``start`` to begin work."""
 
     def __init__(
         self,
@@ -100,12 +100,12 @@ class RunningLeader:
             None if isinstance(election, RaftElection) else heartbeat_of(spec, settings(), store)
         )
         self.election_loop = ElectionLoop(
-            spec.node_id, election, self._heartbeat, links, settings=settings, elected=self._elected
+            spec.node_id, election, self._heartbeat, links, settings=settings, elected=self._on_elected
         )
         self.publishing = Publishing(
             store,
             settings,
-            acts=lambda: self._acts,
+            acts=lambda: self._is_leader,
             report=lambda text: links.events.report("masters", text, NO_KEY, ""),
         )
         self.observer = RecoveryObserver(links, settings, self.consider, self.publishing.proxysql.promoted)
@@ -126,7 +126,7 @@ class RunningLeader:
             store,
             lambda: webhook_policy(settings()),
             lambda text: links.events.report("hook", text, NO_KEY, ""),
-            acts=lambda: self._acts,
+            acts=lambda: self._is_leader,
             node=spec.hostname,
             view_of=links.topology.view_of,
             unstored=self.coordinator.unstored_detections,
@@ -137,11 +137,11 @@ class RunningLeader:
     async def open(
         cls, spec: NodeSpec, configuration: Configuration, links: LeaderLinks, periodic: Periodic
     ) -> RunningLeader:
-        """Raises StoreError or RaftConfigurationError."""
+        """Open the store and join the election. Raises StoreError or RaftConfigurationError."""
         raft = RaftCallbacks(links, lambda: configuration.settings)
         store = await Store.open_when_reached(backend_of(configuration.settings))
         try:
-            is_ready = await _prepare(store, configuration.settings)
+            is_ready = await _prepare_store(store, configuration.settings)
             own_pages_of(_FAILOVER_PACKAGES)
             election, store = await join_election(spec, configuration.settings, store, raft)
         except BaseException:
@@ -156,25 +156,25 @@ class RunningLeader:
             await self.election_loop.step()
         every, poll_seconds = self._periodic.every, float(self._settings().InstancePollSeconds)
         self._periodic.run(self._links.events.send)
-        self._periodic.run(self._take_part)
+        self._periodic.run(self._run_election)
         if self._heartbeat is not None:
-            every(1.0, self._report_node)
+            every(1.0, self._send_heartbeat)
             every(1.0, self._keep_store_ready)
             every(_OTHER_LEADERS_SECONDS, self._look_for_other_leaders)
         if isinstance(self.election, RaftElection):
-            every(poll_seconds, partial(self._learn_found, self.election))
-            every(_CREDENTIALS_SECONDS, self._use_raft_credentials)
+            every(poll_seconds, partial(self._collect_discovered_servers, self.election))
+            every(_CREDENTIALS_SECONDS, self._refresh_raft_credentials)
         if publishes_masters(self._settings()):
             self._periodic.run(self.publishing.key_values.run)
         self._periodic.run(self.publishing.proxysql.run)
-        every(1.0, self._resume)
+        every(1.0, self._resume_unfinished_changes)
         every(1.0, self._watch_topology)
         every(1.0, self._incidents.step)
-        every(3600.0, self._purge)
-        every(_EXPIRE_SECONDS, self._expire)
+        every(3600.0, self._purge_audit_log)
+        every(_EXPIRE_SECONDS, self._expire_registrations)
 
     async def stop(self) -> None:
-        """Give the lease back, so that another node may act at once. The periodic work has been stopped."""
+        """Release the lease, so that another node can take over at once. Stop the periodic tasks first."""
         await self._incidents.stop()
         await self.coordinator.stop()
         if self._member_views is not None:
@@ -187,7 +187,7 @@ class RunningLeader:
         return self._settings()
 
     @property
-    def _acts(self) -> bool:
+    def _is_leader(self) -> bool:
         return self.election_loop.mandate() is not None
 
     def consider(self, view: ClusterView) -> NotRecovered:
@@ -196,15 +196,15 @@ class RunningLeader:
 
     def reloaded(self) -> None:
         self.publishing.masters.wake()
-        self._periodic.spawn(self._use_raft_credentials())
+        self._periodic.spawn(self._refresh_raft_credentials())
 
-    def _elected(self, held: Leadership) -> None:
+    def _on_elected(self, held: Leadership) -> None:
         self.coordinator.elected(earlier_for=held.earlier_until - boottime())
         self.publishing.masters.wake()
-        self._periodic.spawn(self._resume())
-        self._periodic.spawn(self._note_term(held.term))
+        self._periodic.spawn(self._resume_unfinished_changes())
+        self._periodic.spawn(self._audit_new_term(held.term))
 
-    async def _note_term(self, term: int) -> None:
+    async def _audit_new_term(self, term: int) -> None:
         name = self._spec.hostname
         if isinstance(self.election, RaftElection):
             name = self.election.status().advertise
@@ -213,54 +213,54 @@ class RunningLeader:
             await self.store.audit.add(AuditEntry(at=utc_now(), type="leader", message=message))
 
     async def fence_deposed(self, instance: Instance) -> None:
-        """Make a deposed master that answers read-only, first of all (rule 12 of docs/recovery.md)."""
+        """Set a reachable deposed master read-only before anything else (rule 12 in docs/recovery.md)."""
         mandate = self.election_loop.mandate()
         if mandate is not None:
             await self.healing.returning.answered(instance, mandate)
 
     # periodic work
 
-    async def _take_part(self) -> None:
+    async def _run_election(self) -> None:
         while not self._is_store_ready:
             self.election_loop.tell_gateways(error=self.store.database.last_error)
-            self._is_store_ready = await _prepare(self.store, self._settings(), is_late=True)
+            self._is_store_ready = await _prepare_store(self.store, self._settings(), is_late=True)
             await asyncio.sleep(0 if self._is_store_ready else 1)
         await self.election_loop.run()
 
     async def _keep_store_ready(self) -> None:
-        with contextlib.suppress(StoreError):  # the election reports it
+        with contextlib.suppress(StoreError):  # the election reports store errors
             await self.store.database.keep_ready()
 
     async def _look_for_other_leaders(self) -> None:
-        silent = self._heartbeat.silent() if self._heartbeat is not None and self._acts else ()
+        silent = self._heartbeat.silent() if self._heartbeat is not None and self._is_leader else ()
         await self.election_loop.other_leaders.ask(silent, self._settings())
 
-    async def _use_raft_credentials(self) -> None:
+    async def _refresh_raft_credentials(self) -> None:
         if isinstance(self.election, RaftElection):
             with contextlib.suppress(RaftConfigurationError):
                 self.election.node.use_credentials(raft_config(self._settings()))
 
-    async def _report_node(self) -> None:
+    async def _send_heartbeat(self) -> None:
         assert self._heartbeat is not None
-        await self._heartbeat.report(removes_gone=self._acts)
+        await self._heartbeat.report(removes_gone=self._is_leader)
 
-    async def _learn_found(self, election: RaftElection) -> None:
-        if self._acts:
+    async def _collect_discovered_servers(self, election: RaftElection) -> None:
+        if self._is_leader:
             await self._raft.learn_found(election.node)
 
-    async def _resume(self) -> None:
+    async def _resume_unfinished_changes(self) -> None:
         with contextlib.suppress(StoreError):
             await self.coordinator.resume_open()
 
-    async def _purge(self) -> None:
-        if self._acts:
+    async def _purge_audit_log(self) -> None:
+        if self._is_leader:
             await self.store.audit.purge(utc_now(), days=float(self._settings().AuditPurgeDays))
 
-    async def _expire(self) -> None:
-        """Remove registrations from the store whose time is over."""
-        if not self._acts:
+    async def _expire_registrations(self) -> None:
+        """Remove expired registrations from the store."""
+        if not self._is_leader:
             return
-        with contextlib.suppress(StoreError):  # the next time will do
+        with contextlib.suppress(StoreError):  # retried on the next run
             if await self.store.registrations.is_any_over(utc_now()):
                 await self.store.registrations.expire(utc_now())
 

@@ -1,1 +1,1 @@
-"""How the processes of a node start: as forks of one that has imported everything."""
+"""Starts a node's processes by forking them from a server process that has all modules preloaded."""

@@ -1,7 +1,7 @@
 """Runs Ray's dashboard without its usage reporter: ``python dashboard.py RAYS_DASHBOARD_PY OPTION...``.
 
-Even with usage statistics disabled, the reporter queries cloud metadata services and tells Ray's collector
-that it is disabled. Ray has no option to turn that off. The module stays loaded for the dashboard's routes.
+Even with usage statistics disabled, the reporter queries cloud metadata services and sends its disabled state
+to Ray's collector. Ray has no option to turn that off. The module stays loaded for the dashboard's routes.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The process that has imported everything, and forks for each process that the node needs.
+"""The fork server, which preloads all modules and forks each process that the node needs.
 
-The forks share the memory of what it has imported until they change it. It does nothing else, and has one
-thread: a fork of a process with several can hang. It ends with the process for which it works (a raylet), and
-when a file of ours has changed, so that actors which start after an upgrade run the new version.
+The children share the preloaded memory (copy-on-write). The server is single-threaded, because the child of a
+multithreaded process can deadlock. It exits with its owner (a raylet). It also exits when an orchestray
+source file changes, so that actors started after an upgrade run the new version.
 
     python fork_server.py LISTENING_SOCKET PID_OF_THE_RAYLET
 """
@@ -36,15 +36,15 @@ _PRELOADED = (
     "uvicorn",
 )
 _REQUEST_SECONDS = 5.0
-_LOOK_SECONDS = 1.0
-_OURS = frozenset(("actors", "api", "services"))
+_OWNER_CHECK_SECONDS = 1.0
+_OWN_PACKAGES = frozenset(("actors", "api", "services"))
 
 
 @dataclass(frozen=True, slots=True)
-class _Wanted:
-    """A Python file or module with its arguments, and how it runs.
+class _ForkRequest:
+    """A request to run a Python file or module with the given arguments and environment.
 
-    ``connection``: of a client that waits for the exit status, which is sent as a byte; None: nobody does.
+    ``connection`` is the client that waits for the exit status (sent as one byte), or None if none waits.
     """
 
     command: list[str]
@@ -53,52 +53,52 @@ class _Wanted:
     files: list[int]  # standard input, output and error
     connection: socket.socket | None
 
-    def with_its_own_files(self) -> _Wanted:
+    def with_duplicated_fds(self) -> _ForkRequest:
         connection = self.connection.dup() if self.connection is not None else None
         return replace(self, files=list(map(os.dup, self.files)), connection=connection)
 
 
 def serve(listener: socket.socket, owner: int) -> None:
-    """Fork for each request, until the process ``owner`` ends. Returns in the forks too, after their work."""
-    wanted = _forked(listener, owner)
-    if wanted is not None:
-        _work(wanted)
+    """Fork for each request until process ``owner`` exits. Each child also returns, after its command."""
+    request = _accept_and_fork(listener, owner)
+    if request is not None:
+        _run_command(request)
 
 
-def _forked(listener: socket.socket, owner: int) -> _Wanted | None:
-    """Returns in each fork, and in this process, with None, when it is to end."""
+def _accept_and_fork(listener: socket.socket, owner: int) -> _ForkRequest | None:
+    """Accept requests and fork. Return the request in each child, and None when the server must exit."""
     from services.host.signals import open_pidfd
 
     pidfd = open_pidfd(owner)
-    owner_ends, pause = ([], _LOOK_SECONDS) if pidfd is None else ([pidfd], None)
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # ended workers leave no zombies
+    owner_fds, pause = ([], _OWNER_CHECK_SECONDS) if pidfd is None else ([pidfd], None)
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # exited workers leave no zombies
     for name in _PRELOADED:
         importlib.import_module(name)
-    loaded = _loaded()
+    mtimes = _source_mtimes()
     gc.collect()
-    gc.freeze()  # the collector writes to each object, and what is written to is not shared any more
+    gc.freeze()  # the collector writes to every object, which would unshare the memory pages
     while True:
-        ready, _, _ = select.select([listener.fileno(), *owner_ends], [], [], pause)
+        ready, _, _ = select.select([listener.fileno(), *owner_fds], [], [], pause)
         if not ready and Path(f"/proc/{owner}").exists():
             continue
-        if ready != [listener.fileno()] or _loaded() != loaded:
-            return None  # a launcher that is waiting starts another server
-        with contextlib.suppress(OSError, ValueError), _accepted(listener) as (connection, files):
-            wanted = _received(connection, files)
+        if ready != [listener.fileno()] or _source_mtimes() != mtimes:
+            return None  # a waiting launcher starts a new server
+        with contextlib.suppress(OSError, ValueError), _accept(listener) as (connection, files):
+            request = _read_request(connection, files)
             if os.fork() == 0:
                 listener.close()
-                for file in owner_ends:
+                for file in owner_fds:
                     os.close(file)
-                return wanted.with_its_own_files()
-            if wanted.connection is None:
+                return request.with_duplicated_fds()
+            if request.connection is None:
                 connection.sendall(b"1")
 
 
 @contextlib.contextmanager
-def _accepted(listener: socket.socket) -> Iterator[tuple[socket.socket, list[int]]]:
-    """A launcher and the files that it passes: copies of both, which are closed at the end.
+def _accept(listener: socket.socket) -> Iterator[tuple[socket.socket, list[int]]]:
+    """Accept a launcher's connection, and close it and the received file descriptors on exit.
 
-    One that got no processor time to send its request would else wait in vain; so it tries again.
+    Closing makes a launcher that was too slow to send its request retry, instead of waiting indefinitely.
     """
     connection, _ = listener.accept()
     files: list[int] = []
@@ -111,47 +111,47 @@ def _accepted(listener: socket.socket) -> Iterator[tuple[socket.socket, list[int
             os.close(file)
 
 
-def _received(connection: socket.socket, files: list[int]) -> _Wanted:
+def _read_request(connection: socket.socket, files: list[int]) -> _ForkRequest:
     header, passed, _, _ = socket.recv_fds(connection, 8, 3)
     files += passed
     with connection.makefile("rb") as stream:
         request = json.loads(stream.read(int.from_bytes(header, "big")))
     is_awaited = request.pop("is_awaited")
-    return _Wanted(**request, files=files, connection=connection if is_awaited else None)
+    return _ForkRequest(**request, files=files, connection=connection if is_awaited else None)
 
 
-def _loaded() -> dict[str, int]:
-    """The files of our packages, and when they were changed."""
-    found = {}
+def _source_mtimes() -> dict[str, int]:
+    """Return the modification time of each loaded orchestray source file."""
+    mtimes = {}
     for name, module in list(sys.modules.items()):
         file = getattr(module, "__file__", None)
-        if file and name.partition(".")[0] in _OURS:
+        if file and name.partition(".")[0] in _OWN_PACKAGES:
             with contextlib.suppress(OSError):
-                found[file] = Path(file).stat().st_mtime_ns
-    return found
+                mtimes[file] = Path(file).stat().st_mtime_ns
+    return mtimes
 
 
-def _work(wanted: _Wanted) -> None:
-    """Become the process that is wanted."""
+def _run_command(request: _ForkRequest) -> None:
+    """Run the requested command in this child process, with the client's environment and streams."""
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     os.setpgid(0, 0)
-    for number, file in enumerate(wanted.files):
+    for number, file in enumerate(request.files):
         os.dup2(file, number)
         os.close(file)
     os.environ.clear()
-    os.environ.update(wanted.environment)
-    os.chdir(wanted.directory)
-    sys.argv = wanted.command
+    os.environ.update(request.environment)
+    os.chdir(request.directory)
+    sys.argv = request.command
     name = sys.argv[0]
     if name.endswith(".py"):
         sys.path.insert(0, str(Path(name).parent))  # as the interpreter does
         runpy.run_path(name, run_name="__main__")
         return
     status = 1
-    if wanted.connection is not None:
-        # The kernel sends SIGIO, which ends this process, when the client closes the connection, or dies.
-        fcntl.fcntl(wanted.connection, fcntl.F_SETOWN, os.getpid())
-        fcntl.fcntl(wanted.connection, fcntl.F_SETFL, os.O_ASYNC)
+    if request.connection is not None:
+        # If the client disconnects or dies, the kernel sends SIGIO, which terminates this process.
+        fcntl.fcntl(request.connection, fcntl.F_SETOWN, os.getpid())
+        fcntl.fcntl(request.connection, fcntl.F_SETFL, os.O_ASYNC)
     try:
         runpy.run_module(name, run_name="__main__", alter_sys=True)
         status = 0
@@ -160,8 +160,8 @@ def _work(wanted: _Wanted) -> None:
         raise
     finally:
         sys.stdout.flush()
-        if wanted.connection is not None:
-            wanted.connection.sendall(bytes([status & 255]))
+        if request.connection is not None:
+            request.connection.sendall(bytes([status & 255]))
 
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
-"""The Ray head of ``orchestray serve``, and the fork server beside it.
+"""Starts the Ray head and the fork server for ``orchestray serve``.
 
-Starts what ``ray start --head --block`` would start, without the rest of that command, and then becomes a
-small process that waits: Ray's own keeps 80 MiB for it. When that ends, the kernel ends the head's processes;
-when one of those ends, it ends too.
+This starts the same processes as ``ray start --head --block``, and then replaces itself with a small waiting
+process, where Ray's command would keep 80 MiB. If the waiting process exits, the kernel kills the head's
+processes. If any of those exits, the waiting process exits too.
 
     python -m actors.processes.head OPTIONS       (JSON: the fields of `Options`)
 """
@@ -32,9 +32,9 @@ _PROCESSORS = 2
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """``dashboard_port``: 0 for no dashboard."""
+    """Options for the Ray head. A ``dashboard_port`` of 0 disables the dashboard."""
 
-    directory: str  # short: Ray puts sockets below it
+    directory: str  # must be short, because Ray creates Unix sockets in it
     address: str
     port: int
     agent_port: int
@@ -43,12 +43,12 @@ class Options:
 
 
 def command(options: Options) -> list[str]:
-    """The command that starts it, after the interpreter."""
+    """Return the Python interpreter arguments that start the head through this module."""
     return ["-m", "actors.processes.head", json.dumps(asdict(options))]
 
 
 def plain_command(options: Options) -> list[str]:
-    """The same by Ray's own command: slower and larger, but independent of Ray's private modules."""
+    """Return the equivalent ``ray start`` arguments: slower and larger, but free of Ray's private API."""
     values = {
         "node-ip-address": options.address,
         "port": options.port,
@@ -67,8 +67,8 @@ def plain_command(options: Options) -> list[str]:
 
 def _main(options: Options) -> None:
     os.environ[SOCKET_VARIABLE] = options.forks
-    importlib.import_module("ray._private.node")  # before the fork, so that both have it
-    # Ray 2.60 reads the raylet's process id at import. There, the first worker starts the fork server.
+    importlib.import_module("ray._private.node")  # before the fork, so that both processes share it
+    # Ray 2.60 reads the raylet's PID at import time, so in that version the first worker starts the server.
     if not sys.modules["ray"].__version__.startswith("2.60."):
         with socket.socket(socket.AF_UNIX) as listener:
             listener.bind(options.forks)
@@ -86,7 +86,7 @@ def _main(options: Options) -> None:
 
 
 def _close_on_exec() -> None:
-    """Closing the descriptors now would make gRPC's threads, which still run, abort the process."""
+    """Mark descriptors close-on-exec. Closing them now would make gRPC's threads abort the process."""
     for descriptor in map(int, os.listdir("/proc/self/fd")):
         if descriptor > 2:
             with contextlib.suppress(OSError):
@@ -94,7 +94,7 @@ def _close_on_exec() -> None:
 
 
 def _start_ray(options: Options) -> list[int]:
-    """The ids of the head's processes, each of which the kernel ends when this process ends."""
+    """Start the head's processes and return their PIDs. The kernel kills them when this process exits."""
     from ray._private.node import Node
     from ray._private.parameter import RayParams
 
@@ -113,36 +113,36 @@ def _start_ray(options: Options) -> list[int]:
         dashboard_host="127.0.0.1",
         dashboard_port=options.dashboard_port or None,
         dashboard_agent_listen_port=options.agent_port,
-        no_monitor=True,  # it scales clusters
-        include_log_monitor=False,  # it sends logs to drivers, of which there are none
+        no_monitor=True,  # the autoscaler is not needed
+        include_log_monitor=False,  # it forwards logs to drivers, and there are none
     )
     lighten(parameters, head=True)
     if not options.dashboard_port:
-        _leave_out_dashboard()
+        _disable_dashboard()
     node = Node(parameters, head=True, shutdown_at_exit=False, spawn_reaper=True)
-    return [one.process.pid for started in node.all_processes.values() for one in started]
+    return [info.process.pid for started in node.all_processes.values() for info in started]
 
 
-def _leave_out_dashboard() -> None:
-    """Even without it, Ray starts a server that only counts usage, and the agents."""
+def _disable_dashboard() -> None:
+    """Skip the usage statistics server and the agents, which Ray starts even without a dashboard."""
     from ray._private import services
 
     start = services.start_ray_process
 
     def start_without_agents(words: list[str], *arguments: Any, **named: Any) -> Any:
-        return start(list(map(_without_agent, words)), *arguments, **named)
+        return start(list(map(_stub_agent_option, words)), *arguments, **named)
 
     services.start_ray_process = start_without_agents
     services.start_api_server = lambda *_, **__: ("", None)
 
 
-def _without_agent(word: str) -> str:
-    """An option of the raylet that has an agent's command gets that of `unused_agent`, with its options."""
+def _stub_agent_option(word: str) -> str:
+    """Replace the agent command in a raylet option with `unused_agent`. Other options are unchanged."""
     name, _, agent = word.partition("=")
     if name not in ("--dashboard_agent_command", "--runtime_env_agent_command"):
         return word
-    wanted = [one for one in shlex.split(agent) if one.startswith(("--session-dir=", "--node-id="))]
-    return f"{name}={subprocess.list2cmdline([sys.executable, '-I', '-S', unused_agent.__file__, *wanted])}"
+    kept = [arg for arg in shlex.split(agent) if arg.startswith(("--session-dir=", "--node-id="))]
+    return f"{name}={subprocess.list2cmdline([sys.executable, '-I', '-S', unused_agent.__file__, *kept])}"
 
 
 if __name__ == "__main__":

@@ -1,11 +1,11 @@
-"""Ray runs this file in place of its own ``default_worker.py``, with the same arguments.
+"""The worker launcher, which Ray runs instead of ``default_worker.py``, with the same arguments.
 
-An interpreter that imports Ray and our packages takes a second of processor time and 60 MiB, for each actor.
-So one process of each Ray node does that once (`fork_server.py`) and forks for each worker that Ray wants.
-This file passes it arguments, environment and output, and ends. The first one starts that process. If none
-can be started, this process becomes the worker itself, as Ray would have it.
+Importing Ray and orchestray costs one second of CPU time and 60 MiB per actor. One process per Ray node
+(`fork_server.py`) therefore does the imports once and forks each worker. The launcher passes its arguments,
+environment and standard streams to that server, and exits. The first launcher starts the server. If the
+server cannot be started, the launcher runs Ray's default worker itself.
 
-Imports little, not even pathlib: it runs for each worker.
+This file runs for every worker, so it keeps imports to a minimum and avoids even pathlib.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ import sys
 __all__ = ["RAYLET_VARIABLE", "SOCKET_VARIABLE", "WORKER_VARIABLE", "main", "send"]
 
 WORKER_VARIABLE = "ORCHESTRAY_RAY_WORKER"
-"""The file that Ray would have run; set by `actors.ray_start`."""
+"""The variable that holds the path of Ray's default worker script. `actors.ray_start` sets it."""
 SOCKET_VARIABLE = "ORCHESTRAY_FORKS"
-"""Where the fork server listens, if that is not beside the raylet's socket."""
+"""The variable that holds the fork server's socket path. The default is next to the raylet's socket."""
 RAYLET_VARIABLE = "ORCHESTRAY_RAYLET_PID"
-"""A forked worker is not a child of its raylet, so it finds the raylet by this."""
+"""The variable that holds the raylet's PID, because a forked worker is not a child of its raylet."""
 _RAYLET_OPTION = "--raylet-name="
-_SECONDS = 300.0
-"""On a busy host the first workers wait until everything is imported. Ray has a limit of its own."""
-_TRIES = 3  # the server that is connected to may just be ending
+_TIMEOUT_SECONDS = 300.0
+"""The timeout is long because imports are slow on a busy host. Ray applies its own limit as well."""
+_TRIES = 3  # the server may be exiting just as the launcher connects
 _HERE = os.path.dirname(os.path.realpath(__file__))
 _PYTHON = [sys.executable, *["-S"] * sys.flags.no_site, *["-s"] * sys.flags.no_user_site]
 
@@ -38,16 +38,16 @@ def main() -> None:
     raylet = next(word for word in command if word.startswith(_RAYLET_OPTION)).removeprefix(_RAYLET_OPTION)
     path = os.environ.get(SOCKET_VARIABLE) or f"{os.path.dirname(raylet)}/forks"
     os.environ[RAYLET_VARIABLE] = str(os.getppid())
-    problem = "the fork server ended"
+    problem = "the fork server exited"
     for _ in range(_TRIES):
         try:
-            with _connected(path) as connection:
+            with _connect_or_start_server(path) as connection:
                 send(connection, command)
                 if connection.recv(1):
                     return
         except OSError as error:
             problem = str(error)
-    print(f"orchestray: a worker starts without a fork: {problem}", file=sys.stderr, flush=True)
+    print(f"orchestray: starting a worker without the fork server: {problem}", file=sys.stderr, flush=True)
     os.execv(sys.executable, [*_PYTHON, *command])
 
 
@@ -59,10 +59,10 @@ def send(
     output: int = 1,
     is_awaited: bool = False,
 ) -> None:
-    """Have a Python file or module run with these arguments, as if this process did.
+    """Ask the fork server to run a Python file or module in this process's directory and environment.
 
-    The server answers with a byte once the process exists; if it ``is_awaited``, the process answers with
-    its exit status, and ends when the connection is closed before.
+    The server replies with one byte once the child exists. If ``is_awaited`` is set, the child replies with
+    its exit status instead, and terminates if the connection is closed first.
     """
     request = {
         "command": command,
@@ -76,14 +76,14 @@ def send(
     connection.sendall(content)
 
 
-def _connected(path: str) -> socket.socket:
-    """To the server, which is started if there is none. Only one process at a time starts it."""
+def _connect_or_start_server(path: str) -> socket.socket:
+    """Connect to the fork server, starting it if necessary. A lock ensures that it is started only once."""
     with contextlib.suppress(OSError):
         return _connect(path)
     lock = os.open(f"{path}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        with contextlib.suppress(OSError):  # another one was first
+        with contextlib.suppress(OSError):  # another launcher may have started it meanwhile
             return _connect(path)
         with contextlib.suppress(FileNotFoundError):
             os.unlink(path)
@@ -100,7 +100,7 @@ def _connected(path: str) -> socket.socket:
 def _connect(path: str) -> socket.socket:
     connection = socket.socket(socket.AF_UNIX)
     try:
-        connection.settimeout(_SECONDS)
+        connection.settimeout(_TIMEOUT_SECONDS)
         connection.connect(path)
     except OSError:
         connection.close()
@@ -109,15 +109,15 @@ def _connect(path: str) -> socket.socket:
 
 
 def _start_server(listener: socket.socket) -> None:
-    """In a session of its own, as a child of nobody: it is no worker of Ray."""
+    """Start the fork server as a daemon in its own session, because it is not a Ray worker."""
     raylet = os.getppid()
     if os.fork() == 0:
         try:
             os.setsid()
             if os.fork() == 0:
-                nothing = os.open(os.devnull, os.O_RDWR)
-                os.dup2(nothing, 0)
-                os.dup2(nothing, 1)  # what the worker prints is its own; errors go where its errors go
+                devnull = os.open(os.devnull, os.O_RDWR)
+                os.dup2(devnull, 0)
+                os.dup2(devnull, 1)  # stdout belongs to the worker; only stderr is shared
                 os.set_inheritable(listener.fileno(), True)
                 words = [f"{_HERE}/fork_server.py", str(listener.fileno()), str(raylet)]
                 os.execv(sys.executable, [*_PYTHON, *words])

@@ -1,7 +1,7 @@
-"""Makes a forked actor copy the memory of the code that a failover runs, before a master dies.
+"""Triggers copy-on-write for the failover code in a forked actor, before any master fails.
 
-Python writes to every object that it uses, and the first write to a page that is shared with the fork server
-copies it. A first failover would wait for several hundred such copies.
+Python writes to every object that it uses, and the first write to a page shared with the fork server copies
+that page. The first failover would otherwise wait for several hundred such copies.
 """
 
 from __future__ import annotations
@@ -23,17 +23,17 @@ def own_pages_of(packages: tuple[str, ...]) -> None:
             return not f"{value.__module__}.".startswith(prefixes)
         return isinstance(value, (ModuleType, BuiltinFunctionType))
 
-    modules = {name: vars(one) for name, one in sys.modules.copy().items() if isinstance(one, ModuleType)}
-    waiting: list[object] = [one for name, one in modules.items() if f"{name}.".startswith(prefixes)]
+    modules = {name: vars(mod) for name, mod in sys.modules.copy().items() if isinstance(mod, ModuleType)}
+    waiting: list[object] = [ns for name, ns in modules.items() if f"{name}.".startswith(prefixes)]
     seen = set(map(id, modules.values()))  # a function refers to the namespace of its module
     while waiting:
-        for part in _parts(waiting.pop()):
+        for part in _referents(waiting.pop()):
             if id(part) not in seen and not is_foreign(part):
                 seen.add(id(part))
                 waiting.append(part)
 
 
-def _parts(value: object) -> Iterable[object]:
-    if isinstance(value, CodeType):  # the collector does not look into code
+def _referents(value: object) -> Iterable[object]:
+    if isinstance(value, CodeType):  # the garbage collector does not traverse code objects
         return value.co_consts
     return gc.get_referents(value)

@@ -1,8 +1,8 @@
-"""Stands for an agent of Ray that ``serve`` does not need: a raylet starts two, and ends if one of them does.
+"""A stub for the two Ray agents, which ``serve`` does not need. A raylet exits if either agent exits.
 
-Ray's own have 130 MiB and take 1.5 s of processor time. One serves the dashboard, the other prepares the
-packages of jobs that want some; ours want none. A raylet waits for the files with their ports: -1 says that
-there is none. Run with the options that the agent would get; ends with the raylet.
+The real agents use 130 MiB and 1.5 s of CPU time. One serves the dashboard, and the other installs packages
+for jobs, which orchestray does not use. The raylet waits for the agents' port files, so the stub writes -1
+(no port) to each. It accepts the agent's options and exits with the raylet.
 """
 
 from __future__ import annotations

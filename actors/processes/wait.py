@@ -1,6 +1,6 @@
-"""Waits until one of Ray's processes ends, and ends too: the kernel then ends the others.
+"""Exits as soon as one of Ray's processes exits. The kernel then kills the others.
 
-python wait.py PID…        its own children
+python wait.py PID…        (the PIDs must be children of this process)
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ def main() -> None:
     while True:
         pid, status = os.wait()
         if pid in processes:
-            sys.exit(f"process {pid} of Ray ended with status {os.waitstatus_to_exitcode(status)}")
+            sys.exit(f"Ray process {pid} exited with status {os.waitstatus_to_exitcode(status)}")
 
 
 if __name__ == "__main__":

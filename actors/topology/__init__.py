@@ -1,1 +1,1 @@
-"""The topology actor: which servers there are, what is wrong with them, and the supervision of the node."""
+"""The Topology actor, which tracks all servers, detects their problems and supervises the node."""

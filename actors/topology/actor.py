@@ -1,9 +1,8 @@
-"""The topology actor: the live topology of the node, in memory.
+"""The Topology actor, which holds the live state of every server in memory.
 
-Holds what is known of every server; one actor per node, on the head. Probes report to it; it merges and
-analyses their reports and passes problems to the Leader; gateways serve what it pushes. It promises that
-nothing is forgotten when it dies: it reloads from the store and adopts the probes that live. It supervises
-Leader, probes and gateways, and replaces those that hang.
+Each node has one, on the Ray head. It merges and analyses the probes' reports, passes problems to the Leader,
+and pushes its state to the gateways. No state is lost if it dies: it reloads from the store and adopts the
+running probes. It also supervises the Leader, probes and gateways, and replaces any that hang.
 """
 
 from __future__ import annotations
@@ -32,11 +31,11 @@ from services.monitoring.transport.report_exchange import decoded
 
 __all__ = ["TopologyActor"]
 
-_REPORT_SECONDS = 0.5  # from the end of a poll until it is known here
+_REPORT_SECONDS = 0.5  # time for a poll result to reach this actor
 
 
 class TopologyActor:
-    """See the module. Calls made before it has started raise UnavailableError."""
+    """The Topology actor. Calls made before it has started raise UnavailableError."""
 
     def __init__(self, spec: NodeSpec) -> None:
         configure_logging()
@@ -51,7 +50,7 @@ class TopologyActor:
     def __repr__(self) -> str:
         return "Topology"
 
-    # life
+    # lifecycle
 
     def _failed_to_start(self, why: str) -> None:
         self._state = why
@@ -59,7 +58,7 @@ class TopologyActor:
     async def _start(self) -> None:
         await self._lock.acquire(patience=ORPHAN_SECONDS)
         running = await RunningTopology.load(self._spec, self._run, self._periodic)
-        # Calls are answered only from here on: an empty topology would look like one without servers.
+        # Serve calls only after loading. Otherwise callers would conclude that there are no servers.
         self._started, self._state = running, ""
         running.start()
 
@@ -67,7 +66,7 @@ class TopologyActor:
         return self._state
 
     async def stop(self) -> None:
-        """End the probes, write what waits, and supervise nothing any more."""
+        """Stop supervising, kill the probes and flush pending writes."""
         self._main_task.cancel()
         self._periodic.stop()
         if self._started is not None:
@@ -82,14 +81,13 @@ class TopologyActor:
     # for probes
 
     async def assignment(self, name: str, place: Place) -> Assignment | None:
-        """What a probe that has just (re)started there is to watch; None if it is not wanted (yet)."""
+        """Return the assignment for a newly started probe, or None if the probe is not currently needed."""
         return self._running.servers.polling.probes.assignment_of(name, place)
 
     async def report(self, name: str, reports: bytes, number: int) -> tuple[InstanceKey, ...]:
-        """Polls of a probe that works with the assignment of this number, ``encoded``. Returns whom it should
-        send whole.
+        """Merge a probe's encoded reports, and return the servers for which it must send a full report.
 
-        Idempotent: merging the same report twice changes nothing.
+        ``number`` identifies the probe's assignment. Merging the same report twice has no effect.
         """
         servers = self._running.servers
         servers.polling.probes.reported(name, number)
@@ -100,9 +98,9 @@ class TopologyActor:
     # for the Leader
 
     async def leading(self, acts: bool) -> str:
-        """Whether this node acts: only then it writes what it observes. Returns which run this is.
+        """Record whether this node is the leader, and return this actor's run id.
 
-        Called each second, which also shows that the Leader works.
+        Only the leader stores its observations. The call is made every second and doubles as a heartbeat.
         """
         running = self._started
         if running is not None:
@@ -115,86 +113,86 @@ class TopologyActor:
         return self._run
 
     async def events(self, events: tuple[EventRecord, ...]) -> None:
-        """Events of the Leader, for operators."""
+        """Publish the Leader's events to operators."""
         self._running.publish(*events)
 
     async def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:
-        """The cluster's identity goes with its new master, from now on."""
+        """Record a promotion, so that the cluster's identity follows the new master."""
         running = self._running
         running.servers.store_sync.clusters.promoted(cluster_id, failed, successor)
         running.findings.forget_reported()
         running.gateways.changed()
 
     async def witnessed(self, master: InstanceKey, failed: bool = True) -> None:
-        """No witness could connect to this server, or that is withdrawn: analyse at once."""
+        """Record or withdraw the evidence that no witness could connect to a master, and analyse again."""
         running = self._running
         running.servers.inventory.evidence.witnessed(master, time.monotonic(), failed=failed)
         running.findings.remind(str(master))
         running.analyse()
 
     async def disputed(self, master: InstanceKey, facts: tuple[str, ...]) -> None:
-        """The raft members do not agree that this server is dead; without ``facts`` they do, or need not."""
+        """Record that the raft members disagree on whether a master is dead. Empty ``facts`` clear this."""
         running = self._running
         running.servers.inventory.evidence.dispute(master, facts, time.monotonic())
         running.analyse()
         running.gateways.changed()
 
     async def changed(self, keys: list[InstanceKey]) -> None:
-        """These servers were changed: poll them, and dial deposed ones from now on."""
+        """Poll servers that were just changed, and start checking deposed masters at every heartbeat."""
         servers = self._running.servers
         await servers.synchronise()
         await servers.polling.probes.renew(keys)
         await servers.polling.probes.poll(keys, burst=True)
 
     async def view_of(self, key: InstanceKey) -> ClusterView:
-        """The cluster of a server, with all that is wrong in it now. Raises UnknownInstanceError."""
-        found = view_of(self._running.servers.inventory, key)
-        if found is None:
+        """Return a server's cluster with its current findings. Raises UnknownInstanceError."""
+        view = view_of(self._running.servers.inventory, key)
+        if view is None:
             raise UnknownInstanceError(f"Cannot read instance: {key}")
-        return found
+        return view
 
     async def fresh_view_of(self, key: InstanceKey, others: tuple[InstanceKey, ...] = ()) -> ClusterView:
-        """As ``view_of``, once the server, its replicas and ``others`` were polled again, or time is up.
+        """Poll the server, its replicas and ``others``, wait a limited time, and return the cluster view.
 
-        Others that are in another cluster are in the view with all of that.
+        If one of ``others`` is in a different cluster, the view includes all servers of that cluster.
         """
         running, began = self._running, time.monotonic()
         topology = running.servers.now()
         known = (other for other in others if other in topology.instances)
-        near = {key, *known, *(one.key for one in topology.replicas_of(key))}
-        await running.servers.polling.probes.poll(near, burst=False)
+        keys = {key, *known, *(replica.key for replica in topology.replicas_of(key))}
+        await running.servers.polling.probes.poll(keys, burst=False)
         heartbeat_seconds = running.settings.InstanceHeartbeatMilliseconds / 1000
-        await running.servers.polled(near, since=began, until=began + heartbeat_seconds + _REPORT_SECONDS)
+        await running.servers.polled(keys, since=began, until=began + heartbeat_seconds + _REPORT_SECONDS)
         view = await self.view_of(key)
         for other in others:
-            beside = view_of(running.servers.inventory, other) if view.instance(other) is None else None
-            if beside is not None:
-                view = replace(view, instances=(*view.instances, *beside.instances))
+            other_view = view_of(running.servers.inventory, other) if view.instance(other) is None else None
+            if other_view is not None:
+                view = replace(view, instances=(*view.instances, *other_view.instances))
         return view
 
     async def found_here(self) -> list[InstanceKey]:
-        """In raft: servers that only this node knows, for the member that acts."""
+        """Return the servers that only this node knows, for the raft leader to collect."""
         return sorted(self._running.servers.store_sync.known_only_here)
 
     async def learn(self, keys: list[InstanceKey]) -> None:
-        """In raft: servers that other members have found."""
+        """Add servers that other raft members have discovered."""
         await self._running.servers.learn(keys)
 
     # for the Leader and gateways
 
     async def synchronise(self) -> None:
-        """Registrations were changed in the store: read them, and report to the Leader what follows."""
+        """Reread the registrations from the store, and report the resulting findings to the Leader."""
         running = self._running
         await running.servers.synchronise()
         running.report_again()
         running.gateways.changed()
 
-    # for gateways: as the methods of `KnownServers` where there is no docstring
+    # for gateways; see `KnownServers` for the methods without a docstring
 
     async def snapshot(self, gateway: str, run: str = "", number: int = 0) -> Push:
-        """What this gateway needs, which has the push of this number, if any."""
+        """Return the push that updates a gateway from push ``number`` of ``run``, or else a full snapshot."""
         running = self._running
-        running.servers.inventory.findings(time.monotonic())  # a client may read now what it has changed
+        running.servers.inventory.findings(time.monotonic())  # a client may be reading its own change
         return running.gateways.snapshot(gateway, number if run == self._run else 0)
 
     async def discover(self, key: InstanceKey, background: bool) -> Instance | None:
@@ -219,14 +217,14 @@ class TopologyActor:
         return self._running.servers.hostname_resolves()
 
     async def reset_hostname_resolves(self) -> None:
-        """Forget what was learned of host names; what is still used is learned again."""
+        """Clear the host name cache. Names that are still in use are resolved again."""
         running = self._running
         running.servers.inventory.reset_names()
         running.gateways.changed()
 
     async def reload(self, extra: str) -> tuple[str, ...]:
-        """Put a changed configuration in force; the other actors adopt it, or read it when they start.
+        """Reload the configuration. The other actors adopt it, or read it when they start.
 
-        Returns the keys that changed and need a restart. Raises RefusedError; then nothing has changed.
+        Returns the changed keys that require a restart. Raises RefusedError, in which case nothing changes.
         """
         return await self._running.reload(extra)

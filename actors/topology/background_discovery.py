@@ -1,7 +1,7 @@
-"""Discovery in the background: each server is checked once, a few at a time, and no request waits for it.
+"""Discovers servers in the background, checking each once with limited concurrency.
 
-A server that does not answer is not added, as with a request that waits; an event reports it. What is queued
-here is lost with the actor: its client has to request it again.
+As with synchronous discovery, an unreachable server is not added; an event reports the failure. The queue is
+lost if the actor dies, in which case the client must repeat its request.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ WAITING_MAX = 10_000
 
 
 class BackgroundDiscovery:
-    """``check`` raises NodeError if it does not add the server; ``failed`` is called with the reason."""
+    """The discovery queue. If ``check`` raises NodeError, ``failed`` is called with the reason."""
 
     def __init__(
         self,
@@ -33,17 +33,17 @@ class BackgroundDiscovery:
         self._slots = asyncio.Semaphore(AT_ONCE)
 
     def add(self, key: InstanceKey) -> None:
-        """Raises UnavailableError if too many wait; nothing is done then."""
+        """Queue a server for discovery. Raises UnavailableError if the queue is full."""
         if key in self._waiting:
             return
         if len(self._waiting) >= WAITING_MAX:
             raise UnavailableError(
-                f"{key}: {WAITING_MAX} servers are queued for discovery already; try again later"
+                f"{key}: {WAITING_MAX} servers are already queued for discovery; try again later"
             )
         self._waiting.add(key)
-        self._spawn(self._one(key))
+        self._spawn(self._discover(key))
 
-    async def _one(self, key: InstanceKey) -> None:
+    async def _discover(self, key: InstanceKey) -> None:
         try:
             async with self._slots:
                 await self._check(key)

@@ -1,4 +1,4 @@
-"""Reports problems to the Leader, which can recover from them, and to operators as events."""
+"""Reports problems to the Leader for recovery, and to operators as events."""
 
 from __future__ import annotations
 
@@ -29,21 +29,21 @@ from services.planning.semi_sync.policy_changes import due_plans
 
 __all__ = ["Findings", "view_of"]
 
-_REMIND_SECONDS = 0.9  # what is still to be acted upon is reported to the Leader again
-_REMIND_IDLE_SECONDS = 10.0  # the same for a failure of this age about which it can do nothing more
+_REMIND_SECONDS = 0.9  # interval for repeating unresolved problems to the Leader
+_REMIND_IDLE_SECONDS = 10.0  # the interval once a failure is this old and the Leader can do nothing more
 _NO_PROBLEM = "NoProblem"
 _GAP_SECONDS = 3.0
 _UNCOVERED_SECONDS = 10.0
 _LOSSLESS = "lossless"
-_PASSING = frozenset({"FirstTierReplicaFailingToConnectToMaster", "LockedSemiSyncMasterHypothesis"})
-"""Codes without an event of their own: the master's code is more exact, or they are not certain yet."""
+_UNREPORTED_CODES = frozenset({"FirstTierReplicaFailingToConnectToMaster", "LockedSemiSyncMasterHypothesis"})
+"""Codes that produce no event, because they are unconfirmed or the master's code is more precise."""
 _WHILE_CONNECTING = frozenset({"MasterSingleReplicaNotReplicating", "AllMasterReplicasNotReplicating"})
-"""Codes that a new master has for a moment, until its replicas have connected."""
+"""Codes that a new master has briefly, until its replicas have connected."""
 _CONNECTING_SECONDS = 1.0
 
 
 class Lasting:
-    """Reports a text per server once it has stayed the same for some seconds."""
+    """Debounces a text per server: a change is reported only after it has been stable for ``seconds``."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
@@ -51,7 +51,7 @@ class Lasting:
         self._since: dict[InstanceKey, tuple[str, float]] = {}
 
     def changed(self, key: InstanceKey, text: str, now: float) -> str | None:
-        """The text if it is to be reported now, else None."""
+        """Return the text if it is new and has been stable long enough to report, otherwise None."""
         if text == self._reported.get(key, ""):
             self._since.pop(key, None)
             return None
@@ -69,7 +69,7 @@ class Lasting:
         return self._reported.get(key, "")
 
     def waits(self, key: InstanceKey) -> bool:
-        """Whether a text has not lasted long enough yet: call ``changed`` again."""
+        """Return whether a change is still pending, in which case ``changed`` must be called again."""
         return key in self._since
 
 
@@ -77,7 +77,7 @@ _Urgent = tuple[tuple[InstanceKey, str], ...]
 
 
 class Findings:
-    """Remembers what was reported of each cluster. ``spawn`` runs a task in the background."""
+    """Reports findings and tracks those already reported per cluster. ``spawn`` starts a background task."""
 
     def __init__(self, spawn: Callable[[Coroutine[Any, Any, None]], None], event: ReportEvent) -> None:
         self.not_acted_upon: Mapping[InstanceKey, str] = {}
@@ -85,17 +85,17 @@ class Findings:
         self._leader = LeaderClient()
         self._spawn = spawn
         self._event = event
-        self._urgent: dict[str, tuple[float, _Urgent]] = {}  # by cluster: reported to the Leader, and when
+        self._urgent: dict[str, tuple[float, _Urgent]] = {}  # by cluster: time and content of last report
         self._urgent_since: dict[str, float] = {}
         self._codes: dict[InstanceKey, str] = {}
         self._semi_sync = Lasting(_GAP_SECONDS)
         self._waiting: set[str] = set()  # clusters with a change that has not lasted long enough yet
         self._connecting_since: dict[InstanceKey, float] = {}
-        self._reported = -1  # up to which number of the inventory's log of findings
-        self._uncovered_at: float | None = None  # when to report excluded clusters; 0.0: done
+        self._reported = -1  # last reported position in the inventory's log of findings
+        self._uncovered_at: float | None = None  # when to report excluded clusters; 0.0 once reported
 
     def forget_reported(self) -> None:
-        """Report everything to the Leader again: it may act only now, or decide differently."""
+        """Force a full report to the Leader, which may have just been elected or may decide differently."""
         self._urgent.clear()
         self._reported = -1
 
@@ -105,10 +105,10 @@ class Findings:
             self._urgent[cluster] = 0.0, self._urgent[cluster][1]
 
     def report(self, inventory: Inventory) -> None:
-        """Report each cluster in which something is to be done to the Leader, at once and each second."""
+        """Report each cluster that needs action to the Leader, immediately and then every second."""
         now = time.monotonic()
         findings, topology = inventory.findings(now), inventory.topology(now)
-        self._report_uncovered(topology, inventory.policy.analysis, now)
+        self._report_excluded_clusters(topology, inventory.policy.analysis, now)
         changed = findings.clusters.since(self._reported)
         self._reported = findings.clusters.number
         if changed is None:
@@ -127,31 +127,31 @@ class Findings:
         cluster: Cluster,
         inventory: Inventory,
         topology: Topology,
-        wrong: tuple[ReplicationAnalysis, ...],
+        problems: tuple[ReplicationAnalysis, ...],
         now: float,
     ) -> None:
         self._waiting.discard(cluster.name)
-        self._report_codes(cluster, wrong, now)
+        self._report_codes(cluster, problems, now)
         master = topology.instances.get(cluster.master_key)
-        of_master = next((f for f in wrong if f.analyzed_instance_key == cluster.master_key), None)
+        master_finding = next((f for f in problems if f.analyzed_instance_key == cluster.master_key), None)
         is_managed = inventory.policy.analysis.durability(cluster.name, cluster.alias).is_managed
-        self._report_semi_sync(cluster, master, of_master, is_managed=is_managed)
+        self._report_semi_sync(cluster, master, master_finding, is_managed=is_managed)
         urgent: _Urgent = tuple(
-            (f.analyzed_instance_key, f.analysis) for f in wrong if f.actionable or f.is_detected
+            (f.analyzed_instance_key, f.analysis) for f in problems if f.actionable or f.is_detected
         )
         can_wait: set[tuple[InstanceKey, str]] = {
-            (f.analyzed_instance_key, f.analysis) for f in wrong if not f.actionable
+            (f.analyzed_instance_key, f.analysis) for f in problems if not f.actionable
         }
         silent = master is not None and master.last_check_outcome.is_silence
         if master is not None and silent and (replicas := topology.replicas_of(master.key)):
             urgent = (*urgent, (master.key, master.last_check_outcome.value))
-            if all(one.last_check_outcome.is_silence for one in replicas):
+            if all(replica.last_check_outcome.is_silence for replica in replicas):
                 can_wait.add(urgent[-1])
         if master is not None and master.departures:
             absent = still_connected(master, topology.replicas_of(master.key))
-            urgent = (*urgent, *((one.key, "absent") for one in absent))
-            can_wait.update((one.key, "absent") for one in absent)  # it is handled once
-        urgent = (*urgent, *_to_heal(cluster, topology, inventory.policy.analysis))
+            urgent = (*urgent, *((replica.key, "absent") for replica in absent))
+            can_wait.update((replica.key, "absent") for replica in absent)  # handled only once
+        urgent = (*urgent, *_healing_needs(cluster, topology, inventory.policy.analysis))
         reported_at, reported = self._urgent.get(cluster.name, (0.0, ()))
         if urgent != reported:
             self._urgent_since[cluster.name] = now
@@ -162,10 +162,10 @@ class Findings:
         self._urgent[cluster.name] = (now, urgent)
         if not urgent:
             del self._urgent[cluster.name], self._urgent_since[cluster.name]
-        self._spawn(self._have_considered(_view(inventory, topology, cluster, wrong, now)))
+        self._spawn(self._send_to_leader(_view(inventory, topology, cluster, problems, now)))
 
-    def _report_uncovered(self, topology: Topology, policy: AnalysisPolicy, now: float) -> None:
-        """Once, some seconds after the start, so that a wrong filter is noticed before a master dies."""
+    def _report_excluded_clusters(self, topology: Topology, policy: AnalysisPolicy, now: float) -> None:
+        """Report clusters excluded from recovery once after startup, to expose a wrong filter early."""
         if self._uncovered_at is None and topology.clusters:
             self._uncovered_at = now + _UNCOVERED_SECONDS
         if self._uncovered_at and now >= self._uncovered_at:
@@ -174,9 +174,9 @@ class Findings:
             if message:
                 self._event("analysis", message, NO_KEY, "")
 
-    def _report_codes(self, cluster: Cluster, wrong: tuple[ReplicationAnalysis, ...], now: float) -> None:
-        """One event when a server gets another code; the reasons may change with every check."""
-        findings = {finding.analyzed_instance_key: finding for finding in wrong}
+    def _report_codes(self, cluster: Cluster, problems: tuple[ReplicationAnalysis, ...], now: float) -> None:
+        """Emit an event when a server's analysis code changes. Ignore the reasons, which vary by check."""
+        findings = {finding.analyzed_instance_key: finding for finding in problems}
         for key in cluster.instance_keys:
             finding = findings.get(key)
             code = finding.analysis if finding is not None else _NO_PROBLEM
@@ -185,7 +185,7 @@ class Findings:
             elif now - self._connecting_since.setdefault(key, now) < _CONNECTING_SECONDS:
                 self._waiting.add(cluster.name)
                 continue
-            if code in _PASSING or self._codes.get(key, _NO_PROBLEM) == code:
+            if code in _UNREPORTED_CODES or self._codes.get(key, _NO_PROBLEM) == code:
                 continue
             self._codes[key] = code
             reasons = f" ({'; '.join(finding.reasons)})" if finding is not None and finding.reasons else ""
@@ -198,7 +198,7 @@ class Findings:
                 if finding is not None and finding.is_master and finding.is_read_only:
                     gap = f"it is read-only{reasons}"
                 message = (
-                    f"{key}: the failure is over, but {gap}" if gap else f"{key}: the problem is resolved"
+                    f"{key}: the failure is resolved, but {gap}" if gap else f"{key}: the problem is resolved"
                 )
                 if is_replaced:
                     message = f"{key} is up again, but has been replaced as the master"
@@ -214,12 +214,12 @@ class Findings:
         *,
         is_managed: bool,
     ) -> None:
-        """Report when the master's semi-sync settings begin to lose writes, and when that is fixed."""
+        """Report when the master's semi-sync settings stop being lossless, and when that is fixed."""
         if master is None or not master.is_last_check_valid:
             return
         gap = finding.semi_sync_gap if finding is not None else ""
         if not gap and master.semi_sync_master_enabled and not master.semi_sync_unbroken:
-            return  # it is not lossless before the replicas have caught up
+            return  # semi-sync is not lossless until the replicas have caught up
         state = gap or (_LOSSLESS if master.semi_sync_master_enabled else "")
         before = self._semi_sync.reported(master.key)
         if self._semi_sync.changed(master.key, state, time.monotonic()) is None:
@@ -232,25 +232,25 @@ class Findings:
             now = (
                 f"{_LOSSLESS} {'now' if is_managed else 'again'}"
                 if state
-                else "disabled, and was enabled before"
+                else "disabled, but was enabled earlier"
             )
             message = f"{master.key}: semi-sync is {now}"
         if gap or before:
             self._event("analysis", message, master.key, cluster.name)
 
-    async def _have_considered(self, view: ClusterView) -> None:
+    async def _send_to_leader(self, view: ClusterView) -> None:
         with contextlib.suppress(NodeError):
             reasons = await self._leader.consider(packed(view))
             others = {key: why for key, why in self.not_acted_upon.items() if view.instance(key) is None}
             self.not_acted_upon = {**others, **dict(reasons)}
 
 
-def _to_heal(
+def _healing_needs(
     cluster: Cluster, topology: Topology, policy: AnalysisPolicy
 ) -> Iterator[tuple[InstanceKey, str]]:
-    """What `services.healing.self_healing` has to see."""
+    """Yield the servers and conditions that `services.healing.self_healing` must handle."""
     if policy.returns_replicas:
-        yield from ((one.key, "lost") for one in stranded_replicas(cluster, topology.instances_of(cluster)))
+        yield from ((lost.key, "lost") for lost in stranded_replicas(cluster, topology.instances_of(cluster)))
     master, durability = (
         topology.instances.get(cluster.master_key),
         policy.durability(cluster.name, cluster.alias),
@@ -268,7 +268,7 @@ def _to_heal(
 
 
 def view_of(inventory: Inventory, key: InstanceKey) -> ClusterView | None:
-    """The cluster of a server, with all that is wrong in it now; None if it has none."""
+    """Return a server's cluster with its current findings, or None if the server is in no cluster."""
     now = time.monotonic()
     findings, topology = inventory.findings(now), inventory.topology(now)
     cluster = topology.cluster_of(key)

@@ -1,6 +1,6 @@
-"""The gateways of a node, as Topology sees them: one on each Ray node, updated and supervised.
+"""Updates and supervises the gateways, one per Ray node.
 
-That of the head is always there. Those of workers come and go with their Ray nodes; they hold nothing.
+The head node always has a gateway. Worker gateways are stateless, and start and stop with their Ray nodes.
 """
 
 from __future__ import annotations
@@ -31,21 +31,21 @@ from services.monitoring.measuring.samples import Samples
 
 __all__ = ["GatewaySet"]
 
-_SOON_SECONDS = 0.25  # changes are gathered for so long before they are pushed
-_AGAIN_SECONDS = 0.2
-_NEW_SECONDS = 1.0  # until the gateway of a new worker is started, at most
-_ELSEWHERE = 3
+_BATCH_SECONDS = 0.25  # changes are collected for this long before they are pushed
+_RETRY_SECONDS = 0.2
+_NEW_WORKER_SECONDS = 1.0  # maximum delay before a new worker's gateway is started
+_REMOTE_TIMEOUT_FACTOR = 3
 _log = structlog.get_logger(__name__)
 
 
 class _Feed:
-    """What one gateway has not received yet."""
+    """Queues updates for one gateway and pushes them."""
 
     def __init__(self, gateway: GatewayClient, pushes: Pushes, gather: Callable[[], None]) -> None:
         self.gateway = gateway
         self.measured = Samples()
         self.pushes = pushes
-        self._gather = gather
+        self._collect_samples = gather
         self._events: deque[EventRecord] = deque(maxlen=EVENTS_KEPT)
         self._dirty = asyncio.Event()
         self.started = Started()
@@ -58,45 +58,44 @@ class _Feed:
     async def run(self) -> None:
         while True:
             await self._dirty.wait()
-            await asyncio.sleep(_SOON_SECONDS)
+            await asyncio.sleep(_BATCH_SECONDS)
             self._dirty.clear()
             events = tuple(self._events)
             self._events.clear()
-            self._gather()
+            self._collect_samples()
             measured = self.measured.take()  # lost if the push fails; events are not
             try:
                 await self._push(events, measured)
             except Exception as error:
                 if not isinstance(error, NodeError):
-                    _log.exception("a push to a gateway failed", gateway=self.gateway.name)
+                    _log.exception("failed to push an update to a gateway", gateway=self.gateway.name)
                 self._events = deque((*events, *self._events), EVENTS_KEPT)
-                await asyncio.sleep(_AGAIN_SECONDS)
+                await asyncio.sleep(_RETRY_SECONDS)
                 self._dirty.set()
 
     async def _push(self, events: tuple[EventRecord, ...], measured: Samples) -> None:
         push = self.pushes.next(events, measured)
-        has = await self.gateway.push(packed(push))
+        applied = await self.gateway.push(packed(push))
         self.signs.seen()
         self.started.worked = True
-        self.pushes.confirm(has)
-        if has < push.number:  # it was restarted, or requested a snapshot meanwhile
+        self.pushes.confirm(applied)
+        if applied < push.number:  # the gateway restarted or requested a snapshot in the meantime
             self.pushes.confirm(await self.gateway.push(packed(self.pushes.next())))
 
 
 async def _is_silent_for(gateway: GatewayClient, seconds: float) -> bool:
-    """Whether a process on another host gets processor time is not known here, so it has longer to answer."""
+    """Return whether a remote gateway timed out. Its limit is longer, as its CPU usage is not visible."""
     return time.monotonic() - gateway.silent_since >= seconds
 
 
-async def _end_unless_starting(feed: _Feed) -> None:
+async def _restart_unless_starting(feed: _Feed) -> None:
     if feed.started.may_be_ended:
         feed.started = Started()
         await end(feed.gateway.name, restart=True)
 
 
 class GatewaySet:
-    """``run`` is that of Topology, ``state`` gives what gateways should show, ``measured`` what was measured
-    since its last call."""
+    """The gateways of one Topology ``run``. ``state`` returns the state to push, ``measured`` new samples."""
 
     def __init__(
         self,
@@ -110,57 +109,56 @@ class GatewaySet:
         self._run, self._numbers, self._state = run, itertools.count(1), state
         self._measured = measured
         self._periodic = periodic
-        self._head = self._feed(GATEWAY)
+        self._head = self._create_feed(GATEWAY)
         self._workers: dict[str, tuple[RayNode, _Feed, asyncio.Task[None]]] = {}
 
-    def _feed(self, gateway: str) -> _Feed:
+    def _create_feed(self, gateway: str) -> _Feed:
         pushes = Pushes(self._run, self._numbers, self._state)
-        return _Feed(GatewayClient(gateway), pushes, self._gather)
+        return _Feed(GatewayClient(gateway), pushes, self._collect_samples)
 
     def snapshot(self, gateway: str, number: int) -> Push:
-        """For a gateway that requests it and has the push of this number, 0 for none."""
+        """Return the push that updates a gateway from push ``number``, or a full snapshot if that is 0."""
         feed = next((feed for feed in self._feeds() if feed.gateway.name == gateway), None)
-        if feed is None:  # its Ray node was found a moment ago
+        if feed is None:  # its Ray node has only just joined
             return Pushes(self._run, self._numbers, self._state).next()
         feed.pushes.confirm(number)
         return feed.pushes.next()
 
     def start(self) -> None:
-        """Begin to push to that of the head."""
+        """Start pushing to the head node's gateway."""
         self._periodic.run(self._head.run)
 
     def changed(self, *events: EventRecord) -> None:
-        """Something is new: push to all, soon."""
+        """Schedule a push to all gateways, including the given events."""
         for feed in self._feeds():
             feed.changed(*events)
 
     def _feeds(self) -> tuple[_Feed, ...]:
         return self._head, *(feed for _, feed, _ in self._workers.values())
 
-    def _gather(self) -> None:
+    def _collect_samples(self) -> None:
         measured = self._measured()
         for feed in self._feeds():
             feed.measured.extend(measured)
 
     def found(self, nodes: tuple[RayNode, ...]) -> None:
-        """These Ray nodes live: each worker among them is to have a gateway of its own."""
+        """Update the set of gateways so that each live worker node has one."""
         workers = {node.address: node for node in nodes if not node.is_head}
         for address in set(self._workers) - set(workers):
             _, _, task = self._workers.pop(address)
-            task.cancel()  # the gateway has ended with its Ray node
+            task.cancel()  # the gateway died with its Ray node
         for address, node in workers.items():
             known = self._workers.get(address)
             if known is None:
-                feed = self._feed(gateway_name(address))
+                feed = self._create_feed(gateway_name(address))
                 self._workers[address] = node, feed, asyncio.ensure_future(feed.run())
             elif known[0].id != node.id:
                 self._workers[address] = node, *known[1:]
 
     async def watch(self, head_process: LockHolder) -> None:
-        """Wait until one takes no pushes, which are made each second. Start it if it does not exist, and
-        replace it if it hangs."""
+        """Wait until a gateway stops accepting its regular pushes, then start it or replace it if hung."""
         while (left := min(feed.signs.left_seconds for feed in self._feeds())) > 0:  # noqa: ASYNC110
-            await asyncio.sleep(min(left, _NEW_SECONDS))
+            await asyncio.sleep(min(left, _NEW_WORKER_SECONDS))
         await asyncio.gather(
             self._watch(self._head, "", head_process.patience, head_process.end, head_process.hangs),
             *(
@@ -168,8 +166,8 @@ class GatewaySet:
                     feed,
                     node.id,
                     head_process.patience,
-                    partial(_end_unless_starting, feed),
-                    partial(_is_silent_for, feed.gateway, _ELSEWHERE * head_process.patience),
+                    partial(_restart_unless_starting, feed),
+                    partial(_is_silent_for, feed.gateway, _REMOTE_TIMEOUT_FACTOR * head_process.patience),
                 )
                 for node, feed, _ in tuple(self._workers.values())
             ),
@@ -197,7 +195,7 @@ class GatewaySet:
             ):
                 feed.started.worked = True
         except NodeError as error:
-            _log.warning("a gateway was not started or replaced", gateway=name, reason=str(error))
+            _log.warning("failed to start or replace a gateway", gateway=name, reason=str(error))
 
     def stop(self) -> None:
         for _, _, task in self._workers.values():

@@ -1,7 +1,4 @@
-"""The servers that Topology knows: in memory, in the store, and watched by probes.
-
-Reports of probes are merged here, and servers are added, checked and forgotten on request.
-"""
+"""Maintains the known servers: merges probe reports, and adds, checks or forgets servers on request."""
 
 from __future__ import annotations
 
@@ -44,13 +41,13 @@ from services.store.errors import StoreError
 __all__ = ["KnownServers"]
 
 _GATHER_SECONDS = 0.05
-"""The longest that an analysis waits for the neighbours of a server that has stopped answering."""
+"""The maximum time that an analysis waits for polls of an unreachable server's neighbours."""
 _log = structlog.get_logger(__name__)
 _FRESH_POLL_SECONDS = 3.0
 
 
 class KnownServers:
-    """``analyse`` is called when the analysis may have changed, ``show`` when gateways should be updated."""
+    """The known servers. Calls ``analyse`` when findings may have changed, ``show`` to update gateways."""
 
     def __init__(
         self,
@@ -73,7 +70,7 @@ class KnownServers:
         self._show = show
         self._leader = LeaderClient()
         self._is_gathering = False
-        self._polled = asyncio.Event()  # a new one for each report
+        self._polled = asyncio.Event()  # replaced after each report
         self._in_background = BackgroundDiscovery(
             lambda key: self.discover(key, background=False),
             lambda key, why: event("discovered", f"not added: {why}", key, ""),
@@ -81,7 +78,7 @@ class KnownServers:
         )
 
     def now(self) -> Topology:
-        """The clusters as they are known at this moment."""
+        """Return the current topology."""
         return self.inventory.topology(time.monotonic())
 
     def take_seeds(self) -> None:
@@ -95,10 +92,10 @@ class KnownServers:
             self.inventory.add(key, time.monotonic(), explicit=True)
         self.store_sync.seed(seeds)
 
-    # what probes report
+    # probe reports
 
     def merge(self, reports: list[tuple[InstanceKey, Report]]) -> tuple[Changes, tuple[InstanceKey, ...]]:
-        """Reports of a probe. Also returns the servers that it has to report whole."""
+        """Merge a probe's reports. Return the changes, and the servers for which a full report is needed."""
         changes, lacking = self.inventory.read(reports, now=time.monotonic(), utc=utc_now())
         for key, report in reports:
             seen = report.observation if isinstance(report, WholeReport) else report
@@ -115,7 +112,7 @@ class KnownServers:
         return changes, lacking
 
     async def polled(self, keys: Collection[InstanceKey], *, since: float, until: float) -> None:
-        """Return when all of these have been polled since then, or when time is up."""
+        """Wait until all given servers have been polled after ``since``, or until the deadline ``until``."""
 
         def is_awaited(key: InstanceKey) -> bool:
             instance = self.inventory.instances.get(key)
@@ -137,11 +134,11 @@ class KnownServers:
             for instance in (*changes.polled, *changes.moved, *changes.blocked):
                 if instance.key in deposed:
                     self._spawn(self._fence_deposed(instance))
-        if changes.poll_now:  # the reporting probe does not wait for others, one of which may hang
+        if changes.poll_now:  # in the background, so that a hung probe cannot block the reporting probe
             self._spawn(self.polling.probes.poll(changes.poll_now, burst=True, light=True))
         if changes.affects_analysis:
             self._analyse_soon(changes)
-        await self._follow_names(changes)
+        await self._handle_renamed_and_dropped(changes)
         if changes.recheck:
             self._spawn(self.polling.probes.poll(changes.recheck, burst=False))
         if changes.discovered:
@@ -149,18 +146,19 @@ class KnownServers:
                 self._event("discovered", f"found {key}", key, "")
             self._spawn(self.polling.arrange())
             await self.store_sync.identify(self.now())
-        if changes.has_news:  # else it is early enough to show it with the next analysis
+        if changes.has_news:  # other changes can wait for the push after the next analysis
             self._show()
 
     def _analyse_soon(self, changes: Changes) -> None:
-        """Only its neighbours' polls can confirm a failure, and an analysis after each would delay the rest.
+        """Analyse now, or once the neighbours of a failed server have been polled.
 
-        If they are distant it does not wait, because the Leader uses that time to open its sessions.
+        Only those polls can confirm a failure, and analysing after each one would delay the rest. If any
+        neighbour is distant, analyse immediately, so that the Leader can open its sessions in the meantime.
         """
         if self._is_gathering:
             return
         neighbours = (self.inventory.instances[key] for key in changes.poll_now)
-        if changes.polled or not changes.poll_now or any(one.is_distant for one in neighbours):
+        if changes.polled or not changes.poll_now or any(server.is_distant for server in neighbours):
             self._analyse()
         else:
             self._is_gathering = True
@@ -174,12 +172,12 @@ class KnownServers:
         self._analyse()
 
     async def _fence_deposed(self, instance: Instance) -> None:
-        """A deposed master that answers is handed to the Leader, which fences it before anything else."""
+        """Pass a reachable deposed master to the Leader, which fences it before doing anything else."""
         with contextlib.suppress(NodeError):
             await self._leader.fence_deposed(instance)
 
-    async def _follow_names(self, changes: Changes) -> None:
-        """Remove what is stored under old names of servers, and of servers that are not watched any more."""
+    async def _handle_renamed_and_dropped(self, changes: Changes) -> None:
+        """Remove stored data for the old names of renamed servers and for servers that were dropped."""
         for before, key in changes.renamed:
             self._event("discovered", f"{before} is now known as {key}", key, "")
             await self.store_sync.renamed(before, key)
@@ -189,32 +187,32 @@ class KnownServers:
         if changes.renamed or changes.dropped:
             self._spawn(self.polling.arrange())
 
-    # what is done periodically
+    # periodic tasks
 
     async def keep_names(self) -> None:
-        await self._add_found(await keep_names(self.inventory, lambda: login(self._settings())))
-        await self._follow_names(Changes(renamed=self.inventory.take_renames()))
+        await self._announce_discovered(await keep_names(self.inventory, lambda: login(self._settings())))
+        await self._handle_renamed_and_dropped(Changes(renamed=self.inventory.take_renames()))
 
-    async def _add_found(self, found: frozenset[InstanceKey]) -> None:
-        for key in sorted(found):
+    async def _announce_discovered(self, keys: frozenset[InstanceKey]) -> None:
+        for key in sorted(keys):
             self._event("discovered", f"found {key}", key, "")
-        if found:
+        if keys:
             await self.polling.arrange()
 
     async def forget_unseen(self) -> None:
-        """Only the acting node forgets; the others follow."""
+        """Forget servers that have not been seen for too long. The leader does this; other nodes follow."""
         hours = self._settings().UnseenInstanceForgetHours
         if not hours:
             return
         if not self.store_sync.acts:
-            await self.store_sync.clusters.forget_empty(time.monotonic(), 3600.0 * hours)  # from now
+            await self.store_sync.clusters.forget_empty(time.monotonic(), 3600.0 * hours)  # resets the timers
             return
         limit = shifted(utc_now(), -3600.0 * hours)
         keys = self.inventory.polls.long_unseen(time.monotonic(), limit, 3600.0 * hours)
         if keys:
-            _log.info("not seen for long", hours=hours, instances=[str(key) for key in keys])
+            _log.info("forgetting unseen instances", hours=hours, instances=[str(key) for key in keys])
             await self.forget(list(keys))
-        with contextlib.suppress(StoreError):  # the next time will do
+        with contextlib.suppress(StoreError):  # retried on the next run
             await self.store_sync.clusters.forget_empty(time.monotonic(), 3600.0 * hours)
 
     async def take_snapshots(self, regular: RegularSnapshots) -> None:
@@ -226,14 +224,14 @@ class KnownServers:
             await regular.take_if_due(self.inventory.topology(now), self._settings(), now, register)
 
     async def follow_deposed(self) -> None:
-        """Deposed masters that have rejoined are polled like all others from now on."""
+        """Return deposed masters to normal polling once they have rejoined their cluster."""
         ended = await self.store_sync.clusters.record_external_changes(self.now())
         if ended:
             await self.polling.probes.renew(ended)
 
     async def follow_promotion(self, old: InstanceKey, new: InstanceKey) -> None:
         """Record that an operator has promoted ``new`` in place of ``old``. Raises RefusedError."""
-        old, new = self._known(old), self._known(new)
+        old, new = self._resolve_known(old), self._resolve_known(new)
         now = time.monotonic()
         await self.polling.probes.poll({old, new}, burst=False)
         await self.polled({old, new}, since=now, until=now + _FRESH_POLL_SECONDS)
@@ -249,7 +247,7 @@ class KnownServers:
         await self.polling.probes.renew({old, new})
 
     async def synchronise(self) -> None:
-        """Take over from the store registrations, and servers that other nodes found or forgot."""
+        """Read registrations from the store, along with servers that other nodes discovered or forgot."""
         try:
             new = await self.store_sync.synchronise()
         except StoreError as error:
@@ -258,12 +256,12 @@ class KnownServers:
         if new:
             await self.polling.arrange()
 
-    # what is requested
+    # requests
 
     async def discover(self, key: InstanceKey, background: bool) -> Instance | None:
-        """Probe a server once, and watch it from then on if it answers: now, or when there is time.
+        """Check a server once, and start monitoring it if it is reachable.
 
-        None: a filter leaves it out.
+        Returns None if a filter excludes the server, or if ``background`` is set and the check was queued.
         """
         inventory = self.inventory
         if inventory.policy.ignores_host(key):
@@ -272,15 +270,15 @@ class KnownServers:
             self._in_background.add(key)
             return None
         if not inventory.names.is_settled(key):
-            await self._add_found(await look_up(inventory, key.hostname))
+            await self._announce_discovered(await look_up(inventory, key.hostname))
         key = inventory.names.resolve(key)
         observation = await check_once(key, self._settings())
         if observation.instance is None and key not in inventory.instances:
-            raise _refusal(observation)
+            raise _check_failed_error(observation)
         if inventory.add(key, time.monotonic(), explicit=True):
             self._event("discovered", f"found {key}", key, "")
             self._spawn(self.polling.arrange())
-        changes = await self._met(observation)
+        changes = await self._merge_requested_check(observation)
         key = inventory.names.resolve(key)
         if key in changes.dropped:
             return None
@@ -288,29 +286,29 @@ class KnownServers:
         return self.now().instances[key]
 
     async def refresh(self, key: InstanceKey) -> None:
-        """Probe a known server now. Raises RefusedError with what it answered."""
-        await self._met(await check_once(self._known(key), self._settings()))
+        """Check a known server immediately. Raises RefusedError with the reason if the check fails."""
+        await self._merge_requested_check(await check_once(self._resolve_known(key), self._settings()))
 
-    async def _met(self, observation: Observation) -> Changes:
-        """Merge a single check made on request. Raises RefusedError if it failed.
+    async def _merge_requested_check(self, observation: Observation) -> Changes:
+        """Merge the result of a requested check. Raises RefusedError if the check failed.
 
-        A failure is not merged: the server's probe checks it at once, and its result counts.
+        A failure is not merged. Instead, the server's probe polls it immediately, and that result is used.
         """
         if observation.instance is None:
             await self.polling.probes.poll([observation.key], burst=True)
-            raise _refusal(observation)
+            raise _check_failed_error(observation)
         changes = self.inventory.observe_on_request([observation], now=time.monotonic(), utc=utc_now())
         await self.act_on(changes)
         return changes
 
-    def _known(self, key: InstanceKey) -> InstanceKey:
+    def _resolve_known(self, key: InstanceKey) -> InstanceKey:
         key = self.inventory.names.resolve(key)
         if key not in self.inventory.instances:
             raise UnknownInstanceError(f"Cannot read instance: {key}")
         return key
 
     async def locate_errant(self, key: InstanceKey) -> tuple[str, ...]:
-        """Names of the binary logs in which its errant transactions are. Raises RefusedError with the key."""
+        """Return the binary logs that contain a server's errant transactions. Raises RefusedError."""
         topology = self.now()
         known = topology.instances.get(key)
         if known is None:
@@ -325,13 +323,13 @@ class KnownServers:
         return await locate_errant(known, errant, self._settings())
 
     async def forget(self, keys: list[InstanceKey]) -> None:
-        """Forget servers, here and in the store. Raises UnknownInstanceError before anything is done."""
-        keys = list(map(self._known, keys))
+        """Remove servers from memory and the store. Raises UnknownInstanceError before removing any."""
+        keys = list(map(self._resolve_known, keys))
         self.inventory.forget(keys, time.monotonic())
         try:
             await self.store_sync.forget(keys)
         except StoreError as error:
-            raise RequestUnconfirmedError(f"forgotten here, and not in the store: {error}") from None
+            raise RequestUnconfirmedError(f"removed from memory, but not from the store: {error}") from None
         for key in keys:
             self._event("forgotten", f"forgot {key}", key, "")
         await self.polling.arrange()
@@ -340,21 +338,21 @@ class KnownServers:
         topology = self.now()
         cluster = topology.cluster_by_name(name)
         if cluster is None:
-            raise UnknownClusterError(f"no cluster {name!r} is known")
+            raise UnknownClusterError(f"unknown cluster {name!r}")
         await self.forget([key for key in cluster.instance_keys if key in topology.instances])
         if not cluster.is_fragment:
             try:
                 await self.store_sync.clusters.end_deposals(cluster.id)
             except StoreError as error:
-                raise RequestUnconfirmedError(f"its old masters are still deposed: {error}") from None
+                raise RequestUnconfirmedError(f"the old masters are still marked deposed: {error}") from None
 
     async def learn(self, keys: list[InstanceKey]) -> None:
-        """Other members of raft have found these."""
+        """Add servers that other raft members have discovered."""
         now = time.monotonic()
-        await self._add_found(frozenset(key for key in keys if self.inventory.add(key, now)))
+        await self._announce_discovered(frozenset(key for key in keys if self.inventory.add(key, now)))
 
     def hostname_resolves(self) -> dict[str, tuple[str, int]]:
-        """By name: what it resolves to, and until when that is cached, in Unix nanoseconds."""
+        """Return each cached host name with its resolved name and expiry time, in Unix nanoseconds."""
         now, clock = time.monotonic(), time.time()
         return {
             name: (known.name, int((clock + known.until - now) * 1e9))
@@ -362,7 +360,7 @@ class KnownServers:
         }
 
 
-def _refusal(observation: Observation) -> RefusedError:
+def _check_failed_error(observation: Observation) -> RefusedError:
     words = observation.outcome.compared_words
     reason = observation.error or observation.outcome.value
     return RefusedError(f"{observation.key}: {reason}{f' ({words})' if words else ''}")

@@ -1,4 +1,4 @@
-"""Tells the Leader the master of each cluster, for key-value stores and proxies."""
+"""Reports each cluster's master to the Leader, which publishes it to key-value stores and proxies."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ __all__ = ["MasterReports"]
 
 
 class MasterReports:
-    """While nothing changes only a version is sent, by which a Leader that has restarted is noticed."""
+    """Sends the masters to the Leader. If they are unchanged, sends only a version, to detect a restart."""
 
     def __init__(self) -> None:
         self.problems: tuple[str, ...] = ()
-        """Where the Leader cannot publish masters."""
+        """The problems that the Leader has with publishing masters."""
         self._leader = LeaderClient()
         self._masters: tuple[PublishedMaster, ...] = ()
         self._version = ""

@@ -1,4 +1,4 @@
-"""Topology's supervision of its node: the Leader, the gateways, and the Ray nodes that run them."""
+"""Supervises the Leader, the gateways and the Ray nodes on behalf of Topology."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from services.model.records.recoveries import ReportEvent
 
 __all__ = ["NodeSupervisor"]
 
-_RELOAD_SECONDS = 1.0  # until the Leader has to adopt a changed configuration, at most
+_RELOAD_SECONDS = 1.0  # maximum delay before the Leader is asked to adopt a new configuration
 
 
 class NodeSupervisor:
@@ -49,7 +49,7 @@ class NodeSupervisor:
         periodic.every(1.0, partial(self._gateways.watch, self._gateway_process))
 
     def reloaded(self) -> None:
-        """The configuration has changed: call the Leader until it has adopted it."""
+        """Note a configuration change, so that the Leader is called until it has adopted the change."""
         self._is_adopted = False
 
     async def _watch_leader(self) -> None:
@@ -58,8 +58,8 @@ class NodeSupervisor:
         while self._is_adopted and (left := self.leader_signs.left_seconds) > 0:  # noqa: ASYNC110
             await asyncio.sleep(min(left, _RELOAD_SECONDS))
         start = partial(create, LeaderActor, head_options(LEADER), self._spec)
-        answered = await self._leader_process.watch(self._leader, start)
-        if answered and not self._is_adopted:
+        responded = await self._leader_process.watch(self._leader, start)
+        if responded and not self._is_adopted:
             self._is_adopted = True  # a reload during the call clears it again
             try:
                 await self._leader.adopt_configuration()
@@ -68,10 +68,10 @@ class NodeSupervisor:
                 raise
 
     async def _watch_ray_nodes(self) -> None:
-        """A new worker has room for probes, and gets a gateway of its own."""
+        """Check the Ray nodes. A new worker node gets a gateway and adds capacity for probes."""
         listed = await ray_nodes()
         if end_abandoned_raylet(listed):
-            message = "Ray has given up this host: its raylet is ended, so that everything there restarts"
+            message = "Ray declared this host dead: its raylet was killed so that all its actors restart"
             self._event("supervision", message, NO_KEY, "")
         nodes = living(listed)
         self._gateways.found(nodes)

@@ -1,4 +1,4 @@
-"""Keeps every known server watched by a probe, and reports servers that are not polled."""
+"""Assigns a probe to every known server, and reports servers that are not being polled."""
 
 from __future__ import annotations
 
@@ -24,12 +24,10 @@ from services.policies.polling import login, watch_policy
 
 __all__ = ["Polling"]
 
-_PROBE_SILENCE_SECONDS = 2.0  # beyond the poll interval
+_PROBE_SILENCE_SECONDS = 2.0  # in addition to the poll interval
 
 
 class Polling:
-    """Belongs to Topology."""
-
     def __init__(
         self,
         inventory: Inventory,
@@ -44,41 +42,41 @@ class Polling:
         self._event = event
         self._missed: frozenset[InstanceKey] = frozenset()
         self._stopping = False
-        self._room_of_host = room_of_host()
+        self._host_capacity = room_of_host()
 
     def _policy(self) -> WatchPolicy:
         settings = self._settings()
         allowed = self._inventory.policy.analysis.hung_check_seconds - settings.InstancePollSeconds
         return replace(watch_policy(settings), late_after=float(allowed))
 
-    def _room(self) -> ProbeRoom:
+    def _capacity(self) -> ProbeRoom:
         most = self._settings().ProbeActorsMax
-        return ProbeRoom(own=most, shared=most) if most else self._room_of_host
+        return ProbeRoom(own=most, shared=most) if most else self._host_capacity
 
     def _assignment(self, keys: tuple[InstanceKey, ...]) -> Assignment:
         deposed = self._store_sync.clusters.redialled(utc_now()) & frozenset(keys)
         return Assignment(login(self._settings()), self._policy(), keys, deposed)
 
     async def adopt(self) -> None:
-        """Take over running probes. Each polls at once, because facts from the store have no age."""
+        """Adopt the running probes and poll all servers, because the age of stored state is unknown."""
         with contextlib.suppress(NodeError):
             self.probes.found(living(await ray_nodes()))
-        await self.probes.end_unwanted(self._inventory.watched, self._room())
+        await self.probes.end_unwanted(self._inventory.watched, self._capacity())
         await self.arrange()
         await self.probes.poll(self._inventory.watched, burst=False)
 
     async def arrange(self) -> None:
         if not self._stopping:
-            await self.probes.arrange(self._inventory.watched, self._room())
+            await self.probes.arrange(self._inventory.watched, self._capacity())
 
     async def watch_probes(self) -> None:
-        """Check silent probes: each reports at every poll, unless its servers have been dead for long."""
+        """Check silent probes. A healthy probe reports at every interval unless its servers are long dead."""
         settings = self._settings()
         silence = settings.InstancePollSeconds + _PROBE_SILENCE_SECONDS
         await self.probes.watch(silence, float(settings.RestartLeaderAfterSeconds))
 
     async def check(self) -> None:
-        """Each second: report servers that are not polled, and correct probes with an outdated assignment."""
+        """Report servers that are not being polled, and update outdated assignments. Called every second."""
         self._report_missed()
         await self.probes.correct()
 
@@ -89,10 +87,10 @@ class Polling:
             for message in unpolled_servers(self._inventory, settings, now):
                 self._event("watching", message, NO_KEY, "")
         elif self._missed and not missed:
-            self._event("watching", "all servers are polled again", NO_KEY, "")
+            self._event("watching", "all servers are being polled again", NO_KEY, "")
         self._missed = missed
 
     async def stop(self) -> None:
-        """End the probes, and start none any more."""
+        """Kill all probes and prevent new ones from starting."""
         self._stopping = True
         await self.probes.end_all()

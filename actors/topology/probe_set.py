@@ -1,11 +1,10 @@
-"""The probes of a node, as Topology sees them: which there are, where they run, what each watches, whether it
-reports.
+"""Manages a node's probes: their placement, their assignments and their liveness.
 
-What each probe should watch, and how, is a wanted state: every report carries the number of the assignment
-that the probe works with, and the current one is sent again until the numbers agree.
+An assignment is a desired state. Every report includes the number of the assignment that the probe is using,
+and the current assignment is resent until the numbers match.
 
-They are spread evenly over the Ray nodes. When a Ray node dies, Ray starts its probes elsewhere; when one
-comes, some move there, a few at a time.
+Probes are spread evenly over the Ray nodes. When a Ray node dies, Ray restarts its probes elsewhere. When a
+Ray node joins, probes are moved to it a few at a time.
 """
 
 from __future__ import annotations
@@ -33,45 +32,45 @@ from services.model.request_errors import NodeError
 
 __all__ = ["ProbeSet"]
 
-_MOVED_AT_ONCE = 4  # while a probe moves, its instance is not polled for about a second
-_STEADY_SECONDS = 5.0  # a Ray node that lives for less may be one that is restarted over and over
-_STILL_COUNTED_SECONDS = 60.0
-"""A Ray node that is gone still counts for so long: probes are not shared out again because it restarts."""
+_MOVE_BATCH_SIZE = 4  # while a probe moves, its servers are not polled for about a second
+_STABLE_SECONDS = 5.0  # a Ray node with less uptime may be in a restart loop
+_LOST_NODE_GRACE_SECONDS = 60.0
+"""A lost Ray node still counts as capacity for this long, so that its restart does not reassign servers."""
 _HANDOVER_SECONDS = 30.0
 _log = structlog.get_logger(__name__)
 
 
-def _shown_as(label: str) -> type[Probe]:
-    """The same actor under a class name that says what it watches.
+def _labelled_probe_class(label: str) -> type[Probe]:
+    """Return a `Probe` subclass whose name includes the label.
 
-    Ray's plain list of actors (``/api/v0/actors``) has the class, and the ``__repr__`` only in detail.
+    Ray's actor list (``/api/v0/actors``) shows the class name; only the detailed view shows ``__repr__``.
     """
     return type(f"Probe({label})", (Probe,), {"__module__": Probe.__module__, "__doc__": Probe.__doc__})
 
 
 class ProbeSet:
-    """``assignment`` builds the assignment of a probe for these keys.
+    """The probes of a node. ``assignment`` builds a probe's assignment from its server keys.
 
-    A call that fails is made good later: ``watch`` handles probes that do not report, ``correct`` those that
-    work with an outdated assignment.
+    Failed calls are retried later: ``watch`` handles probes that have stopped reporting, and ``correct``
+    handles probes with an outdated assignment.
     """
 
     def __init__(self, assignment: Callable[[tuple[InstanceKey, ...]], Assignment]) -> None:
         self._assignment = assignment
         self._watched: dict[str, tuple[InstanceKey, ...]] = {}
-        self._numbers = count(time.time_ns())  # greater than those of an earlier Topology
-        self._wanted: dict[str, Assignment] = {}  # as last computed
-        self._numbers_in_use: dict[str, int] = {}  # of the assignments with which probes last reported
+        self._numbers = count(time.time_ns())  # higher than the numbers of any earlier Topology run
+        self._wanted: dict[str, Assignment] = {}  # the last computed assignment of each probe
+        self._numbers_in_use: dict[str, int] = {}  # the assignment number that each probe last reported
         self._assigning: set[str] = set()  # probes to which an assignment is being sent
-        self._unwanted: set[str] = set()  # names of probes that reported and should not exist
+        self._unwanted: set[str] = set()  # probes that reported but should not exist
         self._clients: dict[str, ProbeClient] = {}
         self._reported_at: dict[str, float] = {}
         self._started: dict[str, Started] = {}
         self._leaving: dict[str, tuple[float, frozenset[InstanceKey]]] = {}
         self._nodes: tuple[RayNode, ...] = ()
-        self._since: dict[str, float] = {}  # id of a Ray node: since when it lives, as far as we know
-        self._seen_at: dict[str, float] = {}  # address of a Ray node
-        self._places: dict[str, str] = {}  # name of a probe: id of the Ray node on which it runs
+        self._since: dict[str, float] = {}  # by Ray node id: when the node was first seen
+        self._seen_at: dict[str, float] = {}  # by Ray node address: when the node was last seen
+        self._places: dict[str, str] = {}  # by probe name: the id of its Ray node
         self._processes: dict[str, Place] = {}
         self._arranging = asyncio.Lock()
 
@@ -79,60 +78,60 @@ class ProbeSet:
         return len(self._watched)
 
     def assignment_of(self, name: str, place: Place) -> Assignment | None:
-        """For a probe that has just (re)started there; None if it is not wanted (yet)."""
+        """Record a newly started probe's location and return its assignment, or None if it is not needed."""
         if name not in self._watched:
             return None
-        self._runs_at(name, place)
-        return self._wanted_of(name)
+        self._record_location(name, place)
+        return self._current_assignment(name)
 
-    def _runs_at(self, name: str, place: Place) -> None:
+    def _record_location(self, name: str, place: Place) -> None:
         self._places[name], self._processes[name] = place.ray_node, place
 
-    def _wanted_of(self, name: str) -> Assignment:
-        """The current assignment of a probe, with a new number if it has changed."""
+    def _current_assignment(self, name: str) -> Assignment:
+        """Return a probe's current assignment, with a new number if the assignment has changed."""
         wanted, known = self._assignment(self._watched[name]), self._wanted.get(name)
         if known is None or known != replace(wanted, number=known.number):
             known = self._wanted[name] = replace(wanted, number=next(self._numbers))
         return known
 
-    # which there are
+    # starting and stopping probes
 
     def found(self, nodes: tuple[RayNode, ...]) -> bool:
-        """These Ray nodes live. True if there is room for more probes than before, or for fewer."""
-        before, now = self._hosts, time.monotonic()
+        """Update the list of live Ray nodes, and return whether the capacity for probes has changed."""
+        before, now = self._host_count, time.monotonic()
         known = self._since
-        newly = now if known else now - _STEADY_SECONDS  # those found at the start are steady
-        self._since = {node.id: known.get(node.id, newly) for node in nodes}
-        self._nodes = tuple(node for node in nodes if now - self._since[node.id] >= _STEADY_SECONDS)
+        first_seen = now if known else now - _STABLE_SECONDS  # nodes found at startup count as stable
+        self._since = {node.id: known.get(node.id, first_seen) for node in nodes}
+        self._nodes = tuple(node for node in nodes if now - self._since[node.id] >= _STABLE_SECONDS)
         self._seen_at.update({node.address: now for node in self._nodes})
         for address, seen_at in list(self._seen_at.items()):
-            if now - seen_at > _STILL_COUNTED_SECONDS:
+            if now - seen_at > _LOST_NODE_GRACE_SECONDS:
                 del self._seen_at[address]
-        return self._hosts != before
+        return self._host_count != before
 
     @property
-    def _hosts(self) -> int:
+    def _host_count(self) -> int:
         return max(1, len(self._seen_at))
 
     async def arrange(self, keys: Iterable[InstanceKey], room: ProbeRoom) -> None:
-        """Have exactly the probes that these instances need.
+        """Start and kill probes so that exactly the given servers are polled.
 
-        Where instances are shared out again, their former probes go on until the new ones report.
+        When servers are reassigned, their previous probes keep running until the new probes report.
         """
         async with self._arranging:
-            wanted = room.assignments(keys, self._hosts)
+            wanted = room.assignments(keys, self._host_count)
             changed = [name for name, watched in wanted.items() if self._watched.get(name) != watched]
             ended = self._retire(wanted)
             self._watched = wanted
             await asyncio.gather(
-                *(self._end(name) for name in ended), *(self._start(name) for name in changed)
+                *(self._kill(name) for name in ended), *(self._start(name) for name in changed)
             )
-        # One that lives already (Topology was restarted) is sent its assignment; a new one requests it.
+        # A probe that survived a Topology restart must be sent its assignment. A new probe requests it.
         await self._assign(changed)
 
     def _retire(self, wanted: dict[str, tuple[InstanceKey, ...]]) -> list[str]:
-        """Returns those to end at once. One whose instances others take over ends once these report."""
-        still = {key for watched in wanted.values() for key in watched}
+        """Retire unneeded probes and return those to kill now. The rest run until their successors report."""
+        still_polled = {key for watched in wanted.values() for key in watched}
         ended = []
         for name in set(self._watched) - set(wanted):
             watched = frozenset(self._watched[name])
@@ -141,7 +140,7 @@ class ProbeSet:
             self._started.pop(name, None)
             self._wanted.pop(name, None)
             self._numbers_in_use.pop(name, None)
-            if watched & still:
+            if watched & still_polled:
                 self._leaving[name] = time.monotonic(), watched
             else:
                 self._places.pop(name, None)
@@ -150,47 +149,49 @@ class ProbeSet:
             self._leaving.pop(name, None)
         return ended
 
-    async def _end_replaced(self) -> None:
-        """End those whose instances others watch by now."""
+    async def _kill_replaced(self) -> None:
+        """Kill retired probes once their successors have reported or the handover has timed out."""
         now = time.monotonic()
-        waiting = {key for name, watched in self._watched.items() if not self._works(name) for key in watched}
+        waiting = {
+            key for name, keys in self._watched.items() if not self._has_reported(name) for key in keys
+        }
         for name, (since, watched) in list(self._leaving.items()):
             if not watched & waiting or now - since > _HANDOVER_SECONDS:
                 del self._leaving[name]
                 self._places.pop(name, None)
-                await self._end(name)
+                await self._kill(name)
 
     async def end_unwanted(self, keys: Iterable[InstanceKey], room: ProbeRoom) -> None:
-        """End probes of an earlier Topology that are not needed any more."""
-        wanted = room.assignments(keys, self._hosts)
+        """Kill unneeded probes left over from an earlier Topology run."""
+        wanted = room.assignments(keys, self._host_count)
         with contextlib.suppress(NodeError):
             unwanted = [name for name in await names_in_use() if is_probe(name) and name not in wanted]
-            await asyncio.gather(*(self._end(name) for name in unwanted))
+            await asyncio.gather(*(self._kill(name) for name in unwanted))
 
-    def _works(self, name: str) -> bool:
-        """It has reported since it was started here."""
+    def _has_reported(self, name: str) -> bool:
+        """Return whether the probe has reported since this actor started it."""
         return name in self._started and self._started[name].worked
 
     async def _start(self, name: str) -> None:
-        """Unless it is not wanted any more: ``arrange`` may have run since a caller decided this."""
+        """Start a probe if it is still needed; ``arrange`` may have retired it since the caller checked."""
         if name not in self._watched:
             return
         self._reported_at[name] = time.monotonic()
         self._started[name] = Started()
         self._clients.setdefault(name, ProbeClient(name))
-        place = self._place_of(name)
+        place = self._choose_node(name)
         try:
             label = name.partition(":")[2]
-            await create(_shown_as(label), probe_options(name, place), name, label)
+            await create(_labelled_probe_class(label), probe_options(name, place), name, label)
         except NodeError as error:
-            _log.warning("a probe was not started", probe=name, reason=str(error))
+            _log.warning("failed to start a probe", probe=name, reason=str(error))
         if name not in self._watched:
             self._reported_at.pop(name, None)
             self._clients.pop(name, None)
-            await self._end(name)
+            await self._kill(name)
 
-    def _place_of(self, name: str) -> str:
-        """The id of the Ray node for it; empty where there is no choice."""
+    def _choose_node(self, name: str) -> str:
+        """Choose a Ray node for the probe and return its id, or "" if there are fewer than two nodes."""
         if len(self._nodes) < 2:
             return ""
         ids = {node.id for node in self._nodes}
@@ -202,20 +203,20 @@ class ProbeSet:
         return self._places[name]
 
     @staticmethod
-    async def _end(name: str) -> None:
+    async def _kill(name: str) -> None:
         try:
             await end(name)
         except NodeError as error:
-            _log.warning("a probe was not ended", probe=name, reason=str(error))
+            _log.warning("failed to kill a probe", probe=name, reason=str(error))
 
     async def end_all(self) -> None:
         names = (*self._watched, *self._leaving)
         await asyncio.gather(*(end(name) for name in names), return_exceptions=True)
 
-    # their assignments
+    # assignments
 
     async def renew(self, keys: Iterable[InstanceKey] | None = None) -> None:
-        """Send the probes of these instances, or all, their assignments again."""
+        """Resend the assignments of the probes that poll the given servers, or of all probes by default."""
         wanted = None if keys is None else set(keys)
         await self._assign(
             [name for name, watched in self._watched.items() if wanted is None or wanted & set(watched)]
@@ -230,31 +231,31 @@ class ProbeSet:
             return
         self._assigning.add(name)
         try:
-            wanted = self._wanted_of(name)
+            wanted = self._current_assignment(name)
             place = await client.assign(wanted)
             if name in self._watched:
-                self._runs_at(name, place)
+                self._record_location(name, place)
                 self._numbers_in_use[name] = wanted.number
-        except NodeError as error:  # `correct` or `watch` repeats it
-            _log.info("an assignment did not reach a probe", probe=name, reason=str(error))
+        except NodeError as error:  # `correct` or `watch` retries it
+            _log.info("failed to send an assignment to a probe", probe=name, reason=str(error))
         finally:
             self._assigning.discard(name)
 
     async def poll(self, keys: Iterable[InstanceKey], *, burst: bool, light: bool = False) -> None:
-        """Have these instances polled at once; in a ``burst`` again shortly after. As ``Watcher.look``."""
+        """Poll the given servers immediately. See `Watcher.check_now` for ``burst`` and ``light``."""
         wanted = set(keys)
         calls = []
         for name, watched in self._watched.items():
-            mine = [key for key in watched if key in wanted]
+            probe_keys = [key for key in watched if key in wanted]
             client = self._clients.get(name)
-            if mine and client is not None:
-                calls.append(client.poll(mine, burst, light))
+            if probe_keys and client is not None:
+                calls.append(client.poll(probe_keys, burst, light))
         await asyncio.gather(*calls, return_exceptions=True)
 
-    # whether they report
+    # liveness
 
     def reported(self, name: str, number: int) -> None:
-        """A report has come from a probe that works with the assignment of this number."""
+        """Record that a probe has reported, and the number of the assignment that it is using."""
         if name not in self._watched:
             self._unwanted.add(name)
             return
@@ -263,23 +264,29 @@ class ProbeSet:
             self._started[name].worked = True
 
     async def correct(self) -> None:
-        """Send the current assignment to every probe that works with another one, whatever has changed."""
+        """Send the current assignment to every probe that is using an outdated one."""
         await self._assign(
-            [name for name, has in tuple(self._numbers_in_use.items()) if has != self._wanted_of(name).number]
+            [
+                name
+                for name, used in tuple(self._numbers_in_use.items())
+                if used != self._current_assignment(name).number
+            ]
         )
 
     async def watch(self, silence_seconds: float, patience: float) -> None:
-        """Check the probes that have not reported for so long: replace one that hangs, start one that
-        is gone, send its assignment to one that lives. Then spread them over the Ray nodes."""
+        """Check probes that have been silent for ``silence_seconds``, then rebalance across the Ray nodes.
+
+        A hung probe is replaced, a missing probe is started, and a live probe is sent its assignment again.
+        """
         now = time.monotonic()
         silent = [name for name in self._watched if now - self._reported_at.get(name, now) > silence_seconds]
         for name in silent:
             self._reported_at[name] = now
         await asyncio.gather(*(self._check(name, patience) for name in silent))
-        await self._end_replaced()
-        await self._end_unwanted()
-        if not silent:  # first let all of them work
-            await self._spread()
+        await self._kill_replaced()
+        await self._kill_unwanted()
+        if not silent:  # rebalance only when all probes are reporting
+            await self._rebalance()
 
     async def _check(self, name: str, patience: float) -> None:
         try:
@@ -288,14 +295,14 @@ class ProbeSet:
                 patience=patience,
                 start=partial(self._start, name),
                 replace=partial(self._replace, name),
-                is_hanging=partial(self._hangs, name),
+                is_hanging=partial(self._is_hung, name),
             )
         except NodeError as error:
-            _log.warning("a probe that does not report was not replaced", probe=name, reason=str(error))
+            _log.warning("failed to replace an unresponsive probe", probe=name, reason=str(error))
         await self._assign([name])
 
-    async def _hangs(self, name: str) -> bool:
-        """Whether its process hangs, as seen on its own host; False if that cannot be determined."""
+    async def _is_hung(self, name: str) -> bool:
+        """Return whether the probe's process is hung, as seen on its own host, or False if unknown."""
         place = self._processes.get(name)
         if place is None:
             return False
@@ -309,24 +316,24 @@ class ProbeSet:
         except NodeError:
             return False
 
-    async def _end_unwanted(self) -> None:
-        """End probes that still report and are not needed: an earlier attempt has failed."""
+    async def _kill_unwanted(self) -> None:
+        """Kill unneeded probes that are still reporting because an earlier attempt to kill them failed."""
         unwanted, self._unwanted = self._unwanted, set()
-        if not self._watched:  # nothing is arranged yet
+        if not self._watched:  # no probes have been assigned yet
             return
-        ours = {*self._watched, *self._leaving}
-        await asyncio.gather(*(self._end(name) for name in unwanted - ours))
+        expected = {*self._watched, *self._leaving}
+        await asyncio.gather(*(self._kill(name) for name in unwanted - expected))
 
     async def _replace(self, name: str) -> None:
         if name in self._started and self._started[name].may_be_ended:
             self._started[name] = Started()
             await end(name, restart=True)
 
-    async def _spread(self) -> None:
+    async def _rebalance(self) -> None:
         async with self._arranging:
-            if len(self._nodes) < 2 or not all(map(self._works, self._watched)):
+            if len(self._nodes) < 2 or not all(map(self._has_reported, self._watched)):
                 return
-            moved = surplus(self._nodes, self._places, _MOVED_AT_ONCE)
+            moved = surplus(self._nodes, self._places, _MOVE_BATCH_SIZE)
             if moved:
                 _log.info("probes move to other Ray nodes", probes=moved)
             await asyncio.gather(*(self._move(name) for name in moved))
@@ -336,10 +343,10 @@ class ProbeSet:
         try:
             await end_and_wait(name)
         except NodeError as error:
-            _log.warning("a probe was not moved", probe=name, reason=str(error))
+            _log.warning("failed to move a probe", probe=name, reason=str(error))
             return
         if name in self._watched:
             self._places.pop(name, None)
             await self._start(name)
-        else:  # one that leaves anyway
+        else:  # the probe is being retired anyway
             self._places.pop(name, None)

@@ -1,4 +1,4 @@
-"""Makes the pushes for one gateway: complete, or as differences from what it has."""
+"""Builds the pushes for one gateway, either as full snapshots or as changes since its last confirmed push."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from services.monitoring.transport.topology_difference import difference
 
 __all__ = ["Pushes", "State"]
 
-_KEPT = 8
+_SENT_STATES_MAX = 8
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class State:
-    """What gateways should show now."""
+    """The current state to push to the gateways."""
 
     topology: Topology
     changed_instances: ChangeLog[InstanceKey]
@@ -35,8 +35,8 @@ class State:
 
 
 @dataclass(frozen=True, slots=True)
-class _Sent:
-    """``instances`` and ``clusters`` are the numbers of the logs at that time."""
+class _SentState:
+    """The state sent in a push. ``instances`` and ``clusters`` are the change log positions at that time."""
 
     topology: Topology
     configuration: LoadedConfiguration
@@ -45,24 +45,26 @@ class _Sent:
 
 
 class Pushes:
-    """``numbers`` are those of all gateways; ``state`` gives what they should show."""
+    """Builds one gateway's pushes from ``state``. The ``numbers`` sequence is shared by all gateways."""
 
     def __init__(self, run: str, numbers: Iterator[int], state: Callable[[], State]) -> None:
         self._run, self._numbers, self._state = run, numbers, state
-        self._sent: dict[int, _Sent] = {}
-        self._has = 0
+        self._sent: dict[int, _SentState] = {}
+        self._confirmed = 0
 
     def confirm(self, number: int) -> None:
-        """The gateway has this push."""
-        self._has = number
-        self._sent = {sent: what for sent, what in self._sent.items() if sent >= number}
+        """Record that the gateway has applied the push with this number."""
+        self._confirmed = number
+        self._sent = {sent: state for sent, state in self._sent.items() if sent >= number}
 
     def next(self, events: tuple[EventRecord, ...] = (), measured: Samples | None = None) -> Push:
-        """For the gateway with what it has, as far as that is known here."""
-        state, number, base = self._state(), next(self._numbers), self._sent.get(self._has)
+        """Build the next push, as changes since the last confirmed push if possible."""
+        state, number, base = self._state(), next(self._numbers), self._sent.get(self._confirmed)
         instances, clusters = state.changed_instances, state.findings.clusters
-        self._sent[number] = _Sent(state.topology, state.configuration, instances.number, clusters.number)
-        while len(self._sent) > _KEPT:
+        self._sent[number] = _SentState(
+            state.topology, state.configuration, instances.number, clusters.number
+        )
+        while len(self._sent) > _SENT_STATES_MAX:
             del self._sent[next(iter(self._sent))]
         keys = instances.since(base.instances) if base is not None else None
         names = clusters.since(base.clusters) if base is not None else None
@@ -83,7 +85,7 @@ class Pushes:
             return complete
         return replace(
             complete,
-            base=self._has,
+            base=self._confirmed,
             topology=difference(base.topology, state.topology, keys),
             findings={name: state.findings.of(name) for name in names},
             configuration=None if base.configuration is state.configuration else state.configuration,

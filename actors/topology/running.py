@@ -1,4 +1,4 @@
-"""What Topology has once it has started: the known servers, their problems, and the gateways."""
+"""The state of a started Topology actor: the known servers, their findings and the gateways."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ _log = structlog.get_logger(__name__)
 
 
 class RunningTopology:
-    """Belongs to `TopologyActor`. Made by ``load``; ``start`` begins its periodic work."""
+    """The components of a `TopologyActor`. Create them with ``load``, then call ``start`` to begin work."""
 
     def __init__(
         self, spec: NodeSpec, run: str, configuration: Configuration, store: Store, periodic: Periodic
@@ -62,7 +62,7 @@ class RunningTopology:
         settings = configuration.settings
         inventory = Inventory(inventory_policy(settings, spec.hostname, spec.token))
         store_sync = StoreSync(store, inventory, self.event, in_raft=settings.RaftEnabled)
-        self.gateways = GatewaySet(spec, run, self._state, store_sync.measured.take, periodic)
+        self.gateways = GatewaySet(spec, run, self._gateway_state, store_sync.measured.take, periodic)
         self._recovery_totals = RecoveryTotals(store, store_sync.measured.totals)
         self.findings = Findings(periodic.spawn, self.event)
         self.servers = KnownServers(
@@ -81,17 +81,17 @@ class RunningTopology:
 
     @classmethod
     async def load(cls, spec: NodeSpec, run: str, periodic: Periodic) -> RunningTopology:
-        """With the servers that the store has. Raises StoreError or what `Configuration` raises."""
+        """Open the store and load the known servers. Raises StoreError or any `Configuration` error."""
         configuration = Configuration(spec)
         store = await Store.open_when_reached(backend_of(configuration.settings))
         if configuration.settings.RaftEnabled:
-            store = agreed_store(store, _agreeing_through(LeaderClient()))
+            store = agreed_store(store, _proposer_through(LeaderClient()))
         running = cls(spec, run, configuration, store, periodic)
         try:
             await running.servers.store_sync.load()
         except BaseException as error:
             if isinstance(error, StoreUnavailableError) and not configuration.settings.uses_sqlite:
-                return running  # it watches its seeds, and loads the store when that works
+                return running  # poll the seeds for now, and load the store once it is available
             await store.close()
             raise
         return running
@@ -99,7 +99,7 @@ class RunningTopology:
     def start(self) -> None:
         servers, every = self.servers, self._periodic.every
         servers.take_seeds()
-        self._warn()
+        self._update_warnings()
         self.gateways.changed()
         self._periodic.spawn(servers.polling.adopt())
         every(1.0, self._tick)
@@ -117,7 +117,7 @@ class RunningTopology:
         self.gateways.start()
 
     async def stop(self) -> None:
-        """End the probes, and write what waits. The periodic work has been stopped."""
+        """Kill the probes and flush pending writes. Stop the periodic tasks first."""
         self.gateways.stop()
         await self.servers.polling.stop()
         await self.servers.store_sync.close()
@@ -131,7 +131,7 @@ class RunningTopology:
         servers = self.servers
         servers.store_sync.apply_registrations(utc_now())
         self.analyse()
-        self._warn()
+        self._update_warnings()
         self.gateways.changed()
         self._periodic.spawn(self._poll_undecided())
         self._periodic.spawn(servers.store_sync.identify(servers.now()))
@@ -147,14 +147,14 @@ class RunningTopology:
             await self.servers.polling.probes.poll(undecided, burst=False)
 
     def analyse(self) -> None:
-        """Report to the Leader what is wrong now."""
-        if self.servers.store_sync.is_loaded:  # otherwise it knows no downtime and no deposed master
+        """Analyse the topology and report the current problems to the Leader."""
+        if self.servers.store_sync.is_loaded:  # otherwise downtimes and deposed masters are unknown
             self.findings.report(self.servers.inventory)
         else:
             self.servers.inventory.findings(time.monotonic())
 
     def report_again(self) -> None:
-        """Registrations, or the node that acts, have changed: report everything again."""
+        """Report all problems again, after a change of registrations or of leadership."""
         self.findings.forget_reported()
         self.analyse()
 
@@ -168,15 +168,14 @@ class RunningTopology:
         self.gateways.changed(*events)
 
     async def _copy_audit(self) -> None:
-        with contextlib.suppress(StoreError):  # health reports it
+        with contextlib.suppress(StoreError):  # the health check reports store errors
             await self._copies.copy_audit()
 
     def _cluster_name(self, key: InstanceKey) -> str:
         cluster = self.servers.now().cluster_of(key)
         return cluster.name if cluster is not None else ""
 
-    def _state(self) -> State:
-        """What gateways show."""
+    def _gateway_state(self) -> State:
         now = time.monotonic()
         inventory, store_sync = self.servers.inventory, self.servers.store_sync
         return State(
@@ -190,7 +189,7 @@ class RunningTopology:
             warnings=self._warnings,
         )
 
-    def _warn(self) -> None:
+    def _update_warnings(self) -> None:
         own = warnings_of(self.servers.inventory, self.settings, time.monotonic())
         self._warnings = (
             *own,
@@ -200,35 +199,35 @@ class RunningTopology:
         )
 
     async def reload(self, extra: str) -> tuple[str, ...]:
-        """As `TopologyActor.reload`."""
+        """Reload and apply the configuration. See `TopologyActor.reload`."""
         before = self.settings
         try:
-            late = self._configuration.reload(extra, check=refuse_unusable_raft_files)
+            pending = self._configuration.reload(extra, check=refuse_unusable_raft_files)
         except ConfigurationError as error:
             raise RefusedError(str(error)) from None
         except OSError as error:
-            raise UnavailableError(f"the configuration cannot be kept: {error}") from None
+            raise UnavailableError(f"cannot save a copy of the configuration: {error}") from None
         changed = ", ".join(changed_keys(before, self.settings)) or "nothing"
-        waiting = f"; not before a restart: {', '.join(late)}" if late else ""
-        self.event("reload", f"configuration read again, changed: {changed}{waiting}", NO_KEY, "")
+        waiting = f"; restart required for: {', '.join(pending)}" if pending else ""
+        self.event("reload", f"configuration reloaded, changed: {changed}{waiting}", NO_KEY, "")
         servers = self.servers
         servers.inventory.policy = inventory_policy(self.settings, self._spec.hostname, self._spec.token)
         servers.take_seeds()
         self._supervisor.reloaded()
         await servers.polling.arrange()
         await servers.polling.probes.renew()
-        return late
+        return pending
 
 
-def _agreeing_through(leader: LeaderClient) -> Propose:
-    """In raft, the Leader has changes of the store agreed on."""
+def _proposer_through(leader: LeaderClient) -> Propose:
+    """Return a function that commits store changes to the raft log through the Leader."""
 
     async def propose(command: bytes) -> Any:
         try:
             return await leader.agree(command)
         except RequestUnconfirmedError as error:
-            raise StoreTimeoutError(f"whether it was agreed on is not known: {error}") from None
+            raise StoreTimeoutError(f"the raft commit may or may not have succeeded: {error}") from None
         except NodeError as error:
-            raise StoreUnavailableError(f"not agreed on, nothing was done: {error}") from None
+            raise StoreUnavailableError(f"the raft commit failed, and nothing was done: {error}") from None
 
     return propose

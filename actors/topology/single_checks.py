@@ -1,4 +1,4 @@
-"""Checks of a server that Topology makes itself, once, because a request waits for the result."""
+"""One-off server checks that Topology runs itself, because a request is waiting for the result."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ __all__ = ["check_once", "locate_errant"]
 
 
 async def check_once(key: InstanceKey, settings: Settings) -> Observation:
-    """One poll on a connection of its own. Errors of the server are in the result."""
+    """Poll a server once on a new connection. Server errors are returned in the observation."""
     began = time.monotonic()
     bound = float(settings.MySQLConnectTimeoutSeconds)
     outcome, error, partial = CheckOutcome.UNKNOWN, "", False
     instance: Instance | None = None
     own_key: InstanceKey | None = None
-    told: frozenset[str] = frozenset()
+    detected: frozenset[str] = frozenset()
     policy = watch_policy(settings)
     try:
         server = await PolledServer.connect(key, login(settings), timeout=bound, policy=policy.discovery)
@@ -38,9 +38,9 @@ async def check_once(key: InstanceKey, settings: Settings) -> Observation:
             server.connection.abort()
         own_key, queries = await asyncio.gather(
             OwnName(key, login(settings), policy.names, timeout=bound).of(instance),
-            _queries_of(key, settings, bound),
+            _run_detection_queries(key, settings, bound),
         )
-        instance, told = queries.applied(instance), queries.detected_fields
+        instance, detected = queries.applied(instance), queries.detected_fields
         error = "; ".join(filter(None, (server.complaint, queries.complaint)))
     except MySQLError as failure:
         outcome, error = getattr(failure, "outcome", CheckOutcome.FAILED), failure.reason
@@ -56,12 +56,12 @@ async def check_once(key: InstanceKey, settings: Settings) -> Observation:
         latency_seconds=elapsed,
         instance=instance,
         own_key=own_key,
-        detected_fields=told,
+        detected_fields=detected,
     )
 
 
-async def _queries_of(key: InstanceKey, settings: Settings, timeout: float) -> Classifier:
-    """The queries of the configuration, run once: the reply to ``discover`` shows their results."""
+async def _run_detection_queries(key: InstanceKey, settings: Settings, timeout: float) -> Classifier:
+    """Run the configured detection queries once, so that the reply to ``discover`` includes their results."""
     queries = watch_policy(settings).queries
     classifier = Classifier(
         key, login(settings), queries, pause=timeout, timeout=timeout, on_change=lambda: None
@@ -72,7 +72,7 @@ async def _queries_of(key: InstanceKey, settings: Settings, timeout: float) -> C
 
 
 async def locate_errant(instance: Instance, errant: str, settings: Settings) -> tuple[str, ...]:
-    """Names of the binary logs in which its errant transactions are. Raises RefusedError."""
+    """Return the binary logs that contain a server's errant transactions. Raises RefusedError."""
     try:
         return await locate_in_binary_logs(
             instance.key,

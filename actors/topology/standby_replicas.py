@@ -1,4 +1,4 @@
-"""Tells the Leader which replicas a failover would need: it keeps connections to them."""
+"""Sends the Leader the replicas that a failover would need, so that it can keep connections to them."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ class StandbyReplicas:
             for cluster in topology.clusters
             if cluster_matches(settings.RecoverMasterClusterFilters, cluster.name, cluster.alias)
             for replica in topology.replicas_of(cluster.master_key)
-            # A connection keeps the privileges of its login, and would miss a later GRANT.
+            # A connection keeps the privileges it had at login, and would miss a later GRANT.
             if replica.is_last_check_valid and not replica.lacking_privileges
         )
-        distant_first = sorted(replicas, key=lambda one: not one.is_distant)
-        keys = tuple(one.key for one in distant_first[:_CONNECTIONS_MAX])
+        distant_first = sorted(replicas, key=lambda replica: not replica.is_distant)
+        keys = tuple(replica.key for replica in distant_first[:_CONNECTIONS_MAX])
         if keys or self._has_sent_any:
             with contextlib.suppress(NodeError):
                 await self._leader.stand_by(keys)
