@@ -110,7 +110,7 @@ class HookRunner:
     """Runs hooks on a single event loop, calling ``policy`` for each event to get the current settings."""
 
     def __init__(self, policy: Callable[[], HookPolicy], background: TaskSet | None = None) -> None:
-        """Create a runner. ``background`` is meant to let runners share the limit on background hooks."""
+        """Create a runner. Runners with the same ``background`` share the limit on background hooks."""
         self._policy = policy
         self._asynchronous = TaskSet() if background is None else background
 
